@@ -54,6 +54,9 @@ mod several;
 /// The pause between two log lines about the progress.
 const TELL_AGAIN: Duration = Duration::from_secs(5);
 
+const ONLY_LEARNERS: &str = "this etcd has the only vote, but its cluster still has a learner. Start this \
+    member once with --force-new-cluster, which keeps all data and removes the learner. Stop the learner, too";
+
 /// Looks for data of etcd to import. Changes nothing.
 ///
 /// # Errors
@@ -161,6 +164,9 @@ fn members_of(etcd: &EtcdDir) -> Vec<Member> {
 fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<(), String> {
     let own = MemberId(etcd.log.metadata().member);
     if members.len() > 1 && !origin::is_unused(etcd) {
+        if members.iter().all(|member| member.is_learner == (member.id != own)) {
+            return Err(ONLY_LEARNERS.into());
+        }
         return Err(several::advice(&config.data_dir, members, etcd.log.last()));
     }
     match members.iter().any(|member| member.id == own) {

@@ -106,10 +106,15 @@ impl Case {
         server.layout.flags = vec![format!("--name={}", self.name), alone];
         if self.members.len() > 1 {
             let advice = server.refuses();
-            has_all(&advice, &[&format!("an etcd with {} members", self.members.len())]);
-            for member in &self.members {
-                let url = member["peerURLs"][0].as_str().expect("a member has a URL");
-                has_all(&advice, &[&format!("--initial-advertise-peer-urls {url} ")]);
+            if self.members.iter().all(|it| (it["isLearner"] == true) != (it["name"] == self.name))
+            {
+                has_all(&advice, &["still has a learner", "once with --force-new-cluster"]);
+            } else {
+                has_all(&advice, &[&format!("an etcd with {} members", self.members.len())]);
+                for member in &self.members {
+                    let url = member["peerURLs"][0].as_str().expect("a member has a URL");
+                    has_all(&advice, &[&format!("--initial-advertise-peer-urls {url} ")]);
+                }
             }
             server.layout.flags.push("--force-new-cluster".into());
         }

@@ -2,16 +2,19 @@
 //!
 //! Laws:
 //!  1. A peer is asked with Holdfast's protocol first. A cluster that names its founders is not mixed.
-//!  2. A member joins such a cluster only as a learner. A voter would count for the majority before its
-//!     data were compared.
+//!  2. A member that was added as a voter joins with a warning. It counts for the majority already, so the
+//!     cluster may have none until it runs.
 //!
 //! Worked example: e1 does not answer Holdfast's question. It serves `/downgrade/enabled`, which Holdfast
 //! does only in a mixed cluster. Its page `/members` has a learner with this member's URL.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use holdfast_border::members;
+use holdfast_core::api::advice::Finding;
 use holdfast_core::id::ClusterId;
 use holdfast_core::takeover::Release;
 use holdfast_http::client::{fetch, whole};
@@ -21,6 +24,7 @@ use holdfast_settings::config::{Config, MemberUrl};
 use holdfast_takeover::{CLUSTER_ID, hex};
 use http::{Request, Response};
 use serde_json::Value;
+use tracing::warn;
 
 use super::{
     MemberIdentity, OPTIONAL_PATIENCE, PATIENCE, ask, find_own, refuse_started, unmatched_urls,
@@ -72,15 +76,16 @@ pub(in crate::start) async fn identity(
     let unmatched = unmatched_urls(config, &roster);
     let own =
         late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?;
-    refuse_started(own)?;
+    refuse_started(own)
+        .map_err(|why| format!("{why}; {}", Finding::LostDataInTakeover.message()))?;
     let learners = roster.members.iter().filter(|member| member.is_learner).count();
     if !own.is_learner {
-        return Err(format!(
-            "Holdfast joins a cluster of etcd only as a learner: run `member remove {:x}`, and add the \
-             member again with `member add --learner`",
-            own.id.0
-        ));
-    } else if learners as u64 > config.limits.learners_max {
+        warn!(
+            "this member was added as a voter, not as a learner, so it votes before its data are compared \
+             with etcd's: read `ctl takeover status`, and do not stop it before it is removed"
+        );
+    }
+    if learners as u64 > config.limits.learners_max {
         return Err(format!(
             "the cluster has {learners} learners: give this member the --max-learners of the others"
         ));
@@ -90,29 +95,46 @@ pub(in crate::start) async fn identity(
 }
 
 async fn examine(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Option<Found> {
-    if ask(url, network, OPTIONAL_PATIENCE).await.is_some_and(|roster| !roster.genesis.is_empty()) {
+    let names_founders =
+        async |patience| ask(url, network, patience).await.is_some_and(|it| !it.genesis.is_empty());
+    if names_founders(OPTIONAL_PATIENCE).await {
         return Some(Found::Holdfast);
     }
-    let versions: Value =
-        serde_json::from_slice(get(url, "/version", network).await?.body()).ok()?;
+    let page = get(url, "/version", network, PATIENCE).await?;
+    let versions: Value = serde_json::from_slice(page.body()).ok()?;
     if Release::parse(versions["etcdserver"].as_str()?)? >= Release::OLDEST {
-        // The peer reads linearizably for this page. So its list has every member that was added.
-        get(url, "/downgrade/enabled", network).await?;
+        let members = listed(url, network).await?.members;
+        let awaits_voter = members.iter().any(|it| !it.is_learner && it.client_urls.is_empty());
+        // The peer reads linearizably for this page. So its list then has every member that was added.
+        let patience = if awaits_voter { OPTIONAL_PATIENCE * 2 } else { PATIENCE };
+        match get(url, "/downgrade/enabled", network, patience).await.map(|page| page.status()) {
+            Some(status) if status.is_success() => {}
+            status if awaits_voter && status.is_none_or(|it| it.is_server_error()) => {
+                // The cluster may lack its majority. Or the peer runs Holdfast, and is only slow.
+                if names_founders(patience).await {
+                    return Some(Found::Holdfast);
+                }
+            }
+            _ => return None,
+        }
     }
-    let page = get(url, "/members", network).await?;
-    let (cluster, members) =
-        (ClusterId(hex(page.headers(), CLUSTER_ID)?), members::parse(page.body()).ok()?);
-    Some(Found::Mixed(MemberList { cluster, members, genesis: Vec::new() }, versions))
+    Some(Found::Mixed(listed(url, network).await?, versions))
 }
 
-/// A page at a peer URL, if the peer serves it.
+async fn listed(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Option<MemberList> {
+    let page = get(url, "/members", network, PATIENCE).await?;
+    let (cluster, members) =
+        (ClusterId(hex(page.headers(), CLUSTER_ID)?), members::parse(page.body()).ok()?);
+    Some(MemberList { cluster, members, genesis: Vec::new() })
+}
+
 async fn get(
     url: &MemberUrl,
     path: &str,
     network: &PeerNetwork<'_, impl Runtime>,
+    patience: Duration,
 ) -> Option<Response<Bytes>> {
     let stream = network.dial(url.as_str(), PATIENCE).await.ok()?;
     let request = Request::get(path).header("host", "localhost").body(whole("")).ok()?;
-    let page = network.within(PATIENCE, fetch(Box::new(stream), request, PAGE_BYTES_MAX)).await?;
-    page.filter(|page| page.status().is_success())
+    network.within(patience, fetch(Box::new(stream), request, PAGE_BYTES_MAX)).await?
 }
