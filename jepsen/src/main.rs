@@ -31,6 +31,8 @@ enum Test {
     Other(Command),
     /// Takes over a running cluster of etcd under load and kills, and checks what clients have seen.
     Takeover(takeover::Options),
+    /// Lets Holdfast join three etcds, then another etcd, and compares the pauses of the etcds' clients.
+    TakeoverControl(takeover::control::Options),
 }
 
 fn main() -> ExitCode {
@@ -50,14 +52,17 @@ fn main() -> ExitCode {
         }
         Test::Other(Command::Twin(options)) => twin::main(&options),
         Test::Other(Command::Faults(options)) => run_fault_test(options),
-        Test::Takeover(options) => run_takeover_test(options),
+        Test::Takeover(options) => run_takeover_test(move || takeover::main(&options)),
+        Test::TakeoverControl(options) => {
+            run_takeover_test(move || takeover::control::main(&options))
+        }
     }
 }
 
-fn run_takeover_test(options: takeover::Options) -> ExitCode {
+fn run_takeover_test(test: impl FnOnce() -> ExitCode + Send + 'static) -> ExitCode {
     let (sender, ended) = tokio::sync::oneshot::channel();
     let outcome = until_signal(async {
-        std::thread::spawn(move || sender.send(takeover::main(&options)));
+        std::thread::spawn(move || sender.send(test()));
         ended.await.unwrap_or(ExitCode::FAILURE)
     });
     kill_all();

@@ -8,9 +8,11 @@
 //! | `operator` | chooses the steps and the kills |
 //! | `visitor` | watches every revision, compacts, and keeps a lease |
 //! | `kubernetes` | runs an API server, and a client of it |
+//! | `control` | a test of its own: compares Holdfast's effect on etcd's clients with that of another etcd |
 //!
 //! Worked example: with two folders of etcd, seed 3 takes the second one and goes back before the switch.
 
+pub mod control;
 mod kubernetes;
 mod operator;
 mod site;
@@ -136,7 +138,7 @@ fn run(plan: &Plan, options: &Options) -> Result<String, String> {
 }
 
 fn play(plan: &Plan, options: &Options, folder: &Path) -> Result<String, String> {
-    let site = Site::new(plan, &options.binary, folder)?;
+    let site = Site::new(plan, &options.binary, folder, site::TESTING_FLAGS)?;
     let (endpoints, observer) = (site.endpoints.clone(), site.observer.clone());
     let (dice, beat) = (Dice::new(plan.seed).fork(1), Duration::from_millis(500));
     let setting = Setting { endpoints, observer, history: 1, dice, beat };

@@ -324,7 +324,7 @@ impl Operator {
 }
 
 /// The last line of an output. Warnings come before it.
-fn json(output: &str) -> Result<Value, String> {
+pub(super) fn json(output: &str) -> Result<Value, String> {
     let line = output.lines().last().unwrap_or_default();
     serde_json::from_str(line).map_err(|why| format!("{why}: {output}"))
 }

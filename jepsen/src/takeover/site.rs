@@ -20,7 +20,7 @@ pub(super) const PLACES: usize = 4;
 pub(super) const ROOT: &str = "root:secret";
 
 /// A member that was away for a second needs a snapshot. All checks for corruption are on.
-const FLAGS: &str = "--heartbeat-interval=50 --election-timeout=500 --bcrypt-cost=4 \
+pub(super) const TESTING_FLAGS: &str = "--heartbeat-interval=50 --election-timeout=500 --bcrypt-cost=4 \
     --snapshot-count=30 --snapshot-catchup-entries=30 --watch-progress-notify-interval=5s \
     --corrupt-check-time=3s --compact-hash-check-time=3s \
     --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true";
@@ -40,6 +40,8 @@ pub(super) struct Site {
     pub places: [Member; PLACES],
     /// The names of all members so far. Each begins with the first letter of its program.
     pub names: Vec<String>,
+    /// The flags of each later start, beside the member's own and those for TLS.
+    pub flags: String,
     has_users: bool,
 }
 
@@ -52,7 +54,7 @@ pub(super) struct Member {
 
 impl Site {
     /// Starts three etcds.
-    pub fn new(plan: &Plan, holdfast: &Path, folder: &Path) -> Result<Site, String> {
+    pub fn new(plan: &Plan, holdfast: &Path, folder: &Path, flags: &str) -> Result<Site, String> {
         let mut layout = Layout::local(holdfast, folder, PLACES).map_err(at(holdfast))?;
         fs::create_dir(folder.join("bin")).map_err(at(folder))?;
         for (name, path) in [("bin/holdfast", holdfast), ("bin/etcd", &plan.etcd)] {
@@ -69,14 +71,24 @@ impl Site {
         let addresses = (0..PLACES).map(|place| layout.client_address(place)).collect();
         let (endpoints, observer) = (Endpoints { addresses, tls }, Observer::new(PLACES));
         let (places, names) = Default::default();
-        let mut site =
-            Site { layout, endpoints, observer, places, names, has_users: plan.has_users };
-        let all =
-            [0, 1, 2].map(|place| format!("e{}={}", place + 1, site.peer_url(place))).join(",");
+        let mut site = Site {
+            layout,
+            endpoints,
+            observer,
+            places,
+            names,
+            flags: flags.to_owned(),
+            has_users: plan.has_users,
+        };
         for place in 0..3 {
-            site.install(place, &site.command("etcd", place, &all))?;
+            site.install(place, &site.command("etcd", place, &site.founders()))?;
         }
         Ok(site)
+    }
+
+    /// The value of `--initial-cluster` for the first three members.
+    pub fn founders(&self) -> String {
+        [0, 1, 2].map(|place| format!("e{}={}", place + 1, self.peer_url(place))).join(",")
     }
 
     pub fn client_url(&self, place: usize) -> String {
@@ -110,7 +122,7 @@ impl Site {
     pub fn install(&mut self, place: usize, command: &str) -> Result<(), String> {
         let name = self.next_name(command);
         self.names.push(name.clone());
-        let command = format!("{command} --data-dir={name} {FLAGS}");
+        let command = format!("{command} --data-dir={name}");
         self.places[place] = Member { name, command, process: None };
         self.start(place)
     }
@@ -118,7 +130,7 @@ impl Site {
     pub fn start(&mut self, place: usize) -> Result<(), String> {
         let member = &mut self.places[place];
         let mut command = shell(&self.layout.dir, &member.command);
-        command.args(&self.layout.flags);
+        command.args(self.flags.split_whitespace()).args(&self.layout.flags);
         command.envs(self.has_users.then_some(("HOLDFAST_TAKEOVER_USER", ROOT)));
         let log = self.layout.dir.join(format!("{}.log", member.name));
         member.process = Some(Process::spawn(&mut command, &log).map_err(at(&log))?);
@@ -129,6 +141,10 @@ impl Site {
     pub fn kill(&mut self, place: usize) {
         self.places[place].process = None;
         self.observer.impose(place, Some(Role::Down));
+    }
+
+    pub fn process(&self, place: usize) -> Result<&Process, String> {
+        self.places[place].process.as_ref().ok_or(format!("place {place} has no member"))
     }
 
     pub fn check_alive(&mut self, place: usize) -> Result<(), String> {
