@@ -6,6 +6,7 @@
 
 mod calls;
 mod history;
+mod odd_fields;
 mod recorder;
 
 use std::fs;

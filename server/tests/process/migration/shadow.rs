@@ -2,6 +2,10 @@
 
 mod leader;
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
 use holdfast_border::raftpb::NORMAL;
 use serde_json::json;
 
@@ -186,12 +190,50 @@ async fn a_shadow_survives_a_kill_and_ends_when_it_is_removed() {
     has_all(&pair.cluster.ends(1, 0), &["permanently removed"]);
 }
 
+#[tokio::test]
+async fn a_stalled_member_sends_its_clients_away_and_still_tells_its_status() {
+    let mut pair = Pair::start("shadow-stall").await;
+    let connect = || {
+        let mut stream =
+            TcpStream::connect(pair.cluster.layout.client_address(1)).expect("it listens");
+        stream
+            .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+            .expect("it reads");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("it is above 0");
+        stream
+    };
+    let mut early = connect();
+    early.read_exact(&mut [0]).expect("a healthy member greets");
+    pair.leader.state().append(NORMAL, b"\x92\x03\0".to_vec());
+    pair.put(b'b');
+    early.read_to_end(&mut Vec::new()).expect("the member ends the connection");
+    let mut late = connect();
+    let endpoint = format!("--endpoints={}", pair.cluster.client_url(1));
+    for _ in 0..2 {
+        pair.wait_for("endpoint status");
+        has_all(
+            &run("ctl", &[&endpoint, "endpoint", "status"]).1,
+            &["cannot apply an entry of etcd"],
+        );
+        has_all(&run("ctl", &[&endpoint, "put", "c", "3"]).1, &["server stopped"]);
+        pair.cluster.kill(1);
+        assert_eq!(
+            late.read(&mut [0]).unwrap_or(0),
+            0,
+            "a client that waits for the greeting gets none"
+        );
+        pair.launch();
+    }
+}
+
 #[test]
-fn a_member_joins_only_a_new_etcd_and_only_as_a_learner() {
+fn a_member_joins_only_a_new_etcd_and_only_once() {
     let mut pair = Pair::prepare("shadow-refusals");
-    pair.leader.state().members[1]["isLearner"] = false.into();
+    pair.leader.state().members[1]["clientURLs"] = json!([pair.cluster.client_url(1)]);
     pair.launch();
-    has_all(&pair.cluster.ends(1, 1), &["only as a learner", "member remove f1"]);
+    let said = pair.cluster.ends(1, 1);
+    has_all(&said, &["already been bootstrapped", "member remove", "takeover next"]);
+    assert!(!said.contains("member replace"), "{said}");
     pair.leader.state().release = "3.5.21";
     pair.launch();
     has_all(&pair.cluster.ends(1, 1), &["runs etcd 3.5.21", "stopped data directory"]);

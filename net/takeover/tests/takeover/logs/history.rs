@@ -19,12 +19,14 @@ use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
 use holdfast_core::takeover::Release;
 use serde_json::json;
 
+use super::odd_fields::OddFields;
 use super::recorder::Recorder;
 use super::{Recording, calls};
 use crate::draw::{Draw, NAMES, grant, nested, own_entry, put, txn};
 use crate::hex;
 
 const RANDOM_OPS: usize = 1200;
+const ODD_ENTRIES: usize = 400;
 
 struct History {
     etcd: Recorder,
@@ -58,6 +60,7 @@ pub fn record(etcd: Recorder, seed: u64) -> Recording {
             history.send(op);
         }
     }
+    history.odd_fields();
     history.etcd.finish()
 }
 
@@ -88,6 +91,21 @@ impl History {
         // etcd's hash takes a key for dead at a revision that has deleted it and then put it. That
         // changes the hash only if no other key lives. No operation deletes this one.
         self.ask("", Op::Put(put("!")));
+    }
+
+    fn odd_fields(&mut self) {
+        self.propose_as(Identity::SYSTEM, Op::Auth(AuthOp::Disable));
+        let (fields, mut logged, mut attempts) = (OddFields::new(), 0, 0..ODD_ENTRIES * 20);
+        while logged < ODD_ENTRIES {
+            attempts.next().expect("etcd logs a good part of these calls");
+            let (op, before) = (self.draw.op(), self.revision());
+            let (is_txn, is_fit) =
+                (matches!(op, Op::Txn(_)), self.is_comparable(&op) && !self.may_part(&op));
+            if let Some((path, request)) = fields.call(op, &mut self.draw).filter(|_| is_fit) {
+                logged += usize::from(self.etcd.call_grpc(path, request));
+                self.follow_revision(before, is_txn);
+            }
+        }
     }
 
     fn versions(&mut self) {
@@ -282,6 +300,10 @@ impl History {
             }
             _ => self.propose(user, op),
         }
+        self.follow_revision(before, is_txn);
+    }
+
+    fn follow_revision(&mut self, before: i64, is_txn: bool) {
         self.draw.revision = self.revision();
         self.fragile.extend((is_txn && self.revision() > before).then_some(before + 1));
     }
@@ -290,12 +312,15 @@ impl History {
         self.etcd.samples.last().map_or(1, |sample| sample.revision)
     }
 
-    fn ask(&mut self, user: &'static str, op: Op) {
-        // A refused range would leave the asked member of etcd 3.6 with other data than the sampled one.
-        if let Op::Txn(txn) = &op
-            && self.etcd.release < Release(3, 7, 0)
+    /// A refused range would leave the asked member of etcd 3.6 with other data than the sampled one.
+    fn may_part(&self, op: &Op) -> bool {
+        let Op::Txn(txn) = op else { return false };
+        self.etcd.release < Release(3, 7, 0)
             && txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Range(_)))
-        {
+    }
+
+    fn ask(&mut self, user: &'static str, op: Op) {
+        if self.may_part(&op) {
             return self.propose(user, op);
         }
         if !self.etcd.state.auth_enabled {

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use holdfast_border::raftpb;
 use holdfast_core::takeover::Release;
@@ -13,8 +14,10 @@ use holdfast_jepsen::harness::Folder;
 use holdfast_jepsen::harness::etcd::Etcd;
 use holdfast_jepsen::harness::etcd::gateway::{Gateway, http, receive, until};
 use holdfast_jepsen::harness::etcd::trial::Trial;
+use holdfast_net::proto::stub::Stub;
 use prost::Message;
 use serde_json::{Value, json};
+use tonic::transport::Endpoint;
 
 use super::calls::Call;
 use super::{Recording, Sample, tables};
@@ -83,6 +86,20 @@ impl Recorder {
             sample.token = Some(token.to_owned());
         }
         answer
+    }
+
+    /// Makes a gRPC call without a user, and takes a sample. Returns whether etcd has logged the request.
+    pub fn call_grpc(&mut self, path: &'static str, request: impl Message) -> bool {
+        let (url, before) = (self.etcd.members.client_url(ASKED), self.samples.len());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("it needs no thread").block_on(async {
+            let endpoint =
+                Endpoint::from_shared(url).expect("it is a URL").timeout(Duration::from_secs(20));
+            let stub = Stub::new(endpoint.connect().await.expect("etcd runs"));
+            drop(stub.unary::<_, ()>(path, tonic::Request::new(request)).await);
+        });
+        self.sample();
+        self.samples.len() > before
     }
 
     /// Proposes an entry as a peer, and takes a sample.
