@@ -32,6 +32,7 @@ mod messages;
 mod record;
 mod snapshot;
 mod state;
+mod stored_user;
 #[cfg(test)]
 mod tests;
 mod v2;

@@ -110,7 +110,9 @@ impl State {
         })?;
         for_each(reader, "lease", |_, value| push(&mut state.leases, value))?;
         for_each(reader, "alarm", |key, _| push(&mut state.alarms, key))?;
-        for_each(reader, "authUsers", |_, value| push(&mut state.users, value))?;
+        for_each(reader, "authUsers", |_, row| {
+            crate::stored_user::read(row).map(|user| state.users.push(user))
+        })?;
         for_each(reader, "authRoles", |_, value| push(&mut state.roles, value))?;
         Ok(state)
     }
