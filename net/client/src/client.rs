@@ -236,6 +236,16 @@ impl Client {
         self.call(method, request, true).await
     }
 
+    /// Like [`Client::ask`], but returns the error of a member that cannot serve.
+    #[doc(hidden)]
+    pub async fn ask_once<Q: Message, A: Message + Default>(
+        &self,
+        method: &Rpc<Q, A>,
+        request: &Q,
+    ) -> Result<A, Failure> {
+        self.call(method, request, false).await
+    }
+
     async fn call<Q: Message, A: Message + Default>(
         &self,
         method: &Rpc<Q, A>,
@@ -540,8 +550,8 @@ async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
     }
     let stream = target.connect().await;
     let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
-    // With several endpoints, another one is the better choice.
-    let probe_after = (options.endpoints.len() == 1).then_some(PATIENCE);
+    // Each other endpoint gets its chance first.
+    let probe_after = Some(PATIENCE * 2 * options.endpoints.len() as u32);
     Link::open_probing(stream, &endpoint, options.receive_max, probe_after).await
 }
 

@@ -64,10 +64,12 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::HashAsked { .. } | Fact::HashTold { .. } | Fact::Compacted { .. } => {
             debug!("{fact}");
         }
+        Fact::Yields { to } => {
+            warn!(to = format!("{:x}", to.0), "this leader is unfit, so it hands over")
+        }
         Fact::ProposalsFailed { .. }
         | Fact::LeadershipOffered { .. }
         | Fact::HandsOverForRoom { .. }
-        | Fact::Yields { .. }
         | Fact::Spared { .. }
         | Fact::ChangeRefused { .. }
         | Fact::Removed

@@ -123,17 +123,22 @@ fn oversized_entries_do_not_stop_the_etcd() {
         until("the put is taken", || etcd.call("kv/put", put(20 << 20)).ok());
         pair.prints(GUEST, "get large --keys-only", "large");
 
+        // The stalled member cannot check the tokens of later logins.
+        for words in ["user add root:pw", "user grant-role root root", "auth enable"] {
+            pair.must(ETCD, words);
+        }
+        let etcd = Gateway::log_in(etcd.port(), "root", "pw").expect("root exists");
         let inner = json!({ "failure": [{ "request_put": put(1) }] });
         let deep =
             (0..200).fold(inner, |inner, _| json!({ "failure": [{ "request_txn": inner }] }));
         etcd.call("kv/txn", deep).expect("etcd applies it");
-        pair.must(ETCD, "put b second");
-        pair.prints(ETCD, "takeover status", "cannot apply an entry of etcd");
+        pair.must(ETCD, "--user=root:pw put b second");
+        pair.prints(ETCD, "--user=root:pw takeover status", "its log has the reason");
         pair.prints(
             ETCD,
-            &format!("takeover back --member {}", pair.0.name(GUEST)),
+            &format!("--user=root:pw takeover back --member {}", pair.0.name(GUEST)),
             "Step: remove",
         );
-        pair.must(ETCD, "put c third");
+        pair.must(ETCD, "--user=root:pw put c third");
     }
 }

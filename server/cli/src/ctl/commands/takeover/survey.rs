@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_border::report::{Question, Report};
 use holdfast_border::steps::{Condition, Program, Seen, Step, Survey};
-use holdfast_client::client::Failure;
+use holdfast_client::client::{DEADLINE, Failure};
 use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
 use holdfast_core::api::rejection::Rejection;
@@ -31,7 +31,7 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 /// The longest wait for the hash of a large store.
 const HASH_PATIENCE: Duration = Duration::from_secs(600);
 
-const TOKEN_RETRIES: usize = 5;
+const STATUS_RETRIES: usize = 5;
 
 const STATUS: Rpc<Question, Status> = Rpc::new(pb::STATUS.path);
 
@@ -278,6 +278,9 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
                     "a learner does not list the members: name a voter in --endpoints",
                 ));
             }
+            Err(failure) if failure.status.message() == DEADLINE => {
+                return Err(failure.exit(Exit::ERROR, |why| format!("{why}: no majority lists the members. `endpoint status` tells each member's trouble")));
+            }
             Err(failure) => return Err(failure.into()),
         }
     }
@@ -321,15 +324,14 @@ async fn statuses(client: &Client, members: impl Iterator<Item = &pb::Member>) -
 
 /// An etcd refuses a new token until it has applied the login. Another login would start that race again.
 async fn status(client: &Client) -> Result<Status, Failure> {
-    let mut retries = 0..TOKEN_RETRIES;
+    let (mut retries, client) = (0..STATUS_RETRIES, client.restarted());
+    let may_pass = |failure: &Failure| match failure.status.message() {
+        text if text == Rejection::Stopped.text() => false,
+        text => text == Rejection::InvalidAuthToken.text() || client.is_passing(failure),
+    };
     loop {
-        match client.restarted().ask(&STATUS, &Question { wants_report: true }).await {
-            Err(failure)
-                if failure.status.message() == Rejection::InvalidAuthToken.text()
-                    && retries.next().is_some() =>
-            {
-                sleep(PAUSE).await
-            }
+        match client.ask_once(&STATUS, &Question { wants_report: true }).await {
+            Err(failure) if may_pass(&failure) && retries.next().is_some() => sleep(PAUSE).await,
             answer => return answer,
         }
     }
