@@ -133,7 +133,10 @@ impl ClusterClient {
         if text.matches("clientURLs:").count() != count {
             return Err(format!("{}: members are missing: {text}", self.name));
         }
-        self.ask("Maintenance.Downgrade", "version:\"3.6\"").await?;
+        // Only a cluster that knows its version accepts the previous one as a target.
+        if self.ask("Maintenance.Downgrade", "version:\"3.6\"").await.is_err() {
+            self.ask("Maintenance.Downgrade", "version:\"3.5\"").await?;
+        }
         Ok(list)
     }
 

@@ -57,6 +57,20 @@ pub const RULES: &[Rule] = &[
         },
     },
     Rule {
+        name: "patch-release",
+        reason: "Status names the server's own release; each patch release of 3.7 counts as the recorded one",
+        apply: |asked, message| {
+            let version = message
+                .get_field_by_name("version")
+                .filter(|_| asked.method == "Maintenance.Status");
+            let patch =
+                version.and_then(|it| it.as_str()?.strip_prefix("3.7.")?.parse::<u16>().ok());
+            if patch.is_some() {
+                message.set_field_by_name("version", Value::String("3.7.1".into()));
+            }
+        },
+    },
+    Rule {
         name: "hash",
         reason: "Hash covers the layout of the files; any but 0 goes. HashKV is compared",
         apply: |asked, message| {
