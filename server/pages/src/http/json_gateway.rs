@@ -158,6 +158,8 @@ impl Gateway {
             Ok(()) => success(Body::talk(talk)),
             Err(status) => {
                 let mut response = refusal(&status);
+                // etcd sends this field only for unary calls.
+                response.headers_mut().remove(header::WWW_AUTHENTICATE);
                 *response.body_mut() = Body::whole(streaming_call::last_line(&status).into());
                 response
             }
