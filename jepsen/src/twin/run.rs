@@ -79,11 +79,20 @@ pub async fn compare(
     Ok(outcome)
 }
 
-/// Adds late lines after the earlier lines of the same call.
+/// Adds late lines to the earlier lines of the same call, as if all had come together.
 fn add_late(mut lines: Vec<String>, late: Vec<String>) -> Vec<String> {
     lines.extend(late);
     lines.sort_by(|one, other| call_of(one).cmp(call_of(other)));
-    lines
+    let calls = lines.chunk_by(|one, other| call_of(one) == call_of(other));
+    calls
+        .flat_map(|lines| {
+            let start = format!("{}: ", call_of(&lines[0]));
+            let bare = lines.iter().map(|line| line.replacen(&start, "", 1)).collect();
+            super::differences::rules::order(bare)
+                .into_iter()
+                .map(move |line| format!("{start}{line}"))
+        })
+        .collect()
 }
 
 fn call_of(line: &str) -> &str {

@@ -22,7 +22,8 @@ pub const LISTED: &[Listed] = &[
         row: "MemberUpdate with invalid URLs",
         fits: |step, _, ours| {
             let refused = "InvalidArgument \"etcdserver: given member URLs are invalid\"";
-            step.method() == Some("Cluster.MemberUpdate") && ours == [refused]
+            step.method() == Some("Cluster.MemberUpdate")
+                && matches!(ours, [line] if line.trim_end_matches(" 400 content-type=application/json") == refused)
         },
     },
     Listed {

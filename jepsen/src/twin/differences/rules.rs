@@ -198,8 +198,16 @@ pub fn status_text(text: &str) -> String {
 /// Names the values that servers choose and that later steps use.
 pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Names) {
     match method {
-        "Lease.LeaseGrant" if !request.contains("ID:") => {
-            names.bind_next("lease", &signed_at(answer, "ID").to_string());
+        "Lease.LeaseGrant" => {
+            // JSON has many ways to ask for no id, such as 0, null, or a misspelt field.
+            let id = signed_at(answer, "ID");
+            let is_random =
+                id > i64::from(u32::MAX) && !names.resolve(request).contains(&id.to_string());
+            let asked =
+                [",ID:", "{ID:"].iter().find_map(|key| number_behind(&format!("{{{request}"), key));
+            if !request.contains("ID:") || is_random && asked.unwrap_or(0) == 0 {
+                names.bind_next("lease", &id.to_string());
+            }
         }
         "Cluster.MemberAdd" => {
             let id = number_at(answer, "member.ID").to_string();
