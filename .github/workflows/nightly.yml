@@ -75,6 +75,26 @@ jobs:
 
   outside:
     runs-on: ubuntu-latest
+    timeout-minutes: 90
+    defaults:
+      run:
+        shell: bash -el {0}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/outside
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: outside
+          path: |
+            target/outside
+            target/twin
+            target/takeover/**/*.log
+            target/takeover/**/*.txt
+
+  dependent-projects:
+    runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
