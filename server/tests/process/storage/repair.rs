@@ -227,10 +227,16 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         for damage in [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted] {
             for (leads, stops) in [(true, true), (true, false), (false, true), (false, false)] {
                 let (case, began) = ((kind, damage, leads, stops), std::time::Instant::now());
-                let outcome = match damaged.survives(case).await {
-                    Some(true) => "repaired",
-                    Some(false) => "survived unnoticed",
-                    None => "skipped, because there is no such file",
+                // A full checkpoint leaves no file of changes. Each attempt writes more keys.
+                let mut attempts = 1..20;
+                let outcome = loop {
+                    match damaged.survives(case).await {
+                        Some(true) => break "repaired",
+                        Some(false) => break "survived unnoticed",
+                        None => {
+                            assert!(attempts.next().is_some(), "{case:?}: there is no such file")
+                        }
+                    }
                 };
                 println!("{case:?}: {outcome}, {:?}", began.elapsed());
             }
