@@ -1,5 +1,5 @@
-//! The control of the take-over: the same load and the same faults with two newcomers, first an etcd and
-//! then Holdfast. `jepsen/README.md` is its manual.
+//! A control experiment for the take-over. A new member joins three etcds under load and faults. It is an
+//! etcd in the first run, and Holdfast in the second. `jepsen/README.md` is its manual.
 //!
 //! Law: in no phase do the clients of the etcds wait longer, or fail more often, beside Holdfast than
 //! beside the etcd, beyond noise. No alarm is raised, and Holdfast finds no difference.

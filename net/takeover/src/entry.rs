@@ -174,7 +174,7 @@ fn operation(
                         Identity { user: header.user.clone(), auth_revision: header.auth_revision };
                     return Ok((who, Op::Takeover(TakeoverOp::UnreadableName)));
                 }
-                // No user and no role of this state has such a name, so etcd refuses the request.
+                // All existing users and roles have UTF-8 names. So etcd finds none, and changes nothing.
                 _ => Op::Takeover(TakeoverOp::Nothing),
             },
         },

@@ -4,8 +4,8 @@
 //! Its acknowledgements do not show what it has applied. So the host asks the etcds, and reports their
 //! answers as `Input::EtcdsCaughtUp`.
 //!
-//! Law: at most [`WINDOW`] revocations follow each report. Each election timeout without a report counts
-//! as one, so that leases also end beside an etcd that hangs.
+//! Law: at most [`WINDOW`] revocations follow each report. If no report arrives within an election
+//! timeout, the leader goes on without it. So leases still expire while an etcd hangs.
 //!
 //! Worked example: 40 leases end together. The leader proposes 16, 16 and 8 revocations, and waits for a
 //! report in between.
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// A leader of etcd has as many revocations under way.
+/// etcd's own limit for concurrent revocations.
 const WINDOW: usize = 16;
 
 #[derive(Debug, Default)]

@@ -1,12 +1,12 @@
-//! Keeps a member in consensus after an entry of etcd that it cannot apply.
+//! Lets a member go on voting and replicating when it cannot apply an entry of etcd's log.
 //!
 //! The member *stalls*: its state stays before that entry, until a snapshot replaces the state.
 //!
 //! Laws:
 //!  1. A stalled member goes on storing and acknowledging entries, because the etcds may need it for
-//!     their majority. Raft counts the committed entries as applied, so that they leave the memory.
-//!  2. A member that has passed over a change of the voters never leads, because it would count the
-//!     wrong ones.
+//!     their majority. It reports committed entries to Raft as applied, so that the log cache can evict them.
+//!  2. A member that has left a change of the voters unapplied never leads, because it would count
+//!     majorities among the old voters.
 //!
 //! Price: no checkpoint shortens the log of a stalled member, and a start reads that whole log.
 //!

@@ -3,7 +3,7 @@
 //! Laws:
 //!  1. The hashes of all members of Holdfast together take at most 2 % of an etcd's time. A call that
 //!     fails counts, too.
-//!  2. A start forgets the earlier calls. So it begins with a rest that grows with the store.
+//!  2. A restarted member does not know when it last asked. So it waits first, longer for a larger store.
 //!
 //! Worked example: a hash takes 100 ms, and two members run Holdfast. This member asks that etcd again
 //! 10 s later at the earliest.
@@ -24,10 +24,10 @@ use crate::client::{success, within};
 /// The longest wait for a hash. etcd reads its whole database for one.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// The time that law 2 assumes for the hash of [`SMALL_BYTES`].
+/// An estimate of the time that etcd needs to hash a store of [`SMALL_BYTES`].
 const ASSUMED: Duration = Duration::from_millis(200);
 
-/// Law 2. A large store gets no fresh hash.
+/// The wait after a start (law 2). A large store needs none, because etcd is not asked to hash it anew.
 pub(super) fn first_rest(stored_bytes: u64) -> Duration {
     let share =
         if stored_bytes <= SMALL_BYTES { stored_bytes as f64 / SMALL_BYTES as f64 } else { 0.0 };
