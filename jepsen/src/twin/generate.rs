@@ -15,7 +15,7 @@ use holdfast_core::support::rng::Rng;
 use super::client::schema::Schema;
 use super::differences::rules::number_behind as field;
 use super::script::Setting;
-use super::script::step::Step;
+use super::script::step::{Act, Step};
 
 mod auth;
 mod cluster;
@@ -176,7 +176,24 @@ impl Generator {
         self.users.learn(step, lines);
         self.contest.learn(step, lines);
         lease::learn(&mut self.draw, step, lines);
+        if let Some(next) = lines.first().and_then(|answer| follow_up(step, answer)) {
+            self.queue.push_front(next);
+        }
     }
+}
+
+/// The step that must come next, so that no later answer depends on the time.
+fn follow_up(step: &Step, answer: &str) -> Option<Step> {
+    // Both servers derive the id of a new member from its URLs and the current second. They refuse an
+    // id that was used before. Each side waits in turn, so more than a second passes.
+    if answer.contains(",member{") {
+        return Some(Act::Wait(510).into());
+    }
+    // Changed JSON can ask for a lease that would expire while the script runs.
+    let is_grant = matches!(&step.act, Act::Post { path, .. } if path.ends_with("/lease/grant"));
+    let (id, ttl) = answer.split_once(",ID:")?.1.split_once(",TTL:")?;
+    let is_short = ttl.parse().is_ok_and(|seconds: i64| seconds < 100);
+    (is_grant && is_short).then(|| Step::call("Lease.LeaseRevoke", format!("ID:{id}")))
 }
 
 /// Makes the random choices for requests.

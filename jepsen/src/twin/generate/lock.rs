@@ -29,9 +29,14 @@ impl Contest {
         match draw.below(100) {
             0..26 => self.blocking(draw),
             26..40 => vec![Step::call("Lock.Unlock", unlock(draw)), Act::Gather.into()],
-            40..50 => {
-                vec![Step::call("Election.Proclaim", self.proclaim(draw)), Act::Gather.into()]
-            }
+            // A Proclaim for the key el/zz writes it with a new lease of 60 seconds. The key is deleted,
+            // because its expiry would come at another step on each side.
+            40..50 => vec![
+                Step::call("Election.Proclaim", self.proclaim(draw)),
+                Act::Gather.into(),
+                Step::call("KV.DeleteRange", "key:\"el/zz\",prev_kv:true"),
+                Act::Gather.into(),
+            ],
             50..66 => vec![Step::call("Election.Resign", self.leader(draw)), Act::Gather.into()],
             66..76 => vec![Step::call("Election.Leader", format!("name:\"{}\"", name(draw)))],
             76..84 => vec![
