@@ -4,6 +4,8 @@
 pub mod address;
 #[doc(hidden)]
 pub mod dial;
+#[doc(hidden)]
+pub mod on_demand;
 pub mod socket;
 #[doc(hidden)]
 pub mod thread;

@@ -36,6 +36,12 @@ impl OwnedThread {
         Ok(OwnedThread { handle: Some(handle), done: Mutex::new(done) })
     }
 
+    /// Waits for the thread without a limit.
+    pub fn join(mut self) {
+        // The panic hook has already reported a panic of the thread.
+        drop(self.handle.take().map(JoinHandle::join));
+    }
+
     /// Whether the work is done, so that a drop does not wait for it.
     pub fn is_finished(&self) -> bool {
         self.handle.as_ref().is_none_or(JoinHandle::is_finished)

@@ -130,13 +130,23 @@ async fn with_every_thread(driver: &str, end: &str) -> Outcome {
         "--experimental-edge-threads=2",
         "--heartbeat-interval=10",
         "--peer-auto-tls",
+        "--bcrypt-cost=4",
     ]);
     let member = Member::start(config.data_dir(folder.path().join("data"))).await?;
     let client = member.client();
     for key in 0..16 {
         client.put([key + 1], vec![key; 1 << 20]).await?;
     }
+    // Edges start with their first connections, and the vault and the reader with their first work.
+    let mut channels = Vec::new();
+    for name in ["a", "b", "c"].map(String::from) {
+        let channel = channel(&member.client_urls()[0]).await;
+        let user = pb::AuthUserAddRequest { name, password: "word".into(), ..Default::default() };
+        pb::AuthClient::new(channel.clone()).user_add(user).await.expect("it is added");
+        channels.push(channel);
+    }
     let mut maintenance = pb::MaintenanceClient::new(channel(&member.client_urls()[0]).await);
+    maintenance.hash(pb::HashRequest {}).await.expect("it is computed");
     let mut snapshot = maintenance.snapshot(pb::SnapshotRequest {}).await.expect("it begins");
     snapshot.get_mut().message().await.expect("the first piece");
     let running = thread_names();
@@ -146,7 +156,7 @@ async fn with_every_thread(driver: &str, end: &str) -> Outcome {
     match end {
         "stop" => {
             // An orderly stop would wait for a client that does not read.
-            drop((snapshot, maintenance));
+            drop((snapshot, maintenance, channels));
             member.stop().await?;
         }
         "kill" => member.kill().await?,

@@ -15,7 +15,7 @@
 mod backlog;
 
 use std::collections::BTreeSet;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -23,7 +23,9 @@ use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use holdfast_core::api::auth::Secret;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_net::runtime::thread::OwnedThread;
+use holdfast_net::runtime::on_demand::OnDemandThread;
+use holdfast_storage::seccomp::lower_priority;
+use tracing::warn;
 
 use super::jwt::{Claims, Signer};
 use backlog::Backlog;
@@ -111,38 +113,35 @@ pub fn hash(password: &Secret, cost: u32, salt: [u8; 16]) -> Secret {
 /// Does the submitted work in one thread.
 pub struct ThreadVault {
     random: SystemRandom,
-    orders: Sender<(u64, Work)>,
     /// The numbers of work that was forgotten before its result was taken.
     forgotten: Arc<Mutex<BTreeSet<u64>>>,
     done: Receiver<(u64, Done)>,
-    /// The last field, because the thread ends only when the channels are closed.
-    _thread: OwnedThread,
+    /// The last field, because the thread gives up its backlog when `done` is dropped.
+    thread: OnDemandThread<(u64, Work)>,
 }
 
 impl ThreadVault {
-    /// Starts the thread. It calls `wake` after each piece of work, and ends when the vault is
-    /// dropped.
+    /// The thread runs while it has work, and calls `wake` after each piece.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    /// None. If the system gives no thread later, the edge's thread does the work.
     pub fn start(wake: impl Fn() + Send + 'static) -> std::io::Result<ThreadVault> {
-        let (orders, taken) = channel::<(u64, Work)>();
         let (finished, done) = channel();
         let forgotten = Arc::<Mutex<BTreeSet<u64>>>::default();
         let unwanted = forgotten.clone();
-        let thread = OwnedThread::spawn("holdfast-vault", move || {
-            // Requests take precedence over hashes.
-            holdfast_storage::seccomp::lower_priority(PRIORITY);
+        let work = move |first, orders: &_| {
             let mut backlog = Backlog::default();
+            backlog.add(first);
             let is_wanted = |number: &u64| !lock(&unwanted).remove(number);
-            while let Some(results) = backlog.work(&taken, is_wanted) {
+            while let Some(results) = backlog.work(orders, is_wanted) {
                 if results.into_iter().any(|result| finished.send(result).is_err()) {
                     return;
                 }
                 wake();
             }
-        })?;
-        Ok(ThreadVault { random: SystemRandom::new(), orders, forgotten, done, _thread: thread })
+        };
+        let thread = OnDemandThread::new("holdfast-vault", || lower_priority(PRIORITY), work);
+        Ok(ThreadVault { random: SystemRandom::new(), forgotten, done, thread })
     }
 }
 
@@ -164,7 +163,9 @@ impl Vault for ThreadVault {
     }
 
     fn submit(&mut self, _: Instant, number: u64, work: Work) {
-        self.orders.send((number, work)).expect("the thread lives as long as its vault");
+        if let Err(error) = self.thread.send((number, work)) {
+            warn!(%error, "no thread starts for passwords, so they delay other work: raise this process's limit of threads");
+        }
     }
 
     fn forget(&mut self, number: u64) {

@@ -1,6 +1,6 @@
 //! The helpers that work beside an edge: the vault for passwords and the readers for long reads.
 //!
-//! Worked example: `HelperThreads::start(|| bell.ring())` starts their threads, which ring when a
+//! Worked example: `HelperThreads::start(|| bell.ring())` prepares their threads, which ring when a
 //! result is ready. The edge's thread turns them into [`Helpers`].
 
 use std::io;
@@ -41,10 +41,10 @@ pub struct HelperThreads {
 }
 
 impl HelperThreads {
-    /// Starts the helper threads of an edge, which they wake by `wake`.
+    /// Prepares the helper threads of an edge, which they wake by `wake`. Each starts when it gets work.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// None. If the system gives no thread later, the edge's thread does the work.
     pub fn start(wake: impl Fn() + Clone + Send + Sync + 'static) -> io::Result<HelperThreads> {
         let vault = ThreadVault::start(wake.clone())?;
         let readers = ThreadReaders::start(wake.clone())?;

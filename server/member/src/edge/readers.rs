@@ -25,8 +25,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
 use holdfast_core::api::query::AnswerBody;
@@ -37,6 +36,9 @@ use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::HistoryLoad;
 use holdfast_net::call::StreamId;
+use holdfast_net::runtime::on_demand::OnDemandThread;
+use holdfast_storage::seccomp::lower_priority;
+use tracing::warn;
 
 use super::maintenance::hashes::HashSlice;
 use super::pace::{Pace, Rest};
@@ -174,56 +176,36 @@ const BULK_PRIORITY: i32 = 10;
 
 /// The two threads for the long reads of an edge.
 pub struct ThreadReaders {
-    reads: Lane,
-    bulk: Lane,
+    reads: OnDemandThread<Box<Reading>>,
+    bulk: OnDemandThread<Box<Reading>>,
     pace: Pace,
     back: Receiver<Box<Reading>>,
 }
-
-/// A thread that reads, and the channel that gives it work.
-struct Lane(Option<(Sender<Box<Reading>>, JoinHandle<()>)>);
 
 /// Returns a read to the edge. The result is false if the edge is gone.
 type Give = Arc<dyn Fn(Box<Reading>) -> bool + Send + Sync>;
 
 impl ThreadReaders {
-    /// Starts the threads. They call `wake` after each read that returns, and end when this value
-    /// is dropped.
+    /// The threads run while they have reads, and call `wake` after each read that returns.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// None. If the system gives no thread later, the edge's thread does the reads.
     pub fn start(wake: impl Fn() + Send + Sync + 'static) -> std::io::Result<ThreadReaders> {
         let (give, back) = channel();
         let give: Give = Arc::new(move |reading| give.send(reading).map(|()| wake()).is_ok());
         let (pace, give_bulk) = (Pace::default(), give.clone());
         let rest = pace.rest.clone();
-        let reads =
-            Lane::start("holdfast-reader", PRIORITY, move |orders| take_turns(orders, &give))?;
-        let bulk = Lane::start("holdfast-bulk", BULK_PRIORITY, move |orders| {
-            one_by_one(orders, &give_bulk, &rest)
-        })?;
+        let read = move |first, orders: &_| _ = take_turns(first, orders, &give);
+        let reads = OnDemandThread::new("holdfast-reader", || lower_priority(PRIORITY), read);
+        let read = move |reading, _: &_| read_and_rest(reading, &give_bulk, &rest);
+        let bulk = OnDemandThread::new("holdfast-bulk", || lower_priority(BULK_PRIORITY), read);
         Ok(ThreadReaders { reads, bulk, pace, back })
     }
 }
 
-impl Lane {
-    fn start(
-        name: &str,
-        priority: i32,
-        work: impl FnOnce(&Receiver<Box<Reading>>) -> Option<()> + Send + 'static,
-    ) -> std::io::Result<Lane> {
-        let (orders, taken) = channel();
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            holdfast_storage::seccomp::lower_priority(priority);
-            work(&taken);
-        })?;
-        Ok(Lane(Some((orders, thread))))
-    }
-}
-
-/// The loop of law 2. It ends when the sender is dropped.
-fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
-    let (mut new, mut old, mut pieces) = (VecDeque::new(), VecDeque::new(), 0);
+/// The loop of law 2. It ends when no read is left, or when the edge is gone.
+fn take_turns(first: Box<Reading>, orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
+    let (mut new, mut old, mut pieces) = (VecDeque::from([first]), VecDeque::new(), 0);
     let step = |mut reading: Box<Reading>, going: &mut VecDeque<Box<Reading>>| {
         match reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {
             true => going.push_back(reading),
@@ -232,9 +214,6 @@ fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
         Some(())
     };
     loop {
-        if old.is_empty() {
-            new.push_back(orders.recv().ok()?);
-        }
         loop {
             match orders.try_recv() {
                 Ok(reading) => new.push_back(reading),
@@ -248,7 +227,7 @@ fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
             }
         }
         old.append(&mut new);
-        let Some(reading) = old.pop_front() else { continue };
+        let reading = old.pop_front()?;
         let waiting = old.len();
         step(reading, &mut old)?;
         let continues = old.len() > waiting;
@@ -259,25 +238,22 @@ fn take_turns(orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
     }
 }
 
-/// The loop of law 4. It ends when the sender is dropped.
-fn one_by_one(orders: &Receiver<Box<Reading>>, give: &Give, rest: &Rest) -> Option<()> {
-    orders.iter().try_for_each(|mut reading| {
-        let began = std::time::Instant::now();
-        while reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {}
-        let took = began.elapsed();
-        give(reading).then(|| std::thread::sleep(rest.after(took)))
-    })
+/// Does one read of law 4.
+fn read_and_rest(mut reading: Box<Reading>, give: &Give, rest: &Rest) {
+    let began = std::time::Instant::now();
+    while reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {}
+    let took = began.elapsed();
+    if give(reading) {
+        std::thread::sleep(rest.after(took));
+    }
 }
 
-impl Drop for Lane {
-    /// Waits for the thread, because a read may hold files of a member that is about to be
+impl Drop for ThreadReaders {
+    /// Waits for the threads, because a read may hold files of a member that is about to be
     /// reopened.
     fn drop(&mut self) {
-        if let Some((orders, thread)) = self.0.take() {
-            drop(orders);
-            // The panic hook has already reported a panic of the thread.
-            drop(thread.join());
-        }
+        self.reads.finish();
+        self.bulk.finish();
     }
 }
 
@@ -286,9 +262,10 @@ impl Readers for ThreadReaders {
         if reading.is_bulk {
             self.pace.observe(now);
         }
-        let lane = if reading.is_bulk { &self.bulk } else { &self.reads };
-        let (orders, _) = lane.0.as_ref().expect("it is taken when this is dropped");
-        orders.send(reading).expect("the thread lives as long as this");
+        let thread = if reading.is_bulk { &mut self.bulk } else { &mut self.reads };
+        if let Err(error) = thread.send(reading) {
+            warn!(%error, "no thread starts for long reads, so they delay other work: raise this process's limit of threads");
+        }
     }
 
     fn reap(&mut self, _: Instant, back: &mut Vec<Box<Reading>>) {

@@ -46,17 +46,13 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Does the next piece of work that is still wanted, and returns its results. Waits if there is
-    /// none. `None` when the sender is gone.
+    /// Does the next piece of work that is still wanted, and returns its results. `None` if there is none.
     pub fn work(
         &mut self,
         orders: &Receiver<(u64, Work)>,
         is_wanted: impl Fn(&u64) -> bool,
     ) -> Option<Vec<(u64, Done)>> {
         loop {
-            if self.queue.is_empty() {
-                self.add(orders.recv().ok()?);
-            }
             orders.try_iter().for_each(|order| self.add(order));
             let (key, work) = self.queue.pop()?;
             let mut numbers = self.numbers.remove(&key)?;
@@ -73,7 +69,7 @@ impl Backlog {
         }
     }
 
-    fn add(&mut self, (number, work): (u64, Work)) {
+    pub fn add(&mut self, (number, work): (u64, Work)) {
         let (user, key, cost) = match &work {
             Work::Sign { .. } => (User::Signatures, Key::Own(number), SIGNATURE_COST),
             Work::Hash { .. } => (User::NewPasswords, Key::Own(number), HASH_COST),
