@@ -1,7 +1,7 @@
 //! Runs the threads of a process's further edges, and distributes the connections over them.
 //!
 //! The driver's thread accepts clients. It hands each HTTP/2 connection to the edge with the fewest
-//! connections, with the bytes read so far.
+//! connections, with the bytes read so far. An edge's thread starts with its first connection, and stays.
 //!
 //! Leaves out what a thread does ([`holdfast_member::further_edge`]).
 //!
@@ -9,6 +9,7 @@
 //! ends the threads and waits for them; (3) the queue to a thread is bounded. If it is full, the
 //! thread that has accepted a connection also serves it.
 
+use std::cell::{Cell, OnceCell};
 use std::num::NonZero;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -17,7 +18,8 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use holdfast_core::store::Fault;
 use holdfast_member::edge::HelperThreads;
-use holdfast_member::further_edge::{Counted, EdgeMailboxes, EdgeSeed, FurtherEdge};
+use holdfast_member::further_edge::{Counted, DormantEdge, EdgeMailboxes, EdgeSeed, FurtherEdge};
+use holdfast_member::member::Member;
 use holdfast_member::reception::{Accepted, Spread};
 use holdfast_member::router::least_loaded;
 use holdfast_member::services::ServiceCounts;
@@ -30,7 +32,7 @@ use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_pages::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::LocalSet;
-use tracing::info;
+use tracing::{info, warn};
 
 /// Maximum number of threads that are started without the flag. One driver cannot keep more of them
 /// busy.
@@ -63,9 +65,15 @@ enum Order {
 }
 
 struct Thread {
-    orders: Option<mpsc::Sender<Order>>,
     mailboxes: Arc<EdgeMailboxes>,
-    handle: Option<JoinHandle<()>>,
+    /// `None` if the thread has started with the member.
+    dormant: Option<DormantEdge>,
+    running: OnceCell<Running>,
+}
+
+struct Running {
+    orders: mpsc::Sender<Order>,
+    handle: JoinHandle<()>,
 }
 
 /// The fault that ends the process, and its notification.
@@ -78,6 +86,8 @@ struct Failure {
 pub struct EdgeThreads {
     threads: Vec<Thread>,
     failure: Arc<Failure>,
+    runtime: TokioRuntime,
+    has_warned: Cell<bool>,
 }
 
 impl EdgeThreads {
@@ -86,33 +96,78 @@ impl EdgeThreads {
     /// # Errors
     /// The system gives no thread.
     pub fn start(seeds: Vec<EdgeSeed>, runtime: TokioRuntime) -> Result<EdgeThreads, Fault> {
-        info!(
-            threads = seeds.len(),
-            cores = cores(),
-            "edge threads beside the one that is the driver's too"
-        );
-        let mut all = EdgeThreads { threads: Vec::new(), failure: Arc::default() };
+        let mut all = EdgeThreads::new(seeds.len(), runtime);
         for seed in seeds {
-            let thread = all.thread(seed, runtime);
-            all.threads.push(thread.map_err(|error| {
+            let mailboxes = seed.mailboxes.clone();
+            let running = all.spawn(seed.number, &mailboxes, || seed).map_err(|error| {
                 Fault::new("starting a thread that serves clients", "the process", error)
-            })?);
+            })?;
+            all.threads.push(Thread { mailboxes, dormant: None, running: running.into() });
         }
         Ok(all)
     }
 
-    fn thread(&self, seed: EdgeSeed, runtime: TokioRuntime) -> std::io::Result<Thread> {
+    /// Takes the further edges of a member. Each starts with its first connection.
+    pub(crate) fn on_demand(member: &Member<TokioRuntime>) -> EdgeThreads {
+        let seeds = member.take_further();
+        let mut all = EdgeThreads::new(seeds.len(), member.runtime);
+        all.threads.extend(seeds.into_iter().map(|seed| Thread {
+            mailboxes: seed.mailboxes.clone(),
+            dormant: Some(DormantEdge::new(seed, member.sessions.clone())),
+            running: OnceCell::new(),
+        }));
+        all
+    }
+
+    fn new(threads: usize, runtime: TokioRuntime) -> EdgeThreads {
+        info!(threads, cores = cores(), "edge threads beside the one that is the driver's too");
+        let (threads, failure, has_warned) = Default::default();
+        EdgeThreads { threads, failure, runtime, has_warned }
+    }
+
+    /// The thread for a new connection. `None` stands for the first edge, which has `own` connections.
+    fn choose(&self, own: usize) -> Option<(&Thread, &Running)> {
+        let least_loaded_of = |threads: &[Thread]| {
+            let counts = threads.iter().map(|thread| thread.mailboxes.connections());
+            let place = least_loaded(std::iter::once(own).chain(counts)).checked_sub(1)?;
+            Some((&self.threads[place], self.running(&self.threads[place])?))
+        };
+        // Threads start in their order. If the next one cannot start, the others share its work.
+        let started = self.threads.partition_point(|thread| thread.running.get().is_some());
+        least_loaded_of(&self.threads).or_else(|| least_loaded_of(&self.threads[..started]))
+    }
+
+    /// Starts a thread unless it runs. `None` if the system refuses.
+    fn running<'a>(&self, thread: &'a Thread) -> Option<&'a Running> {
+        if let (None, Some(edge)) = (thread.running.get(), &thread.dormant) {
+            match self.spawn(edge.number, &edge.mailboxes, || edge.wake()) {
+                Ok(running) => return Some(thread.running.get_or_init(|| running)),
+                Err(_) if self.has_warned.replace(true) => {}
+                Err(error) => warn!(
+                    %error,
+                    "cannot start another thread for clients: raise this process's limits of \
+                     threads and open files, or lower --experimental-edge-threads"
+                ),
+            }
+        }
+        thread.running.get()
+    }
+
+    /// Calls `seed` only when nothing can fail any more.
+    fn spawn(
+        &self,
+        number: usize,
+        mailboxes: &Arc<EdgeMailboxes>,
+        seed: impl FnOnce() -> EdgeSeed,
+    ) -> std::io::Result<Running> {
         let (orders, taken) = mpsc::channel(ORDERS_MAX);
-        let (mailboxes, bell) = (seed.mailboxes.clone(), seed.mailboxes.clone());
+        let (runtime, bell) = (self.runtime, mailboxes.clone());
         let helpers = HelperThreads::start(move || bell.ring())?;
-        let tokio = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            // As on the driver's thread.
-            .event_interval(31)
-            .build()?;
-        let guard = PanicGuard { failure: self.failure.clone(), edge: seed.number };
-        let thread = std::thread::Builder::new().name(format!("holdfast-edge{}", seed.number));
+        let guard = PanicGuard { failure: self.failure.clone(), edge: number };
+        let (start, started) = oneshot::channel();
+        let thread = std::thread::Builder::new().name(format!("holdfast-edge{number}"));
         let handle = thread.spawn(move || {
+            let Ok((tokio, seed)) = started.blocking_recv() else { return };
             let _guard = guard;
             LocalSet::new().block_on(&tokio, async move {
                 let edge = FurtherEdge::new(seed, runtime, helpers.into());
@@ -123,7 +178,14 @@ impl EdgeThreads {
                 }
             });
         })?;
-        Ok(Thread { orders: Some(orders), mailboxes, handle: Some(handle) })
+        // The event loop is made after the thread, because tokio panics if a task drops one.
+        let tokio = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            // As on the driver's thread.
+            .event_interval(31)
+            .build()?;
+        assert!(start.send((tokio, seed())).is_ok(), "the thread waits for its edge");
+        Ok(Running { orders, handle })
     }
 
     pub fn stop(&self) {
@@ -152,7 +214,8 @@ impl EdgeThreads {
     /// The answers of the threads that answer in time.
     async fn ask<T>(&self, order: fn(oneshot::Sender<T>) -> Order) -> Vec<T> {
         let mut answers = Vec::new();
-        for orders in self.threads.iter().filter_map(|thread| thread.orders.as_ref()) {
+        for Running { orders, .. } in self.threads.iter().filter_map(|thread| thread.running.get())
+        {
             let (sender, receiver) = oneshot::channel();
             if orders.try_send(order(sender)).is_ok()
                 && let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, receiver).await
@@ -193,17 +256,12 @@ impl EdgeReports for EdgeThreads {
 
 impl Spread<Socket> for EdgeThreads {
     fn give(&self, own: usize, accepted: Accepted<Socket>) -> Option<Accepted<Socket>> {
-        let counts = self.threads.iter().map(|thread| thread.mailboxes.connections());
-        let edge = least_loaded(std::iter::once(own).chain(counts));
-        let thread = match edge {
-            0 => return Some(accepted),
-            _ => &self.threads[edge - 1],
-        };
+        let Some((thread, running)) = self.choose(own) else { return Some(accepted) };
         // A socket that cannot be moved to another thread is broken, and is closed.
         let Accepted { io, tls, first, place } = accepted;
         let accepted = Accepted { io: io.detach().ok()?, tls, first, place };
         let order = Order::Serve(accepted, Counted::new(&thread.mailboxes));
-        match thread.orders.as_ref()?.try_send(order) {
+        match running.orders.try_send(order) {
             Ok(()) => None,
             Err(refused) => match refused.into_inner() {
                 Order::Serve(Accepted { io, tls, first, place }, _) => {
@@ -217,14 +275,11 @@ impl Spread<Socket> for EdgeThreads {
 
 impl Drop for EdgeThreads {
     fn drop(&mut self) {
-        for thread in &mut self.threads {
-            thread.orders = None;
-        }
-        for thread in &mut self.threads {
-            if let Some(handle) = thread.handle.take() {
-                // A panic of the thread was reported before.
-                drop(handle.join());
-            }
+        // All queues are closed first, so that the threads end at the same time.
+        let running = self.threads.iter_mut().filter_map(|thread| thread.running.take());
+        for handle in running.map(|running| running.handle).collect::<Vec<_>>() {
+            // A panic of the thread was reported before.
+            drop(handle.join());
         }
     }
 }
@@ -283,14 +338,13 @@ mod tests {
 
     #[test]
     fn a_thread_that_panics_is_told_of() {
-        let failure = Arc::new(Failure::default());
-        let guard = PanicGuard { failure: failure.clone(), edge: 3 };
+        let all = EdgeThreads::new(0, TokioRuntime::new());
+        let guard = PanicGuard { failure: all.failure.clone(), edge: 3 };
         let thread = std::thread::spawn(move || {
             let _guard = guard;
             std::panic::resume_unwind(Box::new("planted"));
         });
         assert!(thread.join().is_err());
-        let all = EdgeThreads { threads: Vec::new(), failure };
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         assert_eq!(runtime.block_on(all.failed()).place, "edge thread 3");
     }

@@ -65,7 +65,7 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op};
 use holdfast_core::api::response::Response;
 use holdfast_core::api::status::Status;
-use holdfast_core::id::RequestId;
+use holdfast_core::id::{RequestId, Revision};
 use holdfast_core::machine::guard::Act;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node::fact::Fact;
@@ -79,7 +79,7 @@ use crate::auth::Credential;
 use crate::driver::{DriverInput, Publication};
 use crate::telemetry::delays::Delays;
 use crate::telemetry::load::ConsensusTimes;
-use access::Access;
+use access::{Access, Tokens};
 pub use calls::IndexCounts;
 #[doc(hidden)]
 pub use calls::WriteMemory;
@@ -113,6 +113,14 @@ pub struct Arrival {
     pub message_bytes: usize,
 }
 
+/// What an edge has learned from earlier turns, and cannot read from a snapshot.
+pub(crate) struct EdgePast {
+    status: Status,
+    compacted: Revision,
+    /// With their times of expiry, so that a new edge revives no token.
+    tokens: Tokens,
+}
+
 /// Serves the calls and watches of one thread from the states that the driver publishes.
 pub struct Edge {
     config: EdgeConfig,
@@ -138,6 +146,18 @@ impl Edge {
             wake,
             config,
         }
+    }
+
+    pub(crate) fn past(&self) -> EdgePast {
+        let tokens = self.access.tokens.clone();
+        EdgePast { status: self.status(), compacted: self.state.compacted(), tokens }
+    }
+
+    /// Gives a new edge the past of the edge whose snapshot it has begun with.
+    pub(crate) fn adopt(&mut self, now: Instant, past: EdgePast) {
+        self.tick(now);
+        self.access.tokens = past.tokens;
+        self.turned(past.status, &[Fact::CompactionFinished { revision: past.compacted }]);
     }
 
     /// Requests for the driver are added to `inbox`. Linearizable reads are gathered until

@@ -15,6 +15,8 @@
 //!     older state than another client of this member has seen (law 2 of the router).
 //!  3. The mailbox to the driver holds at most as many requests as may be pending, and one batch.
 //!     Further requests wait in the edge, and then new ones are refused.
+//!  4. A [`DormantEdge`] gets no results and holds no state. It begins between two turns of the driver,
+//!     with the first edge's state, and gets the results of all later turns.
 //!
 //! Worked example: 16 puts arrive on two connections. The edge's task runs once, adds 16 requests
 //! to the mailbox and wakes the driver. One turn of the driver takes all of them. The answers come
@@ -38,7 +40,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::config::{MemberConfig, edge_config, services_config, streams};
 use crate::driver::DriverInput;
-use crate::edge::{Edge, EdgeConfig, Helpers, WriteMemory};
+use crate::edge::{Edge, EdgeConfig, EdgePast, Helpers, WriteMemory};
 use crate::reception;
 use crate::reception::{Accepted, PageRelay};
 use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
@@ -59,6 +61,8 @@ pub struct EdgeMailboxes {
     driver: Arc<Notify>,
     connections: AtomicUsize,
     stopping: AtomicBool,
+    /// Only the driver's thread uses this flag.
+    is_dormant: AtomicBool,
     tallies: Arc<CallStatistics>,
 }
 
@@ -73,6 +77,7 @@ impl EdgeMailboxes {
             driver,
             connections: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
+            is_dormant: AtomicBool::new(false),
             tallies: Arc::default(),
         }
     }
@@ -131,6 +136,10 @@ impl MailboxAccess for Arc<EdgeMailboxes> {
             self.ring();
         }
     }
+
+    fn is_dormant(&self) -> bool {
+        self.is_dormant.load(Ordering::Relaxed)
+    }
 }
 
 /// Counts a connection for its edge until it is dropped.
@@ -155,9 +164,16 @@ pub struct EdgeSeed {
     /// The edge's number, from 1 on.
     pub number: usize,
     pub mailboxes: Arc<EdgeMailboxes>,
+    settings: EdgeSettings,
+    snapshot: Snapshot,
+    /// `None` if `snapshot` is from before the member's first turn.
+    past: Option<EdgePast>,
+}
+
+#[derive(Clone)]
+struct EdgeSettings {
     config: MemberConfig,
     edge: EdgeConfig,
-    snapshot: Snapshot,
     pages: UnboundedSender<PageRequest>,
     reports: Reports,
 }
@@ -174,13 +190,48 @@ impl EdgeSeed {
         let seed = |number, edge| EdgeSeed {
             number,
             mailboxes: Arc::new(EdgeMailboxes::new(&edge, driver.clone())),
-            config: config.clone(),
-            edge,
+            settings: EdgeSettings {
+                config: config.clone(),
+                edge,
+                pages: pages.sender.clone(),
+                reports: reports.clone(),
+            },
             snapshot: snapshot.clone(),
-            pages: pages.sender.clone(),
-            reports: reports.clone(),
+            past: None,
         };
         (1..=config.further_edges).map(|it| seed(it, edge_config(config, it, writes))).collect()
+    }
+}
+
+/// A further edge that has not started, because no connection has needed it (law 4).
+#[doc(hidden)]
+pub struct DormantEdge {
+    pub number: usize,
+    pub mailboxes: Arc<EdgeMailboxes>,
+    settings: EdgeSettings,
+    first: Rc<RefCell<EdgeServices>>,
+}
+
+impl DormantEdge {
+    /// `first` has the edge on the driver's thread.
+    pub fn new(seed: EdgeSeed, first: Rc<RefCell<EdgeServices>>) -> DormantEdge {
+        let EdgeSeed { number, mailboxes, settings, .. } = seed;
+        mailboxes.is_dormant.store(true, Ordering::Relaxed);
+        mailboxes.results.take(&mut MailboxContent::default());
+        DormantEdge { number, mailboxes, settings, first }
+    }
+
+    /// The caller must run the edge of this seed.
+    pub fn wake(&self) -> EdgeSeed {
+        assert!(self.mailboxes.is_dormant.swap(false, Ordering::Relaxed), "an edge starts once");
+        let first = self.first.borrow();
+        EdgeSeed {
+            number: self.number,
+            mailboxes: self.mailboxes.clone(),
+            settings: self.settings.clone(),
+            snapshot: first.view().snapshot().clone(),
+            past: Some(first.view().past()),
+        }
     }
 }
 
@@ -204,10 +255,14 @@ pub use FurtherEdge as EdgeWorker;
 impl<R: Runtime> FurtherEdge<R> {
     /// The edge of `seed`. `runtime` belongs to the edge's thread, and has the member's clock.
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<FurtherEdge<R>> {
-        let EdgeSeed { number, mailboxes, config, edge, snapshot, pages, reports } = seed;
+        let EdgeSeed { number, mailboxes, settings, snapshot, past } = seed;
+        let EdgeSettings { config, edge, pages, reports } = settings;
         let thread = u8::try_from(number).expect("the configuration bounds the edges");
         let streams = Rc::new(streams(&config, thread).counting(mailboxes.tallies.clone()));
-        let edge = Edge::new(edge, snapshot, helpers);
+        let mut edge = Edge::new(edge, snapshot, helpers);
+        if let Some(past) = past {
+            edge.adopt(runtime.now(), past);
+        }
         let bell = mailboxes.clone();
         let wake: Rc<dyn Fn()> = Rc::new(move || bell.ring());
         let services = EdgeServices::new(

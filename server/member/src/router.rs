@@ -307,6 +307,12 @@ pub trait MailboxAccess {
     /// Gives `fill` exclusive access to the mailbox. If `fill` returns true, wakes the owner
     /// afterwards.
     fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool);
+
+    /// Whether the edge has not started yet, and so needs no results. This changes only between turns.
+    #[doc(hidden)]
+    fn is_dormant(&self) -> bool {
+        false
+    }
 }
 
 /// A mailbox that two threads share.
@@ -385,7 +391,7 @@ impl Router {
 
     /// Distributes a new state. `first` is the edge on the driver's thread.
     pub fn published(&mut self, now: Instant, publication: Publication, first: &mut Edge) {
-        if self.further.is_empty() {
+        if self.further.iter().all(|edge| edge.mailbox.is_dormant()) {
             return first.published(now, publication);
         }
         let has_other_files = !publication.snapshot.has_files_of(first.snapshot());
@@ -429,7 +435,7 @@ impl Router {
         }
         let news = std::mem::replace(&mut self.told, status) != status || compacted.is_some();
         for Further { mailbox, replies } in &mut self.further {
-            if news || has_staged || !replies.is_empty() {
+            if (news || has_staged || !replies.is_empty()) && !mailbox.is_dormant() {
                 mailbox.fill(&mut |mailbox| {
                     mailbox.admit();
                     mailbox.reply(replies);
@@ -445,7 +451,7 @@ impl Router {
         // The lock of a mailbox makes this visible to an edge that finds something staged.
         self.is_staging.store(true, Ordering::Relaxed);
         self.staged = self.status;
-        for Further { mailbox, .. } in &self.further {
+        for mailbox in self.further.iter().map(|edge| &edge.mailbox).filter(|it| !it.is_dormant()) {
             mailbox.fill(&mut |mailbox| {
                 add(mailbox);
                 mailbox.staged.push(Staged::Status(self.status));

@@ -139,7 +139,7 @@ pub(super) async fn run_until_stopped(
     if let Some(flags) = config.archive {
         ArchivedValues::new(&member, disk.clone(), data_dir.clone(), flags).start();
     }
-    let threads = Rc::new(EdgeThreads::start(member.take_further(), runtime)?);
+    let threads = Rc::new(EdgeThreads::on_demand(&member));
     let calls = std::iter::once(member.streams.tallies()).chain(threads.tallies());
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();

@@ -25,7 +25,7 @@ use holdfast_core::time::Instant;
 use super::vault::Vault;
 
 /// The tokens that a member knows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SimpleTokens {
     ttl: Duration,
     most: usize,

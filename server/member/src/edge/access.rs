@@ -35,14 +35,15 @@ const NAME_BYTES_MAX: usize = 128;
 /// The tokens that an edge accepts, and the permissions of their users.
 pub(super) struct Access {
     guard: Guard,
-    tokens: Tokens,
+    pub tokens: Tokens,
     rules: Rules,
     /// Random bytes, the wall clock, and slow cryptography.
     pub vault: Box<dyn Vault>,
     now: Instant,
 }
 
-enum Tokens {
+#[derive(Clone)]
+pub(super) enum Tokens {
     Simple(SimpleTokens),
     Signed { signer: Signer, verified: BTreeMap<Box<str>, Claims> },
     Nothing,

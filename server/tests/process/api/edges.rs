@@ -101,6 +101,33 @@ async fn connections_are_spread_and_what_one_was_told_another_reads() {
     assert!(http_get(server.layout.ports[0].0, "/health").contains(r#""health":"true""#));
 }
 
+#[tokio::test]
+async fn an_edge_starts_with_its_first_connection_and_knows_what_came_before() {
+    let flags = ["--experimental-edge-threads=8", "--bcrypt-cost=4"];
+    let server = Server::start("edges-late", &flags).await;
+    let mut open = channels(&server, 1).await;
+    populate(&open[0]).await;
+    let root = log_in(&open[0], "root", "r").await.expect("logs in");
+    let revoked = log_in(&open[0], "bob", "b").await.expect("logs in");
+    let deletion = with(&root, pb::AuthUserDeleteRequest { name: "bob".into() });
+    pb::AuthClient::new(open[0].clone()).user_delete(deletion).await.expect("is deleted");
+    let written = KvClient::new(open[0].clone()).put(with(&root, put("a", "1"))).await;
+    let header = written.expect("is put").into_inner().header;
+    // The connection that has waited for the start may have overlapped with the first one.
+    assert!(worked(&server).len() <= 1, "{:?}", worked(&server));
+    for _ in 0..8 {
+        let channel = server.channel().await;
+        let mut kv = KvClient::new(channel.clone());
+        let asked = pb::RangeRequest { serializable: true, ..get("a") };
+        let found = kv.range(with(&root, asked.clone())).await.expect("is read").into_inner();
+        assert_eq!((found.header, found.count), (header, 1));
+        let refusal = kv.range(with(&revoked, asked)).await.expect_err("bob is gone");
+        assert_eq!(refusal.code(), Code::Unauthenticated);
+        open.push(channel);
+    }
+    assert_eq!(worked(&server).len(), 8);
+}
+
 /// The revision in the header of a serializable read.
 async fn revision_at(channel: &Channel) -> i64 {
     let asked = pb::RangeRequest { serializable: true, ..get("a") };
@@ -187,7 +214,9 @@ fn value_bytes(folder: &std::path::Path) -> u64 {
 #[tokio::test]
 async fn edges_without_clients_keep_no_reclaimed_files() {
     let server = Server::start("edges-idle", &[TWO_MORE, "--snapshot-count=50"]).await;
-    let (mut kv, folder) = (server.kv().await, server.layout.data_dir(0));
+    // One further edge starts and loses its client. The other one stays dormant.
+    let first = channels(&server, 2).await.remove(0);
+    let (mut kv, folder) = (KvClient::new(first), server.layout.data_dir(0));
     // Space is reclaimed when 256 MiB are unreadable. The value must not shrink when compressed.
     let mut rng = holdfast_core::support::rng::Rng::new(1);
     let value: Vec<u8> = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();

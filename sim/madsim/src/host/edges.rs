@@ -3,15 +3,14 @@
 //! Each call of a client passes through this file, so that the checkers learn which requests of an
 //! edge belong to it.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::store::Fault;
 use holdfast_host::start::serving::FurtherEdges;
 use holdfast_member::edge::Helpers;
-use holdfast_member::further_edge::{Counted, EdgeMailboxes, FurtherEdge};
+use holdfast_member::further_edge::{Counted, DormantEdge, FurtherEdge};
 use holdfast_member::member::Member;
 use holdfast_member::reception::{Accepted, Gate, Spread};
 use holdfast_member::router::least_loaded;
@@ -34,9 +33,9 @@ pub(super) struct Edges {
 }
 
 struct Further {
-    mailboxes: Arc<EdgeMailboxes>,
-    edge: Rc<FurtherEdge<HostRuntime>>,
-    recorder: Rc<Recorder>,
+    dormant: DormantEdge,
+    helpers_seed: u64,
+    running: OnceCell<(Rc<FurtherEdge<HostRuntime>>, Rc<Recorder>)>,
 }
 
 /// Notes the client request behind each request of one edge.
@@ -53,18 +52,23 @@ impl Edges {
         Edges { runtime, recorders: RefCell::default(), further: RefCell::default() }
     }
 
-    /// Starts the further edges of a member, and begins to record the calls of all edges.
+    /// Takes the further edges of a member, and begins to record the calls of all edges.
     pub fn start(&self, member: &mut Member<HostRuntime>, seed: u64) {
         let first = Recorded(member.services.clone(), self.record(&member.sessions));
         member.services = Rc::new(RefCell::new(first));
         for own in member.take_further() {
-            let (mailboxes, helpers) =
-                (own.mailboxes.clone(), Helpers::inline(seed ^ own.number as u64));
-            let edge = FurtherEdge::new(own, self.runtime.clone(), helpers);
-            let (running, recorder) = (edge.clone(), self.record(edge.services()));
-            self.runtime.spawn(async move { running.run().await });
-            self.further.borrow_mut().push(Further { mailboxes, edge, recorder });
+            let (helpers_seed, running) = (seed ^ own.number as u64, OnceCell::new());
+            let dormant = DormantEdge::new(own, member.sessions.clone());
+            self.further.borrow_mut().push(Further { dormant, helpers_seed, running });
         }
+    }
+
+    fn wake(&self, further: &Further) -> (Rc<FurtherEdge<HostRuntime>>, Rc<Recorder>) {
+        let helpers = Helpers::inline(further.helpers_seed);
+        let edge = FurtherEdge::new(further.dormant.wake(), self.runtime.clone(), helpers);
+        let (running, recorder) = (edge.clone(), self.record(edge.services()));
+        self.runtime.spawn(async move { running.run().await });
+        (edge, recorder)
     }
 
     fn record(&self, services: &Rc<RefCell<EdgeServices>>) -> Rc<Recorder> {
@@ -99,13 +103,13 @@ impl Services for Recorded {
 impl Spread<Stream> for Edges {
     fn give(&self, own: usize, accepted: Accepted<Stream>) -> Option<Accepted<Stream>> {
         let further = self.further.borrow();
-        let counts = further.iter().map(|edge| edge.mailboxes.connections());
+        let counts = further.iter().map(|edge| edge.dormant.mailboxes.connections());
         let place = least_loaded(std::iter::once(own).chain(counts));
         let Some(chosen) = place.checked_sub(1).map(|place| &further[place]) else {
             return Some(accepted);
         };
-        let counted = Counted::new(&chosen.mailboxes);
-        let (edge, recorder) = (chosen.edge.clone(), chosen.recorder.clone());
+        let counted = Counted::new(&chosen.dormant.mailboxes);
+        let (edge, recorder) = chosen.running.get_or_init(|| self.wake(chosen)).clone();
         self.runtime.spawn(async move {
             let wrap = |services| Rc::new(RefCell::new(Recorded(services, recorder))) as _;
             edge.serve_through(accepted, wrap).await;
@@ -117,11 +121,11 @@ impl Spread<Stream> for Edges {
 
 impl FurtherEdges for Edges {
     fn stop(&self) {
-        self.further.borrow().iter().for_each(|edge| edge.mailboxes.stop());
+        self.further.borrow().iter().for_each(|edge| edge.dormant.mailboxes.stop());
     }
 
     fn connections(&self) -> usize {
-        self.further.borrow().iter().map(|edge| edge.mailboxes.connections()).sum()
+        self.further.borrow().iter().map(|edge| edge.dormant.mailboxes.connections()).sum()
     }
 
     /// A panic of a task ends the whole run.
