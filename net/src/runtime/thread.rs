@@ -78,10 +78,25 @@ impl PeriodicThread {
         period: Duration,
         mut work: impl FnMut() + Send + 'static,
     ) -> io::Result<PeriodicThread> {
+        PeriodicThread::with_pauses(name, period, move || {
+            work();
+            period
+        })
+    }
+
+    /// Starts a thread that calls `work` after `pause`. Each call returns the next pause.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub fn with_pauses(
+        name: &str,
+        mut pause: Duration,
+        mut work: impl FnMut() -> Duration + Send + 'static,
+    ) -> io::Result<PeriodicThread> {
         let (stop, stopped) = channel();
         let thread = OwnedThread::spawn(name, move || {
-            while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
-                work();
+            while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                pause = work();
             }
         })?;
         Ok(PeriodicThread { _stop: stop, _thread: thread })

@@ -15,6 +15,8 @@
 //!     exceeds the budget and warns, and never refuses a request for that reason.
 //!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
 //!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
+//!  4. While the process has less than an eighth of the budget, the thread looks once a second, which
+//!     saves an idle member's CPU time. The cache has the limit of an embedded member meanwhile.
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
 //! for that long.
@@ -41,6 +43,7 @@ const CHOSEN_MIN: usize = 512 << 20;
 
 /// How often the resident memory is compared with the budget.
 const PERIOD: Duration = Duration::from_millis(100);
+const SLOW_PERIOD: Duration = Duration::from_secs(1);
 
 /// A warning follows when the budget was exceeded for this many periods in a row.
 const WARNING_PERIODS: u32 = 300;
@@ -98,12 +101,12 @@ impl Budget {
         let (adjusted, mut exceeded) = (cache.clone(), 0);
         self.adjust(&cache, 0, &mut exceeded);
         let adjust = move || self.adjust(&adjusted, answers.used(), &mut exceeded);
-        Ok((cache, PeriodicThread::spawn("holdfast-memory", PERIOD, adjust)?))
+        Ok((cache, PeriodicThread::with_pauses("holdfast-memory", PERIOD, adjust)?))
     }
 
     /// `answers` is the memory that answers have taken. `exceeded` counts the periods in a row in which
-    /// the budget was exceeded.
-    fn adjust(self, cache: &ValueCache, answers: usize, exceeded: &mut u32) {
+    /// the budget was exceeded. Returns the pause until the next call.
+    fn adjust(self, cache: &ValueCache, answers: usize, exceeded: &mut u32) -> Duration {
         // The reading fails while the process has no file descriptor left.
         let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
         if resident > 0 {
@@ -119,6 +122,11 @@ impl Budget {
                  --experimental-memory-bytes"
             );
         }
+        if self.is_far_above(resident) { SLOW_PERIOD } else { PERIOD }
+    }
+
+    fn is_far_above(self, resident: usize) -> bool {
+        (1..self.0 / 8).contains(&resident)
     }
 
     /// The most that the cache may have beside these answers. A large answer takes its memory from the
@@ -135,6 +143,7 @@ impl Budget {
         let sixteenth = self.0 / 16;
         let limit = match resident.checked_sub(15 * sixteenth) {
             Some(excess) => cached.saturating_sub(excess / 8),
+            None if self.is_far_above(resident) => self.0 / 4,
             None => cached + (14 * sixteenth).saturating_sub(resident).max(sixteenth / 100),
         };
         limit.max(sixteenth)
@@ -159,6 +168,7 @@ mod tests {
         assert_eq!(limit(1450, 1000), 1001, "near the budget it grows slowly");
         assert_eq!(limit(1580, 1000), 990);
         assert_eq!(limit(9000, 100), 100, "law 2");
+        assert_eq!(limit(199, 100), 400, "law 4");
         assert_eq!([0, 1000, 2000].map(|answers| Budget(1600).beside(answers)), [1400, 400, 100]);
     }
 }
