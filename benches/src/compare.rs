@@ -19,6 +19,7 @@ mod backup;
 pub mod cluster;
 pub mod disk;
 pub mod failover;
+mod idle;
 mod limit;
 mod machine;
 pub mod measure;
@@ -64,6 +65,8 @@ pub enum What {
     Overload,
     /// How long a snapshot takes to save and to restore.
     Backup,
+    /// What one idle cluster costs, and a hundred.
+    Idle,
 }
 
 /// A comparison.
@@ -71,7 +74,7 @@ pub enum What {
 #[command(name = "compare", about = "Real etcd beside Holdfast, on this machine")]
 pub struct Options {
     /// A table of costs, charts of how they grow, the pauses when a leader ends, the costs of a
-    /// million pods, the effects of floods, or the times of backups.
+    /// million pods, the effects of floods, the times of backups, or the costs of idle clusters.
     #[arg(value_enum, default_value = "table")]
     pub what: What,
     /// Smaller, one round, within three minutes.
@@ -97,6 +100,9 @@ pub struct Options {
     /// bytes; 2,000,000, or 100,000 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
     pub objects: Option<u64>,
+    /// Clusters in the row many of idle; 100, or 10 with --quick.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub clusters: Option<u32>,
     /// Folder for the results.
     #[arg(long, default_value = "target/compare")]
     pub out: PathBuf,
@@ -159,6 +165,7 @@ impl Options {
             What::Million => million::ids().collect(),
             What::Overload => overload::ids().collect(),
             What::Backup => vec!["backup"],
+            What::Idle => idle::IDS.to_vec(),
         };
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {
@@ -260,6 +267,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Million => million::run(options, &setting)?,
         What::Overload => overload::run(options, &setting)?,
         What::Backup => backup::run(options, &setting)?,
+        What::Idle => idle::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);

@@ -39,9 +39,10 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 pub use holdfast_jepsen::harness::Tls;
 
+pub(crate) use process::Footprint;
 pub use process::Usage;
-pub(crate) use ready::term_of;
 pub use ready::{Writer, leader_of, wait_ready};
+pub(crate) use ready::{term_of, term_with_tls};
 pub use report::Report;
 pub use tally::{Cell, Kind, Tally};
 use values::Pattern;

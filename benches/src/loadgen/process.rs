@@ -59,6 +59,25 @@ impl Usage {
     }
 }
 
+/// What some servers hold together. The kernel walks their page tables for it, so it is read seldom.
+#[derive(Default)]
+pub(crate) struct Footprint {
+    /// Resident bytes, with each shared page divided among its processes.
+    pub proportional_bytes: u64,
+    pub threads: u64,
+}
+
+impl Footprint {
+    pub fn of(servers: &[u32]) -> Result<Footprint, String> {
+        let mut sum = Footprint::default();
+        for process in servers.iter().map(u32::to_string) {
+            sum.proportional_bytes += counter(&read(&process, "smaps_rollup")?, "Pss:")? << 10;
+            sum.threads += counter(&read(&process, "status")?, "Threads:")?;
+        }
+        Ok(sum)
+    }
+}
+
 fn read(process: &str, file: &str) -> Result<String, String> {
     let path = format!("/proc/{process}/{file}").replace("//", "/");
     fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))

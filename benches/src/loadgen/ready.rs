@@ -49,6 +49,10 @@ pub(crate) fn term_of(address: SocketAddr, token: Option<&str>) -> Result<u64, S
     Ok(pb::number_of(&status, 6))
 }
 
+pub(crate) fn term_with_tls(address: SocketAddr, tls: Option<&Tls>) -> Result<u64, String> {
+    Ok(pb::number_of(&ask((address, tls), Call::Status, |_| {})?, 6))
+}
+
 /// A client that makes one call after the other. It connects again after an error.
 pub(super) struct Caller {
     address: SocketAddr,
