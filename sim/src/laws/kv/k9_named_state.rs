@@ -10,8 +10,9 @@
 //! 19 when the answer arrives. An answer at revision 18 must have the keys of that revision. An
 //! answer at revision 16 or 20 is wrong, whatever the keys are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_core::api::advice::Finding;
 use holdfast_core::api::query::{AnswerBody, Query, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
@@ -31,11 +32,19 @@ pub(in crate::laws) struct NamedState {
     /// A number for each set of leases that has existed, with the number of commands before it. The
     /// number is the xor of the leases' marks.
     leases: Vec<(usize, u64)>,
+    /// The members whose disks the simulator has filled before the switch of a take-over. Only their
+    /// status may report a full disk beside the alarms.
+    filled_beside_etcd: BTreeSet<usize>,
 }
 
 impl Default for NamedState {
     fn default() -> NamedState {
-        NamedState { newest: Newest::default(), asked: BTreeMap::new(), leases: vec![(0, 0)] }
+        NamedState {
+            newest: Newest::default(),
+            asked: BTreeMap::new(),
+            leases: vec![(0, 0)],
+            filled_beside_etcd: BTreeSet::new(),
+        }
     }
 }
 
@@ -52,6 +61,9 @@ impl Checker for NamedState {
                 step,
                 ..
             } if scene.model.steps()[*step].verdict.is_ok() => self.turn(*id, step + 1),
+            Seen::Full { member } if scene.model.is_mixed() => {
+                self.filled_beside_etcd.insert(*member);
+            }
             Seen::Asked { op } => {
                 let record = scene.history.record(*op);
                 if is_local(&record.query) && !record.multi_step {
@@ -135,7 +147,10 @@ impl NamedState {
                 model.members_between(first, last).any(|members| members.values().eq(received))
             }
             AnswerBody::Status(status) => {
-                let alarms = |text: &&String| text.as_str() != Rejection::NoLeader.text();
+                let was_filled = self.filled_beside_etcd.contains(&record.member);
+                let full = was_filled.then(|| Finding::FullBesideEtcd.message());
+                let others = [Some(Rejection::NoLeader.text()), full];
+                let alarms = |text: &&String| !others.contains(&Some(text.as_str()));
                 let received = || status.errors.iter().filter(alarms).cloned();
                 model
                     .alarms_between(first, last)
