@@ -1,8 +1,9 @@
 //! Measures what idle clusters of three members cost.
 //!
 //! Each cluster gets 200 keys through one connection, which is then closed. Holdfast runs with the eight
-//! further edges of a large machine. The row `one` has one cluster. The row `many` has a hundred with TLS,
-//! or as many as start. Memory is the proportional set size, which counts shared pages once.
+//! further edges of a large machine. The row `one` has one cluster. The row `many` has a hundred with TLS.
+//! If a cluster fails to start, the row measures the earlier ones.
+//! Memory is the proportional set size, which counts shared pages once.
 //!
 //! Worked example: `compare idle --rows many --clusters 20 --seconds 60`.
 

@@ -46,7 +46,7 @@ pub struct HashKv {
     compacted: Revision,
     stage: Stage,
     crc: u32,
-    /// etcd's checksum, if the state has a bump record.
+    /// The checksum including the record that etcd's `--bump-revision` writes, if there is one.
     crc_with_bump: Option<u32>,
 }
 

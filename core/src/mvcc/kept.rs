@@ -72,7 +72,7 @@ impl Kept {
         Kept { has_deletions: true, ..self }
     }
 
-    /// Includes the bump record of this view (`mvcc/bump.rs`). Its pair is empty.
+    /// Also visits the record that etcd's `--bump-revision` writes. It has no key and no value.
     #[must_use]
     pub fn with_bump(self, view: &dyn View) -> Kept {
         Kept { bump: bump::record(view).filter(|record| record.at.main <= self.last), ..self }

@@ -78,7 +78,7 @@ pub struct Log {
     /// The entry of the switch from etcd, or 0. A member that has joined later does not begin with
     /// etcd's first state. So it needs a snapshot with this entry, even if the log still has entry 1.
     pub(crate) switched: Index,
-    /// The state may be wrong, so no peer gets it.
+    /// No peer gets a snapshot, because this member's state may be wrong.
     pub(crate) withholds_snapshots: bool,
 }
 

@@ -11,6 +11,8 @@
 //!    loaded them. Within the budget of the first edge, it reads the data of the hashes that members
 //!    compare if a flag asks for that. It reads the data of `ctl snapshot save` if no other thread does
 //!    ([`crate::backup`]). A hash reads all data, and a saved snapshot reads all data twice.
+//!  * The thread starts other threads when they get their first work. If the system refuses one, the
+//!    thread does the first edge's long reads and password hashes itself.
 //!  * Some work is never divided into slices: decompressing one request, the leader's list of all
 //!    leases (at most once a turn), an entry of puts and single deletes that fits into one slice,
 //!    finding the watchers of up to 4,096 events, encoding one response, and loading all leases

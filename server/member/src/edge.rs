@@ -117,7 +117,7 @@ pub struct Arrival {
 pub(crate) struct EdgePast {
     status: Status,
     compacted: Revision,
-    /// With their times of expiry, so that a new edge revives no token.
+    /// The tokens keep their times of expiry, so that a new edge accepts no expired one.
     tokens: Tokens,
 }
 
@@ -153,7 +153,7 @@ impl Edge {
         EdgePast { status: self.status(), compacted: self.state.compacted(), tokens }
     }
 
-    /// Gives a new edge the past of the edge whose snapshot it has begun with.
+    /// Takes over another edge's status and tokens. Both edges must have the same snapshot.
     pub(crate) fn adopt(&mut self, now: Instant, past: EdgePast) {
         self.tick(now);
         self.access.tokens = past.tokens;

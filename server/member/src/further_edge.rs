@@ -213,7 +213,7 @@ pub struct DormantEdge {
 }
 
 impl DormantEdge {
-    /// `first` has the edge on the driver's thread.
+    /// `first` holds the edge on the driver's thread.
     pub fn new(seed: EdgeSeed, first: Rc<RefCell<EdgeServices>>) -> DormantEdge {
         let EdgeSeed { number, mailboxes, settings, .. } = seed;
         mailboxes.is_dormant.store(true, Ordering::Relaxed);
@@ -221,7 +221,8 @@ impl DormantEdge {
         DormantEdge { number, mailboxes, settings, first }
     }
 
-    /// The caller must run the edge of this seed.
+    /// Returns the parts for [`FurtherEdge::new`]. The driver fills the mailbox from now on, so the
+    /// caller must start the edge.
     pub fn wake(&self) -> EdgeSeed {
         assert!(self.mailboxes.is_dormant.swap(false, Ordering::Relaxed), "an edge starts once");
         let first = self.first.borrow();

@@ -96,7 +96,7 @@ pub struct Takeover {
     /// Starts a turn of the driver.
     wake: Arc<Notify>,
     ready: Readiness,
-    /// A difference was found, and the core has not heard of it yet.
+    /// This member's data differ from an etcd's, and the core has not been told yet.
     has_new_difference: Cell<bool>,
     pace: Cell<pace::Round>,
     is_mixed: Cell<bool>,

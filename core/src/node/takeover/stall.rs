@@ -31,7 +31,7 @@ pub(in crate::node) struct Stall {
 }
 
 impl Node {
-    /// Leaves the next committed entry unapplied, if the member stalls there or has stalled before.
+    /// Returns true if `entry` stays unapplied, because this member cannot apply it or an earlier one.
     pub(in crate::node) fn passes_over(&mut self, entry: &Entry, view: &dyn View) -> bool {
         if self.stall.is_none() && !self.cannot_apply(entry, view) {
             return false;

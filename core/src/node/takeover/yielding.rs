@@ -10,8 +10,8 @@
 //!  1. Such a member *yields*: it has the longest election timeout, and hands over when it leads. It may
 //!     still win an election, because its log may have entries that no etcd has.
 //!  2. Only a voter that keeps up gets the offer, because an offer stops all writes until it is taken.
-//!  3. Etcds come first. A member of Holdfast gets one offer, because it may yield, too. A leader that has
-//!     withdrawn repeats the offer, because it takes no writes anyway.
+//!  3. Etcds come first. A member of Holdfast gets one offer, because it may yield, too. A leader that serves
+//!     no clients repeats the offer, because it takes no writes that an offer could delay.
 //!
 //! Worked example: n1 leads, and finds that its hash differs from that of the etcd n2. Within two
 //! heartbeats n2 leads, and n1 follows.

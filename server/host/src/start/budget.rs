@@ -16,7 +16,7 @@
 //!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
 //!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
 //!  4. While the process has less than an eighth of the budget, the thread looks once a second, which
-//!     saves an idle member's CPU time. The cache has the limit of an embedded member meanwhile.
+//!     saves an idle member's CPU time. The cache may take a quarter of the budget meanwhile.
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
 //! for that long.

@@ -9,8 +9,9 @@
 //!     warnings for the operator are bounded, too.
 //!  3. If a peer repeats its question while the hash is being computed, the hash is not begun
 //!     again.
-//!  4. A member beside an etcd asks no peer, and accuses nobody. A hash stops an etcd, and a
-//!     difference may be this member's fault. `server/takeover/src/compare.rs` compares the data then.
+//!  4. While the cluster has an etcd, this member asks for no hashes and raises no alarm CORRUPT.
+//!     Computing a hash pauses the writes of an etcd, and a difference may be this member's fault.
+//!     `server/takeover/src/compare.rs` compares the data then.
 //!
 //! The inspector decides when to compare and which member is wrong ([`holdfast_core::inspector`]).
 //! Only the member's first edge does this work, because it gets the node's facts. The hashes of
