@@ -186,6 +186,8 @@ pub struct PeerHello {
     pub checks_terms: bool,
     /// Whether the member reads snapshots with change files and compressed values.
     pub reads_changes: bool,
+    /// Whether the member keeps chunks of a snapshot that arrive while it writes an earlier one.
+    pub buffers_chunks: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -291,8 +293,8 @@ pub enum LeaseOutcome {
     NotLeader,
 }
 
-/// A piece of a snapshot transfer between two storage engines. The receiver confirms each piece
-/// before the next one is sent. A lost piece is sent again after a timeout.
+/// A piece of a snapshot transfer between two storage engines. The receiver confirms each piece.
+/// A lost piece is sent again after a timeout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transfer {
     /// The sender has a checkpoint for the receiver.

@@ -143,6 +143,7 @@ impl Rig {
                     birth: u64::from(choices.byte()),
                     checks_terms: true,
                     reads_changes: true,
+                    buffers_chunks: true,
                 };
                 self.give(Input::Connected { peer: peer(choices), hello });
             }

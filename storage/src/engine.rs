@@ -264,6 +264,7 @@ impl Engine {
             Some(Purpose::Remove) => {}
             None => {
                 self.sender.read(number, &mut self.outbox, &mut self.events);
+                self.sender.start_reads(&mut self.operations, ops);
                 self.repairs.is_due = true;
             }
         }

@@ -10,8 +10,8 @@
 //!        ◄──────────────── Have {file n, offset 0}          → Staged; Shipped at the sender
 //! ```
 //!
-//! Only the receiver knows how much has arrived. The sender answers each `Have` that goes beyond
-//! its last chunk, and repeats its last message if no answer comes. Lost, repeated and reordered
+//! Only the receiver knows how much has arrived. The sender keeps a window of chunks in flight from the
+//! last `Have` on, and repeats the first one if no answer comes. Lost, repeated and reordered
 //! messages cost only time.
 //!
 //! Files keep their names, because their ids are unique across members. So a file that the
@@ -49,6 +49,9 @@ pub(crate) use verify::Staged;
 
 /// The largest chunk that a receiver accepts, in bytes.
 pub(crate) const PIECE_BYTES_MAX: usize = 4 << 20;
+
+/// The most chunks that are in flight.
+const WINDOW_CHUNKS_MAX: usize = 16;
 
 /// The largest number of files in an offer.
 pub(crate) const FILES_MAX: usize = 1 << 16;

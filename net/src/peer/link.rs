@@ -555,6 +555,7 @@ impl Greeting {
                 birth: fields.u64()?,
                 checks_terms: newest >= 3,
                 reads_changes: newest >= 4,
+                buffers_chunks: newest >= 9,
             },
             urls: take_texts(&mut fields)?,
             standing: if newest >= 5 { standing::take(&mut fields) } else { None },

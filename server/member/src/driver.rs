@@ -253,6 +253,7 @@ impl Driver {
             birth: self.engine.birth(),
             checks_terms: true,
             reads_changes: true,
+            buffers_chunks: true,
         }
     }
 
@@ -285,6 +286,7 @@ impl Driver {
             },
             DriverInput::Connected { peer, hello } => {
                 self.formats.greeted(peer, &hello);
+                self.engine.set_buffering(peer, hello.buffers_chunks);
                 self.choose_formats();
                 self.shipment_pauses.hurry_for(peer);
                 self.set_connected(peer, true);

@@ -39,7 +39,14 @@ pub(super) fn connect_foreign_member(
     }
     let last = process.driver.hello().last;
     let incarnation = Incarnation(cx.chance.next() | 1);
-    let hello = PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true };
+    let hello = PeerHello {
+        incarnation,
+        last,
+        birth,
+        checks_terms: true,
+        reads_changes: true,
+        buffers_chunks: true,
+    };
     let urls = Vec::new;
     let local =
         LocalPeer { cluster: CLUSTER, member: own, hello: process.driver.hello(), urls: urls() };

@@ -20,7 +20,7 @@ use super::phase::{Attempt, Install, NewSuperblock, Phase};
 use super::state::State;
 use super::{Durable, Engine, EngineEvent};
 use crate::data_files::DataFile;
-use crate::disk::{DiskOp, Done, FileName, Owner, Token};
+use crate::disk::{DiskOp, Done, FileName, Token};
 use crate::state_files::changes::Journal;
 use crate::state_files::superblock::Superblock;
 use crate::transfer::{Context, FilePosition, Staged};
@@ -51,6 +51,12 @@ impl Engine {
         true
     }
 
+    /// Says whether a peer takes several chunks of a snapshot at a time.
+    #[doc(hidden)]
+    pub fn set_buffering(&mut self, peer: MemberId, buffers_chunks: bool) {
+        self.sender.set_buffering(peer, buffers_chunks);
+    }
+
     /// Handles a message about a transfer, in either direction.
     pub fn transfer(
         &mut self,
@@ -61,13 +67,8 @@ impl Engine {
     ) -> Vec<EngineEvent> {
         match message {
             Transfer::Have { number, file, offset } => {
-                let read =
-                    self.sender.have(from, number, FilePosition { file, offset }, &mut self.events);
-                if let Some((number, op)) = read {
-                    let token = Token { owner: Owner::Check, ..self.operations.token() };
-                    self.sender.reading(number, token.number);
-                    ops.push((token, op));
-                }
+                self.sender.have(from, number, FilePosition { file, offset }, &mut self.events);
+                self.sender.start_reads(&mut self.operations, ops);
             }
             Transfer::Stop { number } => {
                 self.sender.stopped(from, number, &mut self.events);

@@ -3,7 +3,7 @@
 //! Left out: the content of the files, which `verify` checks.
 //!
 //! Laws:
-//!  1. At any time, one disk operation is running at most, and one chunk is requested at most.
+//!  1. At any time, one disk operation is running at most. A window of chunks may wait for their turn.
 //!  2. `created` contains exactly the files that the receiver created, in this run or an earlier one,
 //!     and that the engine does not use yet.
 //!  3. These are the files of one offer, and the manifest of at most one earlier offer. They are
@@ -25,7 +25,7 @@ use holdfast_core::store::Fault;
 
 use super::arrived::{Arrived, ArrivedFile, Check, resume_at, substitute};
 use super::verify::{PIECES_PER_STEP, Staged, Verification};
-use super::{Context, FILES_MAX, PIECE_BYTES_MAX};
+use super::{Context, FILES_MAX, FilePosition, PIECE_BYTES_MAX, WINDOW_CHUNKS_MAX};
 use crate::data_files::{DataFile, FOLDER, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName, is_full};
 use crate::event::EngineEvent;
@@ -93,6 +93,10 @@ struct Incoming {
     /// Files of the snapshot that this disk already had.
     held: Vec<Arc<DataFile>>,
     phase: Phase,
+    /// Chunks that have come before their turn.
+    early: BTreeMap<FilePosition, Bytes>,
+    /// The buffer of the last write. A new one would cost the driver a page fault for each page.
+    buffer: Option<Buffer>,
 }
 
 struct Room {
@@ -128,8 +132,19 @@ impl Receiver {
                 match check_offer(&meta, files) {
                     Some(files) => {
                         let (next, held, phase) = (0, Vec::new(), Phase::Receiving);
-                        let offered =
-                            Incoming { from, number, term, meta, files, next, held, phase };
+                        let (early, buffer) = (BTreeMap::new(), None);
+                        let offered = Incoming {
+                            from,
+                            number,
+                            term,
+                            meta,
+                            files,
+                            next,
+                            held,
+                            phase,
+                            early,
+                            buffer,
+                        };
                         self.offer(offered, context);
                     }
                     None => context.stop(from, number),
@@ -138,7 +153,7 @@ impl Receiver {
             Transfer::Chunk { number, file, offset, data } => {
                 let known = self.incoming.as_ref();
                 match known.is_some_and(|known| known.from == from && known.number == number) {
-                    true => self.chunk(file, offset, &data, context),
+                    true => self.chunk(FilePosition { file, offset }, data, context),
                     false => context.stop(from, number),
                 }
             }
@@ -208,7 +223,8 @@ impl Receiver {
                     self.order(Order::Check(file, check), op, context);
                 }
             },
-            (Order::Write(file, len), Ok(_)) => {
+            (Order::Write(file, len), Ok(mut done)) => {
+                self.incoming.iter_mut().for_each(|one| one.buffer = done.buffers.pop());
                 if let Some(partial) = self.created.get_mut(&file) {
                     partial.written += len;
                 }
@@ -311,31 +327,44 @@ impl Receiver {
         self.advance(context);
     }
 
-    fn chunk(&mut self, file: u32, offset: u64, data: &Bytes, context: &mut Context<'_>) {
-        let Some(incoming) = self.incoming.as_ref() else { return };
+    fn chunk(&mut self, position: FilePosition, data: Bytes, context: &mut Context<'_>) {
+        let Some(incoming) = self.incoming.as_mut() else { return };
+        if data.len() > PIECE_BYTES_MAX {
+            return self.fail(context);
+        }
+        if position.file as usize == incoming.next {
+            incoming.early.insert(position, data);
+        }
+        if incoming.early.len() > WINDOW_CHUNKS_MAX {
+            incoming.early.pop_last();
+        }
         if self.busy.is_some() {
             return self.hold(context);
         }
-        let wanted = incoming.files.get(incoming.next).filter(|_| file as usize == incoming.next);
-        let partial = wanted.and_then(|wanted| self.created.get(&wanted.name));
-        let (Some(wanted), Some(partial)) = (wanted, partial) else {
-            return self.advance(context);
-        };
-        if offset != partial.written {
-            return self.advance(context);
-        }
+        self.write_next(context);
+        self.advance(context);
+    }
+
+    /// Writes the chunk whose turn it is, if that has come.
+    fn write_next(&mut self, context: &mut Context<'_>) {
+        let Some(incoming) = self.incoming.as_mut() else { return };
+        let Some(wanted) = incoming.files.get(incoming.next) else { return };
+        let Some(partial) = self.created.get(&wanted.name) else { return };
+        let next = FilePosition { file: incoming.next as u32, offset: partial.written };
+        incoming.early.retain(|position, _| *position >= next);
+        let Some(data) = incoming.early.remove(&next) else { return };
         let len = data.len() as u64;
         let left = partial.len - partial.written;
-        if data.is_empty()
-            || data.len() > PIECE_BYTES_MAX
-            || !data.len().is_multiple_of(BLOCK)
-            || len > left
-        {
+        if data.is_empty() || !data.len().is_multiple_of(BLOCK) || len > left {
             return self.fail(context);
         }
+        let mut buffer =
+            incoming.buffer.take().unwrap_or_else(|| Buffer::with_capacity(data.len()));
+        buffer.clear();
+        buffer.extend(&data);
         let op = DiskOp::Write {
             file: partial.target.clone(),
-            parts: vec![(offset, Buffer::from_slice(data))],
+            parts: vec![(next.offset, buffer)],
             sync: len == left,
         };
         let order = Order::Write(wanted.name.clone(), len);
@@ -432,6 +461,7 @@ impl Receiver {
                 let (number, offset) = (incoming.number, partial.written);
                 let have = Transfer::Have { number, file: incoming.next as u32, offset };
                 context.outbox.push((incoming.from, have));
+                self.write_next(context);
                 return true;
             }
             None => self.create(file, is_substitute, context),

@@ -1,11 +1,19 @@
 //! Sends the files of a checkpoint, and holds them until the transfer ends.
 //!
-//! Law: a chunk is sent only as the answer to a `Have` beyond the last chunk, or as a repetition.
+//! Laws:
+//!  1. The chunks in flight follow each other in one file, from the receiver's last `Have` on. The
+//!     receiver may skip the next file.
+//!  2. The *window* limits their number. It is one chunk, plus what the receiver has lately confirmed
+//!     in a tenth of a second. Heartbeats share the connection, so a slow link must get a small window.
+//!  3. The window is one chunk for a receiver before protocol 9, which drops chunks that come early.
+//!  4. If no answer comes, the first chunk is repeated. The later ones count as lost.
 //!
-//! Worked example: chunks have 1 MiB, and file 2 has 1.5 MiB. `Have 2, 1 MiB` is answered with the
-//! remaining half MiB.
+//! Price: the window does not grow if a round trip takes more than a tenth of a second.
+//!
+//! Worked example: chunks have 1 MiB, file 2 has 2.5 MiB, and the window is 4. `Have 2, 1 MiB` is
+//! answered with a whole chunk and a half one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -13,14 +21,18 @@ use holdfast_core::id::{MemberId, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::support::rng::Rng;
 
-use super::PIECE_BYTES_MAX;
-use crate::disk::{BLOCK, DiskOp, Job};
+use super::{PIECE_BYTES_MAX, WINDOW_CHUNKS_MAX};
+use crate::disk::{BLOCK, DiskOp, Job, Owner, Token};
 use crate::event::EngineEvent;
+use crate::operation_queue::OperationQueue;
 use crate::state_files::checked::{CheckedReader, Origin, StateFile};
 use crate::values::sealed::Source;
 
 /// A transfer ends when a message was repeated this often without an answer.
 const TRIES_MAX: u32 = 20;
+
+/// The window is this part of what was confirmed between two calls of [`Sender::retry`].
+const WINDOWS_PER_PERIOD: usize = 5;
 
 /// A position in the files of a transfer. Positions are in the order in which the files are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +47,8 @@ pub(crate) struct Sender {
     chunk_bytes: usize,
     numbers: Rng,
     shipments: BTreeMap<u64, Shipment>,
+    /// The peers that keep chunks which come early (law 3).
+    buffering: BTreeSet<MemberId>,
 }
 
 struct Shipment {
@@ -42,10 +56,15 @@ struct Shipment {
     files: Vec<StateFile>,
     source: Source,
     reader: Arc<Mutex<ChunkReader>>,
-    last: Transfer,
-    /// The start of the last chunk; `None` if only the offer was sent.
-    sent: Option<FilePosition>,
-    reading: Option<u64>,
+    offer: Transfer,
+    /// The position in the furthest `Have`; `None` before the first one.
+    wanted: Option<FilePosition>,
+    in_flight: VecDeque<Bytes>,
+    window_chunks: usize,
+    /// The chunks that were confirmed in this period.
+    confirmed_chunks: usize,
+    /// The disk operation that reads a chunk, and the start of that chunk.
+    reading: Option<(u64, FilePosition)>,
     quiet: Quiet,
 }
 
@@ -75,7 +94,12 @@ impl Sender {
     /// other runs.
     pub(crate) fn new(chunk_bytes: usize, numbers: Rng) -> Sender {
         let chunk_bytes = (chunk_bytes / BLOCK * BLOCK).clamp(BLOCK, PIECE_BYTES_MAX);
-        Sender { chunk_bytes, numbers, shipments: BTreeMap::new() }
+        Sender { chunk_bytes, numbers, shipments: BTreeMap::new(), buffering: BTreeSet::new() }
+    }
+
+    pub(crate) fn set_buffering(&mut self, peer: MemberId, buffers_chunks: bool) {
+        self.buffering.remove(&peer);
+        self.buffering.extend(buffers_chunks.then_some(peer));
     }
 
     /// Begins to send `files`, the manifest first. Replaces a transfer to the same member. Returns
@@ -95,57 +119,62 @@ impl Sender {
             .map(|file| (file.name.name().to_string(), file.len))
             .collect();
         let offer = Transfer::Offer { number, meta: meta.clone(), term, files: names };
-        let (last, quiet, reader) = (offer.clone(), Quiet::default(), Arc::default());
-        self.shipments.insert(
-            number,
-            Shipment { to, files, source, reader, last, sent: None, reading: None, quiet },
-        );
+        let shipment = Shipment {
+            to,
+            files,
+            source,
+            reader: Arc::default(),
+            offer: offer.clone(),
+            wanted: None,
+            in_flight: VecDeque::new(),
+            window_chunks: 1,
+            confirmed_chunks: 0,
+            reading: None,
+            quiet: Quiet::default(),
+        };
+        self.shipments.insert(number, shipment);
         offer
     }
 
-    /// Handles a `Have`: the other member has everything before `position`. Returns the read of the
-    /// next chunk, if that is new.
+    /// Handles a `Have`: the other member has everything before `position`.
     pub(crate) fn have(
         &mut self,
         from: MemberId,
         number: u64,
         position: FilePosition,
         events: &mut Vec<EngineEvent>,
-    ) -> Option<(u64, DiskOp)> {
-        let shipment = self.shipments.get_mut(&number).filter(|shipment| shipment.to == from)?;
+    ) {
+        let Some(shipment) = self.shipments.get_mut(&number).filter(|it| it.to == from) else {
+            return;
+        };
         // Any answer proves that the member is alive. It repeats its `Have` while it verifies the
         // files.
         shipment.quiet = Quiet::default();
-        if shipment.reading.is_some() || shipment.sent.is_some_and(|sent| position <= sent) {
-            return None;
-        }
-        let FilePosition { file, offset } = position;
-        let Some(file) = shipment.files.get(file as usize) else {
+        let Some(file) = shipment.files.get(position.file as usize) else {
             self.shipments.remove(&number);
-            events.push(EngineEvent::Shipped { to: from, complete: true });
-            return None;
+            return events.push(EngineEvent::Shipped { to: from, complete: true });
         };
-        let (file, len) = (file.clone(), file.file().len);
-        if offset >= len || offset % BLOCK as u64 != 0 {
-            return None;
+        let is_chunk =
+            position.offset < file.file().len && position.offset.is_multiple_of(BLOCK as u64);
+        if is_chunk && Some(position) > shipment.wanted {
+            shipment.confirm(position);
         }
-        shipment.sent = Some(position);
-        let part = offset..len.min(offset + self.chunk_bytes as u64);
-        let (reader, source) = (shipment.reader.clone(), shipment.source.clone());
-        let job = Job::new(move || {
-            let ChunkReader { file: open, chunk } = &mut *lock(&reader);
-            open.take_if(|(index, _)| *index != position.file);
-            let begin = || (position.file, CheckedReader::new(file, source, Origin::Cache));
-            *chunk = open.get_or_insert_with(begin).1.read(part).ok();
-            DiskOp::Finished(Ok(()))
-        });
-        Some((number, DiskOp::Compute(job)))
     }
 
-    /// Records that the disk operation `order` reads the chunk that [`Sender::have`] returned.
-    pub(crate) fn reading(&mut self, number: u64, order: u64) {
-        if let Some(shipment) = self.shipments.get_mut(&number) {
-            shipment.reading = Some(order);
+    /// Begins to read the next chunk of each transfer whose window has room.
+    pub(crate) fn start_reads(
+        &mut self,
+        operations: &mut OperationQueue,
+        ops: &mut Vec<(Token, DiskOp)>,
+    ) {
+        for shipment in self.shipments.values_mut() {
+            let has_room =
+                shipment.reading.is_none() && shipment.in_flight.len() < shipment.window_chunks;
+            if has_room && let Some(position) = shipment.next_chunk() {
+                let token = Token { owner: Owner::Check, ..operations.token() };
+                shipment.reading = Some((token.number, position));
+                ops.push((token, shipment.read(position, self.chunk_bytes)));
+            }
         }
     }
 
@@ -157,16 +186,19 @@ impl Sender {
         out: &mut Vec<(MemberId, Transfer)>,
         events: &mut Vec<EngineEvent>,
     ) {
-        let ours = self.shipments.iter_mut().find(|(_, s)| s.reading == Some(order));
-        let Some((&number, shipment)) = ours else { return };
-        shipment.reading = None;
-        let Some(FilePosition { file, offset }) = shipment.sent else { return };
+        let ours = self.shipments.iter_mut().find_map(|(number, shipment)| {
+            let (_, position) = shipment.reading.take_if(|(running, _)| *running == order)?;
+            Some((*number, shipment, position))
+        });
+        let Some((number, shipment, position)) = ours else { return };
         let chunk = lock(&shipment.reader).chunk.take();
         match chunk {
+            // The receiver has skipped this chunk meanwhile.
+            Some(_) if shipment.next_chunk() != Some(position) => {}
             Some(data) => {
-                shipment.last = Transfer::Chunk { number, file, offset, data };
+                shipment.in_flight.push_back(data.clone());
                 shipment.quiet = Quiet::default();
-                out.push((shipment.to, shipment.last.clone()));
+                out.push((shipment.to, position.chunk(number, data)));
             }
             None => {
                 out.push((shipment.to, Transfer::Stop { number }));
@@ -190,6 +222,9 @@ impl Sender {
     ) {
         let mut given_up = Vec::new();
         for (number, shipment) in &mut self.shipments {
+            let more = std::mem::take(&mut shipment.confirmed_chunks) / WINDOWS_PER_PERIOD;
+            let most = if self.buffering.contains(&shipment.to) { WINDOW_CHUNKS_MAX } else { 1 };
+            shipment.window_chunks = (1 + more).min(most);
             if shipment.reading.is_some() {
                 continue;
             }
@@ -200,7 +235,7 @@ impl Sender {
             shipment.quiet.tries += 1;
             match shipment.quiet.tries > TRIES_MAX {
                 true => given_up.push(*number),
-                false => out.push((shipment.to, shipment.last.clone())),
+                false => out.push((shipment.to, shipment.repeat(*number))),
             }
         }
         given_up.into_iter().for_each(|number| self.end(number, events));
@@ -210,5 +245,54 @@ impl Sender {
         if let Some(shipment) = self.shipments.remove(&number) {
             events.push(EngineEvent::Shipped { to: shipment.to, complete: false });
         }
+    }
+}
+
+impl Shipment {
+    /// Drops the chunks before `position`, or all if none begins there (law 1).
+    fn confirm(&mut self, position: FilePosition) {
+        let Some(mut start) = self.wanted.replace(position) else { return };
+        while start != position
+            && let Some(chunk) = self.in_flight.pop_front()
+        {
+            start.offset += chunk.len() as u64;
+            // The short ends of small files say nothing about the link's speed.
+            self.confirmed_chunks += usize::from(start.file == position.file);
+        }
+    }
+
+    /// The start of the chunk behind those in flight, unless the file ends there.
+    fn next_chunk(&self) -> Option<FilePosition> {
+        let FilePosition { file, offset } = self.wanted?;
+        let offset = offset + self.in_flight.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
+        (offset < self.files[file as usize].file().len).then_some(FilePosition { file, offset })
+    }
+
+    fn read(&self, position: FilePosition, chunk_bytes: usize) -> DiskOp {
+        let file = self.files[position.file as usize].clone();
+        let part = position.offset..file.file().len.min(position.offset + chunk_bytes as u64);
+        let (reader, source) = (self.reader.clone(), self.source.clone());
+        DiskOp::Compute(Job::new(move || {
+            let ChunkReader { file: open, chunk } = &mut *lock(&reader);
+            open.take_if(|(index, _)| *index != position.file);
+            let begin = || (position.file, CheckedReader::new(file, source, Origin::Cache));
+            *chunk = open.get_or_insert_with(begin).1.read(part).ok();
+            DiskOp::Finished(Ok(()))
+        }))
+    }
+
+    /// The message that the receiver has not answered (law 4).
+    fn repeat(&mut self, number: u64) -> Transfer {
+        self.in_flight.truncate(1);
+        match self.wanted.zip(self.in_flight.front()) {
+            Some((position, data)) => position.chunk(number, data.clone()),
+            None => self.offer.clone(),
+        }
+    }
+}
+
+impl FilePosition {
+    fn chunk(self, number: u64, data: Bytes) -> Transfer {
+        Transfer::Chunk { number, file: self.file, offset: self.offset, data }
     }
 }

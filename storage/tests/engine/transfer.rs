@@ -12,6 +12,7 @@ use super::rig::{Rig, meta};
 use super::twin::Twin;
 
 mod restarts;
+mod window;
 
 const SENDER: MemberId = MemberId(1);
 const RECEIVER: MemberId = MemberId(2);

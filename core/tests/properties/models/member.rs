@@ -120,7 +120,14 @@ impl Summary {
 
     pub fn hello(&self) -> PeerHello {
         let (incarnation, last, birth) = (self.run, self.disk.last(), self.disk.birth);
-        PeerHello { incarnation, last, birth, checks_terms: true, reads_changes: true }
+        PeerHello {
+            incarnation,
+            last,
+            birth,
+            checks_terms: true,
+            reads_changes: true,
+            buffers_chunks: true,
+        }
     }
 
     pub fn leads(&self) -> bool {

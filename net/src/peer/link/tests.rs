@@ -12,6 +12,7 @@ fn member(cluster: u64, member: u64) -> LocalPeer {
         birth: member,
         checks_terms: true,
         reads_changes: true,
+        buffers_chunks: true,
     };
     LocalPeer {
         cluster: ClusterId(cluster),

@@ -1,0 +1,65 @@
+//! Tests of transfers with several chunks in flight.
+
+use holdfast_core::support::rng::Rng;
+
+use super::{Pair, RECEIVER};
+
+/// A pair whose sender has begun to send a file of many chunks.
+fn sending(buffers_chunks: bool, rng: &mut Rng) -> Pair {
+    let mut pair = Pair::new(rng);
+    (0..600).for_each(|_| pair.rigs[0].absorb(rng));
+    pair.rigs[0].checkpoint();
+    pair.rigs[0].engine.set_buffering(RECEIVER, buffers_chunks);
+    pair.ship(5);
+    pair
+}
+
+/// Completes the transfer over a link that needs the same time for any number of messages. Returns the
+/// most chunks that were in flight.
+fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) -> u64 {
+    let mut widest = 0;
+    for step in 1..100_000 {
+        let (mut arrived, before) = (std::mem::take(&mut pair.link), pair.chunks);
+        while !arrived.is_empty() {
+            let (to, message) = arrived.swap_remove(rng.below(arrived.len() as u64) as usize);
+            let copies =
+                usize::from(!rng.chance(pair.faults.0)) + usize::from(rng.chance(pair.faults.1));
+            (0..copies).for_each(|_| pair.deliver(to, message.clone()));
+        }
+        widest = widest.max(pair.chunks - before);
+        while let Some(which) = pair.rigs.iter().position(|rig| !rig.ops.is_empty()) {
+            pair.complete(which);
+        }
+        if step % (2 * round_trips_per_period) == 0 {
+            let events = pair.rigs[0].tend(&mut pair.link);
+            pair.note(events);
+        }
+        if pair.shipped.is_some() {
+            break;
+        }
+    }
+    assert_eq!(pair.shipped, Some(true));
+    pair.install();
+    widest
+}
+
+#[test]
+fn only_a_fast_link_to_a_new_release_gets_a_window() {
+    for (buffers_chunks, round_trips, expected) in [(true, 25, 16), (true, 4, 1), (false, 25, 1)] {
+        let rng = &mut Rng::new(1);
+        let mut pair = sending(buffers_chunks, rng);
+        assert_eq!(widest_window(&mut pair, round_trips, rng), expected, "{} chunks", pair.chunks);
+        assert_eq!(pair.chunks, pair.places.len() as u64, "no chunk is sent twice");
+    }
+}
+
+#[test]
+fn a_window_survives_lost_and_repeated_messages() {
+    let widths = (0..8).map(|seed| {
+        let rng = &mut Rng::new(seed);
+        let mut pair = sending(true, rng);
+        pair.faults = (1 + seed / 2, 10);
+        widest_window(&mut pair, 15, rng)
+    });
+    assert!(widths.max() > Some(4));
+}
