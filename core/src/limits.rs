@@ -66,6 +66,8 @@ pub struct Limits {
     /// The log keeps fewer than `catchup_entries` if they and the later entries take more bytes
     /// than this on the disk. `None` without a limit.
     pub catchup_bytes: Option<u64>,
+    /// Most bytes on the disk that a leader's log keeps for a follower that gets a snapshot.
+    pub snapshot_log_bytes: u64,
     /// Time between the beginnings of two passes of the scrubber over all files (`--experimental-scrub-interval`).
     /// `None` if there are no passes.
     pub scrub_interval: Option<Duration>,
@@ -150,6 +152,7 @@ impl Default for Limits {
             snapshot_garbage_bytes: None,
             catchup_entries: 5_000,
             catchup_bytes: None,
+            snapshot_log_bytes: 4 << 30,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             scrub_bytes_per_second: 8 << 20,
             log_cache_bytes: 32 << 20,

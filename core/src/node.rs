@@ -332,11 +332,8 @@ impl Node {
             }
             Input::Installed { meta } => self.installed(now, meta, store, out),
             Input::Space { full } => self.set_full(full),
-            Input::Shipped { to, complete } => {
-                self.repairs.set_shipping(to, false);
-                self.raft.shipped(to, complete);
-                self.checkpoints.has_transfer_failed = !complete;
-            }
+            Input::LogVolume { free_bytes } => self.checkpoints.receivers.free_bytes = free_bytes,
+            Input::Shipped { to, complete } => self.shipped(to, complete),
             Input::Folder { misplacement } => self.findings.set_misplacement(misplacement),
             Input::Confirm => self.reads.join(IndexWaiter::Archive),
             Input::Drained => {
@@ -504,6 +501,16 @@ impl Node {
         proposer.state_replaced();
         publication.is_due = true;
         *stall = None;
+    }
+
+    fn shipped(&mut self, to: MemberId, is_complete: bool) {
+        self.repairs.set_shipping(to, false);
+        // A follower may acknowledge the snapshot to Raft, and then decline the repeated last chunk.
+        if !is_complete && self.raft.needs_snapshot(to) {
+            self.checkpoints.receivers.forget(to);
+        }
+        self.raft.shipped(to, is_complete);
+        self.checkpoints.has_transfer_failed = !is_complete;
     }
 
     fn checkpointed(&mut self, now: Instant, at: Position, store: &impl Store, out: &mut Output) {

@@ -318,6 +318,7 @@ impl SeedConfig {
         let (large, small) = (Some(1 << 30), Some(rng.between(20 << 10, 400 << 10)));
         self.limits.catchup_bytes = *pick(&mut rng, &[None, large, large, small]);
         self.limits.snapshot_garbage_bytes = *pick(&mut rng, &[Some(4 << 20), Some(1)]);
+        self.limits.snapshot_log_bytes = self.limits.catchup_bytes.unwrap_or(1 << 20);
     }
 
     /// The pool for unsent messages in the half of the seeds whose connections share their memory.

@@ -20,12 +20,14 @@
 //!
 //! Price: old log entries are kept for followers by number (`--snapshot-catchup-entries`) and by
 //! size (`checkpoints/recent.rs`), not by age. After its restart a leader sends a snapshot to every
-//! follower that needs entries from before the checkpoint.
+//! follower that needs entries from before the checkpoint. More entries stay while a follower gets a
+//! snapshot (`checkpoints/receivers.rs`).
 //!
 //! Worked example, a checkpoint every 1,000 entries and `catchup_entries` of 100: when the
 //! checkpoint at 2,000 is durable, the log drops all entries up to 1,900. A member that is alone
 //! drops all up to 2,000.
 
+mod receivers;
 mod recent;
 pub(super) mod unsaved;
 
@@ -35,6 +37,7 @@ use crate::message::SnapshotMeta;
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output, Reclaim};
 use crate::raft::Raft;
+use receivers::SnapshotReceivers;
 use recent::RecentEntries;
 
 /// Smallest size of an entry in the log: a block for its head and one for its bytes.
@@ -50,6 +53,9 @@ pub(super) struct Checkpoints {
     /// Bytes of the entries that were applied since the last checkpoint was ordered.
     log_bytes: u64,
     recent: RecentEntries,
+    pub receivers: SnapshotReceivers,
+    /// The entries up to this one stay only for these receivers.
+    delayed_purge: Option<Index>,
     /// The last snapshot that this member has sent did not arrive.
     pub has_transfer_failed: bool,
     /// The log keeps the entries after this one, unless the disk is full.
@@ -100,6 +106,8 @@ impl Checkpoints {
             meta: last,
             log_bytes: 0,
             recent: RecentEntries::default(),
+            receivers: SnapshotReceivers::default(),
+            delayed_purge: None,
             has_transfer_failed: false,
             kept_after: None,
             is_wanted: false,
@@ -121,8 +129,10 @@ impl Checkpoints {
     /// Counts the bytes of an applied entry.
     pub fn grow(&mut self, index: Index, bytes: usize, limits: &Limits) {
         self.log_bytes += bytes as u64;
+        let on_disk = bytes as u64 + LOG_ENTRY_BYTES;
+        self.receivers.recent.push(index, on_disk, limits.snapshot_log_bytes);
         if let Some(bytes_max) = limits.catchup_bytes {
-            self.recent.push(index, bytes as u64 + LOG_ENTRY_BYTES, bytes_max);
+            self.recent.push(index, on_disk, bytes_max);
         }
     }
 
@@ -191,6 +201,8 @@ impl Checkpoints {
             garbage,
             reclaim,
             recent: std::mem::take(&mut self.recent),
+            receivers: std::mem::take(&mut self.receivers),
+            delayed_purge: self.delayed_purge,
             has_transfer_failed: self.has_transfer_failed,
             kept_after: self.kept_after,
             ..Checkpoints::new(meta.clone())
@@ -260,6 +272,32 @@ impl Checkpoints {
             // After a restart the disk still has entries before the first one that Raft knows.
             dropped = Index(0);
         }
+        self.purge((dropped, upto), state, raft, out);
+    }
+
+    /// Drops the entries that the receivers of snapshots need no more. Call this once per tick, so that
+    /// a full disk need not wait for a checkpoint.
+    pub fn tick(&mut self, state: &CheckpointContext<'_>, raft: &mut Raft, out: &mut Output) {
+        if !raft.is_installing() {
+            let dropped = Index(raft.log().first().0 - 1);
+            self.purge((dropped, self.delayed_purge.unwrap_or(dropped)), state, raft, out);
+        }
+    }
+
+    /// Drops the entries after `dropped` and up to `upto`, except for those that a peer needs.
+    fn purge(
+        &mut self,
+        (dropped, upto): (Index, Index),
+        state: &CheckpointContext<'_>,
+        raft: &mut Raft,
+        out: &mut Output,
+    ) {
+        let is_unwanted = state.is_disk_full || raft.is_alone();
+        let matched = |follower| raft.matched(follower).filter(|_| !is_unwanted);
+        let needed_after = self.receivers.needed_after(raft.commit(), state.limits, matched);
+        let needed_after = needed_after.filter(|after| *after < upto);
+        self.delayed_purge = needed_after.map(|_| upto);
+        let upto = needed_after.unwrap_or(upto);
         let upto = self.kept_after.filter(|_| !is_unwanted).map_or(upto, |kept| upto.min(kept));
         if upto > dropped {
             raft.log_mut().purge(upto);

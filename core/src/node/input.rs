@@ -124,6 +124,10 @@ pub enum Input {
     Space {
         full: bool,
     },
+    /// The driver has read the free space of the log's volume. `None` if the file system reports none.
+    LogVolume {
+        free_bytes: Option<u64>,
+    },
     /// The driver has checked whether the path of the data directory still names the opened folder.
     Folder {
         /// What it has seen instead, as a sentence.

@@ -89,6 +89,7 @@ impl Node {
                     // turn.
                     let (to, term) = (message.to, message.term);
                     self.repairs.set_shipping(to, true);
+                    self.checkpoints.receivers.offered(to, meta.at.index);
                     out.effects.push(Effect::Ship { to, meta, term });
                 }
                 _ => {

@@ -230,6 +230,8 @@ impl Node {
         self.tend_repairs(now, out);
         self.tick_full_disks(now, out);
         self.tend_yielding(now, out);
+        let state = self.checkpoint_context(now, &self.config.limits, store);
+        self.checkpoints.tick(&state, &mut self.raft, out);
         self.expire_requests(now, out);
         self.revisit_renewals();
         self.leases.pace.tick(now, self.config.limits.election_timeout);

@@ -368,6 +368,8 @@ impl Driver {
                     let (events, tokens) = (Vec::new(), Vec::new());
                     let state = Publication { snapshot, events, tokens, restored: false };
                     self.output.publications.push(state);
+                    let space = self.disk.log_space().ok().filter(|space| space.total > 0);
+                    self.step(now, Input::LogVolume { free_bytes: space.map(|space| space.free) });
                     self.step(now, Input::Checkpointed { at });
                 }
                 EngineEvent::CheckpointFailed { cause, is_disk_failing } => {

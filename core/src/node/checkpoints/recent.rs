@@ -38,6 +38,12 @@ impl RecentEntries {
         }
     }
 
+    /// The bytes of the groups with entries after `index`; `None` if these entries do not fit.
+    pub fn bytes_after(&self, index: Index) -> Option<u64> {
+        let later = self.groups.iter().filter(|(last, _)| *last > index);
+        (index >= self.after).then(|| later.map(|(_, bytes)| bytes).sum())
+    }
+
     /// The newest entry that does not fit; 0 if all fit.
     pub fn after(&self) -> Index {
         self.after

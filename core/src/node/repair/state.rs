@@ -145,6 +145,7 @@ impl Node {
         let meta = self.raft.log().checkpoint().clone();
         if meta.at.index >= least && (meta.voters.contains(&to) || meta.learners.contains(&to)) {
             self.repairs.set_shipping(to, true);
+            self.checkpoints.receivers.offered(to, meta.at.index);
             out.effects.push(Effect::Ship { to, meta, term: self.raft.term() });
         } else if self.applier.published().applied.index >= least {
             self.checkpoints.want();

@@ -81,6 +81,7 @@ impl Volumes {
             unsaved_bytes_max: limits.unsaved_bytes_max.min(share(both, 8)),
             catchup_bytes: (limits.catchup_entries == default.catchup_entries)
                 .then(|| share(self.log, 8)),
+            snapshot_log_bytes: limits.snapshot_log_bytes.min(share(self.log, 8)),
             garbage_bytes: limits.garbage_bytes.min(share(self.data, 16)),
             snapshot_garbage_bytes: Some(share(VOLUME_MIN, 16)),
             ..limits
@@ -169,7 +170,7 @@ mod tests {
 
     #[test]
     fn large_volumes_keep_the_defaults() {
-        for large in [volumes(8 << 10, 8 << 10), Volumes { data: u64::MAX, log: u64::MAX }] {
+        for large in [volumes(8 << 10, 32 << 10), Volumes { data: u64::MAX, log: u64::MAX }] {
             assert_eq!(large.wal(WalOptions::default()), WalOptions::default());
             assert_eq!(large.engine(EngineOptions::default()).rewrite_bytes, 256 << 20);
             let limits = large.limits(Limits::default());
