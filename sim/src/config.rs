@@ -350,7 +350,10 @@ impl SeedConfig {
     pub fn wal_options(&self) -> WalOptions {
         let StorageMix { segment_bytes, group_bytes, reserve_bytes, .. } = self.storage;
         let depth = self.limits.batches_in_flight_max;
-        WalOptions { segment_bytes, depth, group_bytes, reserve_bytes }
+        // The segments of a real member grow, unless its volume is small.
+        let grows = RngPurpose::Storage.rng(self.seed).fork(9).chance(50);
+        let first_segment_bytes = if grows { 64 << 10 } else { segment_bytes };
+        WalOptions { segment_bytes, first_segment_bytes, depth, group_bytes, reserve_bytes }
     }
 
     /// The options of a member's storage engine, with an empty cache.

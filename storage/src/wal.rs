@@ -93,8 +93,10 @@ const QUEUE_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalOptions {
-    /// The size of a segment file, in bytes: whole blocks, at least seven.
+    /// The size of a segment file under load, in bytes: whole blocks, at least seven.
     pub segment_bytes: u64,
+    /// The size of the first segment files, unless `segment_bytes` is less.
+    pub first_segment_bytes: u64,
     /// The number of batches that may be in flight at the same time, 1 to 4.
     pub depth: usize,
     /// The largest size of appends that are joined into one batch, in bytes. A larger append gets a
@@ -109,6 +111,7 @@ impl Default for WalOptions {
     fn default() -> WalOptions {
         WalOptions {
             segment_bytes: 64 << 20,
+            first_segment_bytes: 4 << 20,
             depth: 3,
             group_bytes: 1 << 20,
             reserve_bytes: 8 << 20,
@@ -122,11 +125,12 @@ impl WalOptions {
     /// # Errors
     /// A sentence that names the invalid setting and its valid values.
     pub fn validate(&self) -> Result<(), String> {
-        let WalOptions { segment_bytes, depth, reserve_bytes, .. } = self;
-        if Geometry::of(*segment_bytes).is_none() {
-            return Err(format!(
-                "segment_bytes must be at least seven whole blocks, not {segment_bytes}"
-            ));
+        let WalOptions { segment_bytes, first_segment_bytes, depth, reserve_bytes, .. } = self;
+        let sizes =
+            [("segment_bytes", segment_bytes), ("first_segment_bytes", first_segment_bytes)];
+        if let Some((name, bytes)) = sizes.iter().find(|(_, bytes)| Geometry::of(**bytes).is_none())
+        {
+            return Err(format!("{name} must be at least seven whole blocks, not {bytes}"));
         }
         if !(1..=LANES as usize).contains(depth) {
             return Err(format!("depth must be 1 to {LANES}, not {depth}"));
@@ -140,10 +144,6 @@ impl WalOptions {
     fn check(&self) -> Result<(), Fault> {
         let valid = self.validate();
         valid.map_err(|cause| Fault::new("open the log", "its options", cause))
-    }
-
-    fn geometry(&self) -> Geometry {
-        Geometry::of(self.segment_bytes).expect("the options were checked")
     }
 }
 
@@ -301,7 +301,7 @@ impl Wal {
                 done.map_err(|error| Fault::new("create the log", place, error))?;
             }
         }
-        let spares = Spares::new(options.geometry(), 1);
+        let spares = Spares::new(&options, 1);
         let reserve = Reserve::new(options.reserve_bytes);
         Wal::begin(disk, Wal::empty(identity, options, spares, reserve))
     }
@@ -527,9 +527,17 @@ impl Wal {
         number
     }
 
-    /// Call this every few hundred milliseconds. It tries again what a full disk has prevented, and
+    /// Takes the size of the member's state. A large state gets long segments, because the deletes that
+    /// free a full disk must fit into half of one.
+    #[doc(hidden)]
+    pub fn set_state_bytes(&mut self, bytes: u64) {
+        self.spares.grow_to(bytes / 8);
+    }
+
+    /// Call this every half second. It tries again what a full disk has prevented, and
     /// records the proofs that the last batches were durable.
     pub fn tend(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        self.spares.tend();
         self.retry(ops);
         self.witness(ops);
         self.seal(ops);

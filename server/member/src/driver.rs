@@ -35,7 +35,7 @@ use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::{self, Node};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, Store};
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
 use holdfast_storage::engine::{Engine, EngineEvent, Formats, KnownPeers};
@@ -149,6 +149,7 @@ impl Driver {
             next_retry: now + RETRY,
         };
         driver.choose_formats();
+        driver.wal.set_state_bytes(driver.engine.kept_bytes());
         driver
     }
 
@@ -174,6 +175,7 @@ impl Driver {
                 self.postponed = false;
                 self.step(now, Input::CheckpointPostponed);
             }
+            self.wal.set_state_bytes(self.engine.kept_bytes());
             self.wal.tend(&mut self.ops);
             self.tend_repairs(now);
             self.keep_log_for_etcd(now);

@@ -555,7 +555,7 @@ const EDGE_THREADS_MAX: usize = EDGES_MAX - 1;
 /// etcd warns above this size.
 const REQUEST_BYTES_ADVISED: usize = 10 << 20;
 
-/// Half of a log segment, and half of a frame between members. Both have 64 MiB, so an entry fits
+/// Half of the longest log segment, and of a frame between members. Both have 64 MiB, so an entry fits
 /// into them together with its headers.
 const REQUEST_BYTES_CEILING: usize = 32 << 20;
 

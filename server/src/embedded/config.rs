@@ -258,10 +258,11 @@ impl Config {
     }
 
     /// The size of each file of the write-ahead log, from 1 to 1024 MiB. Small files make the first
-    /// start quick. Large files suit many writes. The default is 2, and that of the program 64.
+    /// start quick. Large files suit many writes. The default is 2. The program's files grow from 4 to 64.
     /// Only the size 64 is reduced on a volume below 2 GiB.
     pub fn log_file_mib(mut self, mebibytes: u32) -> Config {
         self.wal.segment_bytes = u64::from(mebibytes) << 20;
+        self.wal.first_segment_bytes = self.wal.segment_bytes;
         self
     }
 

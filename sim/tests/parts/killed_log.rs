@@ -12,8 +12,13 @@ use holdfast_sim::hardware::disk::{Latency, SimDisk};
 use holdfast_storage::disk::{Disk, DiskOp, Token};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
-const OPTIONS: WalOptions =
-    WalOptions { segment_bytes: 64 << 10, depth: 1, group_bytes: 1, reserve_bytes: 16 << 10 };
+const OPTIONS: WalOptions = WalOptions {
+    segment_bytes: 64 << 10,
+    first_segment_bytes: 64 << 10,
+    depth: 1,
+    group_bytes: 1,
+    reserve_bytes: 16 << 10,
+};
 
 fn identity(run: u64) -> WalIdentity {
     let (cluster, member) = (ClusterId(1), MemberId(1));

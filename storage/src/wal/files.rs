@@ -7,6 +7,8 @@
 //!  2. A segment that becomes a spare has no header on the disk.
 //!  3. A full disk is reported as an event. Any other failure to make or to clear a file is a
 //!     fault.
+//!  4. A segment that is shorter than the usual one is reused only if a longer one may not fit: the
+//!     disk is full, or the log would be left with one file.
 //!
 //! Worked example: the segments 1 and 2 are purged while no spare waits. The headers of 1 are
 //! zeroed, and it becomes a spare. Then 2 becomes the second spare. If 3 is purged, too, it is
@@ -17,6 +19,7 @@ use std::io;
 use holdfast_core::store::Fault;
 
 use super::segment::file_name;
+use super::spares::Spare;
 use super::{Purpose, Wal, WalEvent};
 use crate::disk::{BLOCK, DiskOp, Done, Token, is_full};
 
@@ -57,13 +60,20 @@ impl Wal {
         let Some(spare) = self.purged.front().copied().filter(|_| !busy) else { return };
         self.retiring = true;
         let file = file_name(spare.sequence);
-        if !self.lost.contains(&spare.sequence) && self.spares.wants(spare.geometry) {
+        if !self.lost.contains(&spare.sequence) && self.reuses(spare) {
             let zeros = [0; BLOCK];
             let parts = vec![(0, self.block(&zeros)), (BLOCK as u64, self.block(&zeros))];
             self.order(Purpose::Retire, DiskOp::Write { file, parts, sync: true }, ops);
         } else {
             self.order(Purpose::Remove, DiskOp::Remove { file }, ops);
         }
+    }
+
+    /// Whether the oldest unneeded segment becomes a spare (law 4).
+    fn reuses(&self, Spare { geometry, .. }: Spare) -> bool {
+        let files = self.segments.len() + self.purged.len() + self.spares.ready().len();
+        let is_needed = self.full || files <= 2;
+        self.spares.accepts(geometry) && (is_needed || self.spares.is_usual(geometry.len))
     }
 
     pub(super) fn described(&mut self, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {
@@ -87,7 +97,7 @@ impl Wal {
             }
         }
         self.retiring = false;
-        if self.spares.wants(spare.geometry) {
+        if self.reuses(spare) {
             self.purged.pop_front();
             self.spares.add(spare);
         }

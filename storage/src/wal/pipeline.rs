@@ -64,16 +64,16 @@ impl Wal {
             }
             let pending = self.queue.pop_front().expect("it was there");
             self.issue(pending, describe, ops);
+            self.spares.count_batch(bytes);
         }
         self.keep_room(ops);
     }
 
-    /// Whether to make a spare segment. Not before the current segment is half full: a checkpoint
-    /// may free an old segment until then, and no file has to be zeroed. But the log always has two
-    /// files, so that they can take turns on a full disk.
+    /// Whether to make a spare segment. [`spares`](super::spares) has the reasons.
     pub(super) fn wants_spare(&self) -> bool {
         let is_only_file = self.segments.len() == 1 && self.purged.is_empty();
-        is_only_file || self.tail.as_ref().is_some_and(Tail::is_half_full)
+        is_only_file
+            || self.tail.as_ref().is_some_and(|tail| !tail.has_room(self.spares.room() / 2 + 1))
     }
 
     /// Continues in another segment. Returns the write of the full one's missing directory blocks.
@@ -85,6 +85,7 @@ impl Wal {
             uuid: segment::life(self.identity.incarnation, self.next_number),
             first_number: self.next_number,
         });
+        self.spares.entered(spare.geometry.len, self.size_bytes());
         let (full, segment) = full?;
         let parts: Vec<_> = full.end().map(|(offset, block)| (offset, self.block(block))).collect();
         let file = self.name_of(segment.sequence);

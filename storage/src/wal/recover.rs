@@ -492,10 +492,10 @@ impl<'a> Recovery<'a> {
 
     /// Keeps complete files without content as spares, and removes the others.
     fn spares(&mut self) -> Result<Spares, Fault> {
-        let mut spares = Spares::new(self.options.geometry(), self.next_sequence);
+        let mut spares = Spares::new(&self.options, self.next_sequence);
         for scan in self.bare.drain(..) {
             let spare = Spare { sequence: scan.sequence, geometry: scan.geometry };
-            if scan.len == scan.geometry.len && spares.wants(scan.geometry) {
+            if scan.len == scan.geometry.len && spares.accepts(scan.geometry) {
                 spares.add(spare);
             } else {
                 self.refused.retain(|op| op.file() != Some(&scan.file));
@@ -522,7 +522,8 @@ impl<'a> Recovery<'a> {
         let mut hard_state = newest.hard_state;
         hard_state.commit = commit.min(replay.terms.last().index).max(self.after.index);
         let entries = replay.entries.into_values().collect();
-        let (segments, tail, spares) = (self.segments(), self.tail(), self.spares()?);
+        let (segments, tail, mut spares) = (self.segments(), self.tail(), self.spares()?);
+        segments.iter().for_each(|segment| spares.grow_to(segment.geometry.len));
         let mut wal = Wal {
             segments,
             tail,

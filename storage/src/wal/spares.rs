@@ -1,8 +1,15 @@
 //! Keeps spare segment files for the log, and makes new ones before they are needed.
 //!
-//! A spare is made when half of the current segment is used, unless a checkpoint has freed an old
-//! segment until then. So under a steady load files are used again, and none has to be zeroed. The
-//! second file of a log is made at once, so that two files can take turns on a full disk.
+//! A spare is made when the current segment has half the room of a new one left, unless a checkpoint
+//! has freed an old segment until then. So under a steady load files are used again, and none has to be
+//! zeroed. The second file of a log is made at once, so that two files can take turns on a full disk.
+//!
+//! The first files are small, so that a quiet member takes little space. The *usual* length doubles with
+//! each new segment while it is less than the writes of ten seconds, or than a 32nd of the log. So zeroing
+//! keeps up with the writers, and a long log has few files.
+//!
+//! The usual length never shrinks: a full disk stops the writers, and would then seem to have room again
+//! for each smaller length.
 //!
 //! A file is made under a temporary name, and renamed when its zeros are durable. So a `.seg` file
 //! that is too short has been damaged. A full disk stops the making of files, not the log. The log
@@ -17,11 +24,15 @@
 //! Worked example: `Create 2.new → Rename 2.new 2.seg → ready`. Later the log takes the file as its
 //! second segment.
 
+use super::WalOptions;
 use super::segment::{Geometry, file_name, new_name};
 use crate::disk::DiskOp;
 
 /// The largest number of spares. Old segments beyond it are removed.
 pub const READY_MAX: usize = 2;
+
+/// The calls of [`Spares::tend`] over which writes are counted.
+const COUNTED_PERIODS: u32 = 20;
 
 /// A file that is or will be a spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +51,14 @@ enum Step {
 
 #[derive(Debug)]
 pub struct Spares {
+    /// The layout of a file of the usual length.
     geometry: Geometry,
+    /// The largest usual length.
+    len_max: u64,
+    /// The bytes of the batches in the last `periods`. `None` before the first period, because a log that
+    /// is rebuilt gets all its entries at once.
+    written_bytes: Option<u64>,
+    periods: u32,
     next_sequence: u64,
     ready: Vec<Spare>,
     making: Option<(Spare, Step)>,
@@ -49,9 +67,46 @@ pub struct Spares {
 }
 
 impl Spares {
-    /// No spares, for segments of this layout. New files are numbered from `next_sequence`.
-    pub fn new(geometry: Geometry, next_sequence: u64) -> Spares {
-        Spares { geometry, next_sequence, ready: Vec::new(), making: None, full: false }
+    /// No spares. New files are numbered from `next_sequence`.
+    pub fn new(options: &WalOptions, next_sequence: u64) -> Spares {
+        let first = options.first_segment_bytes.min(options.segment_bytes);
+        Spares {
+            geometry: Geometry::of(first).expect("the options were checked"),
+            len_max: options.segment_bytes,
+            written_bytes: None,
+            periods: 0,
+            next_sequence,
+            ready: Vec::new(),
+            making: None,
+            full: false,
+        }
+    }
+
+    /// Doubles the usual length until it reaches `len`, or the largest length.
+    pub fn grow_to(&mut self, len: u64) {
+        let len_max = self.len_max;
+        while self.geometry.len < len.min(len_max) {
+            let doubled = Geometry::of(len_max.min(2 * self.geometry.len));
+            self.geometry = doubled.expect("the options were checked");
+        }
+    }
+
+    /// The log has begun a segment of `len` bytes, and has `log_bytes` with it.
+    pub fn entered(&mut self, len: u64, log_bytes: u64) {
+        let wanted = self.written_bytes.unwrap_or(0).max(log_bytes / 32);
+        self.grow_to(wanted.min(2 * len));
+    }
+
+    pub fn count_batch(&mut self, bytes: u64) {
+        self.written_bytes = self.written_bytes.map(|written| written + bytes);
+    }
+
+    /// Call this every half second.
+    pub fn tend(&mut self) {
+        if self.periods == 0 {
+            self.written_bytes = Some(0);
+        }
+        self.periods = (self.periods + 1) % COUNTED_PERIODS;
     }
 
     /// Takes a spare that has room for a batch of `bytes` bytes.
@@ -60,16 +115,21 @@ impl Spares {
         Some(self.ready.remove(at))
     }
 
-    /// Whether a file of this layout is needed as a spare.
-    pub fn wants(&self, geometry: Geometry) -> bool {
-        geometry == self.geometry && self.ready.len() < READY_MAX
+    /// Whether a file of this layout can become a spare.
+    pub fn accepts(&self, geometry: Geometry) -> bool {
+        geometry.len <= self.len_max && self.ready.len() < READY_MAX
     }
 
-    /// The bytes that become free when files of these lengths are given up in this order.
+    /// Whether a file has the usual length, or one that the log may still grow to.
+    pub fn is_usual(&self, len: u64) -> bool {
+        (self.geometry.len..=self.len_max).contains(&len)
+    }
+
+    /// The fewest bytes that become free when files of these lengths are given up in this order.
     pub fn freed_by(&self, lengths: impl Iterator<Item = u64>) -> u64 {
         let mut wanted = READY_MAX.saturating_sub(self.ready.len());
         let is_removed = |len: &u64| {
-            let is_kept = wanted > 0 && *len == self.geometry.len;
+            let is_kept = wanted > 0 && *len <= self.len_max;
             wanted -= usize::from(is_kept);
             !is_kept
         };

@@ -48,11 +48,6 @@ impl Tail {
         bytes <= self.geometry.len - self.at
     }
 
-    /// Whether half of the space for batches is used.
-    pub fn is_half_full(&self) -> bool {
-        self.at - self.geometry.data >= self.geometry.room() / 2
-    }
-
     /// Whether the segment has no batch yet.
     pub fn is_new(&self) -> bool {
         self.nth == 0

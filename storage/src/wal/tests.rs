@@ -2,10 +2,11 @@
 //!
 //! `world` has the tools and a simple model of the log. `crash` makes random histories with
 //! crashes, `scenes` has single situations, `damage` has damage that must be detected, `loss` has
-//! lost files and lost ends, and `room` has full disks.
+//! lost files and lost ends, `room` has full disks, and `growth` has the lengths of segments.
 
 mod crash;
 mod damage;
+mod growth;
 mod loss;
 mod room;
 mod scenes;

@@ -259,7 +259,10 @@ fn fit_to_volumes(
     disk: &FileDisk,
 ) -> Result<(), Fault> {
     let volumes = Volumes::of(disk);
-    boot.wal = volumes.wal(wal);
+    // An entry that is longer than the segments needs a new file, which a full disk refuses.
+    let two_requests = (2 * boot.limits.request_bytes_max as u64).next_power_of_two();
+    let first_segment_bytes = wal.first_segment_bytes.max(two_requests);
+    boot.wal = volumes.wal(WalOptions { first_segment_bytes, ..wal });
     boot.engine = volumes.engine(boot.engine.clone());
     boot.limits = volumes.limits(boot.limits.clone());
     if !Engine::exists(disk)? {

@@ -31,7 +31,8 @@ impl Life {
             0 => MemoryDisk::new().overwriting_elsewhere(),
             _ => MemoryDisk::new(),
         };
-        let world = World::on(disk, segment_bytes, rng.between(1, 4) as usize);
+        let first_bytes = if seed.is_multiple_of(2) { 32 << 10 } else { segment_bytes };
+        let world = World::growing(disk, first_bytes..=segment_bytes, rng.between(1, 4) as usize);
         Life { world, rng, term: 1, crashes: 0, cuts: 0, restarts: 0, refusals: 0 }
     }
 

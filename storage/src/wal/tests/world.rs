@@ -5,6 +5,7 @@
 //! test or a scene makes.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, Term};
@@ -89,8 +90,19 @@ impl World {
     }
 
     pub fn on(disk: MemoryDisk, segment_bytes: u64, depth: usize) -> World {
+        World::growing(disk, segment_bytes..=segment_bytes, depth)
+    }
+
+    pub fn growing(disk: MemoryDisk, lengths: RangeInclusive<u64>, depth: usize) -> World {
+        let (first_segment_bytes, segment_bytes) = lengths.into_inner();
         let reserve_bytes = if disk.overwrites_need_room() { 16 << 10 } else { 0 };
-        let options = WalOptions { segment_bytes, depth, reserve_bytes, ..WalOptions::default() };
+        let options = WalOptions {
+            segment_bytes,
+            first_segment_bytes,
+            depth,
+            reserve_bytes,
+            ..WalOptions::default()
+        };
         let wal = Wal::create(&disk, identity(1), options).expect("an empty folder takes a log");
         let states = vec![State::default()];
         let (waiting, after) = (Vec::new(), Position::default());
