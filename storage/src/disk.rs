@@ -233,6 +233,11 @@ pub trait Disk: Send + Sync {
     /// begins at once, and does not wait.
     fn expect_read(&self, _file: &FileName, _offset: u64, _len: usize) {}
 
+    /// Tells the disk that a reader of the whole file has passed these bytes, so the system need not
+    /// cache them.
+    #[doc(hidden)]
+    fn expect_no_read(&self, _file: &FileName, _part: std::ops::Range<u64>) {}
+
     fn perform(&self, op: DiskOp) -> io::Result<Done>;
 
     fn space(&self) -> io::Result<DiskSpace>;

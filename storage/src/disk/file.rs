@@ -384,9 +384,12 @@ impl Disk for FileDisk {
             fd => fd?,
         };
         let skipped = offset as usize % BLOCK;
-        let mut blocks =
-            Buffer::from_slice(&vec![0; (skipped + into.len()).next_multiple_of(BLOCK)]);
-        match read_fully(&fd, file, offset - skipped as u64, &mut blocks) {
+        let len = (skipped + into.len()).next_multiple_of(BLOCK);
+        // The allocator reuses its memory. A new `Buffer` would cost a page fault for each page.
+        let mut memory = vec![0_u8; len + BLOCK];
+        let aligned = memory.as_ptr().addr().wrapping_neg() % BLOCK;
+        let blocks = &mut memory[aligned..][..len];
+        match read_fully(&fd, file, offset - skipped as u64, blocks) {
             // The device has larger sectors, or the file does not end with a whole block.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.read_at(file, offset, into)
@@ -400,6 +403,15 @@ impl Disk for FileDisk {
         if let Ok(handle) = self.handle(file) {
             let len = NonZeroU64::new(len as u64);
             let _ = rustix::fs::fadvise(&handle.buffered, offset, len, Advice::WillNeed);
+        }
+    }
+
+    fn expect_no_read(&self, file: &FileName, part: std::ops::Range<u64>) {
+        // The kernel drops only whole folios, and these have up to 2 MiB.
+        let start = part.start & !((2 << 20) - 1);
+        if let (Ok(handle), len @ Some(_)) = (self.handle(file), NonZeroU64::new(part.end - start))
+        {
+            let _ = rustix::fs::fadvise(&handle.buffered, start, len, Advice::DontNeed);
         }
     }
 

@@ -9,6 +9,7 @@
 //!  1. A pass pushes nothing out of the cache.
 //!  2. The first pass needs misses of 1/64 of all blocks. Each later one needs new misses of 1/4,
 //!     which cost about as much as the pass.
+//!  3. The system's cache drops what the pass has read, so that no value takes memory twice.
 //!
 //! Worked example: the files have 160,000 blocks. A list of all keys misses 2,500 of them, and a
 //! pass begins beside it. The list finds more and more values in the cache.
@@ -26,7 +27,7 @@ use crate::values::block::{Block, RawRecord};
 use crate::values::cache::ITEM_OVERHEAD;
 
 /// The pieces that one disk operation reads.
-const PIECES_PER_STEP: usize = 4;
+const PIECES_PER_STEP: usize = 16;
 
 /// The disk reads this many pieces ahead, so that the pass does not wait for each of them.
 const PIECES_AHEAD: usize = 16;
@@ -106,7 +107,10 @@ fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
         source.cache.insert_ahead(source.history, value_file.block_id(*number), block, &is_newest);
     }
     let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
-    Some(value_file.footer.blocks.get(first + blocks_read).map_or(behind, |block| block.first))
+    let next = value_file.footer.blocks.get(first + blocks_read);
+    let end = next.map_or(value_file.file.len, |block| block.offset);
+    source.disk.expect_no_read(&value_file.file.name, value_file.footer.blocks[first].offset..end);
+    Some(next.map_or(behind, |block| block.first))
 }
 
 /// The revisions of those records that are the newest value of their key, in order.

@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::{Context, Outcome, Work};
 use crate::disk::FileName;
-use crate::state_files::checked::{CheckedReader, Origin, StateFile};
+use crate::state_files::checked::{CheckedReader, StateFile};
 
 #[derive(Default)]
 pub(super) struct Scrubber {
@@ -122,7 +122,7 @@ impl Reading {
             StateFile::Values(file) if file.has_lost_its_end() => 0,
             _ => len,
         };
-        let reader = CheckedReader::new(file.clone(), source, Origin::Medium);
+        let reader = CheckedReader::new(file.clone(), source);
         Some(Box::new(Reading { name: name.clone(), reader, offset: 0, len, is_urgent }))
     }
 }

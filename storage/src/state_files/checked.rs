@@ -1,5 +1,5 @@
 //! Reads the files of a state part by part, and verifies each part. The sender of a snapshot and the
-//! scrubber read this way.
+//! scrubber read this way. The reads bypass the system's cache, because each byte is needed once.
 //!
 //! Laws:
 //!  1. The bytes that a read returns have passed their checksums.
@@ -45,18 +45,9 @@ pub(crate) fn is_page(block: &[u8], offset: u64) -> bool {
     block[..4] == crc32fast::hash(&block[4..]).to_le_bytes() && block[4..8] == number
 }
 
-/// Where a reader takes bytes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// The system's cache, if it has them.
-    Cache,
-    Medium,
-}
-
 pub(crate) struct CheckedReader {
     file: StateFile,
     source: Source,
-    origin: Origin,
     /// The content of a file that is read as a whole.
     whole: Option<Bytes>,
     /// The checksum of a page file up to an offset, while it is read from front to back.
@@ -64,8 +55,8 @@ pub(crate) struct CheckedReader {
 }
 
 impl CheckedReader {
-    pub(crate) fn new(file: StateFile, source: Source, origin: Origin) -> CheckedReader {
-        CheckedReader { file, source, origin, whole: None, pages: Default::default() }
+    pub(crate) fn new(file: StateFile, source: Source) -> CheckedReader {
+        CheckedReader { file, source, whole: None, pages: Default::default() }
     }
 
     /// Reads whole blocks of the disk. `part` must lie within the file.
@@ -101,10 +92,7 @@ impl CheckedReader {
 
     fn bytes(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let (disk, name, mut bytes) = (&self.source.disk, &self.file.file().name, vec![0; len]);
-        match self.origin {
-            Origin::Cache => disk.read(name, offset, &mut bytes)?,
-            Origin::Medium => disk.read_medium(name, offset, &mut bytes)?,
-        }
+        disk.read_medium(name, offset, &mut bytes)?;
         Ok(bytes.into())
     }
 

@@ -25,7 +25,7 @@ use super::{PIECE_BYTES_MAX, WINDOW_CHUNKS_MAX};
 use crate::disk::{BLOCK, DiskOp, Job, Owner, Token};
 use crate::event::EngineEvent;
 use crate::operation_queue::OperationQueue;
-use crate::state_files::checked::{CheckedReader, Origin, StateFile};
+use crate::state_files::checked::{CheckedReader, StateFile};
 use crate::values::sealed::Source;
 
 /// A transfer ends when a message was repeated this often without an answer.
@@ -275,7 +275,7 @@ impl Shipment {
         DiskOp::Compute(Job::new(move || {
             let ChunkReader { file: open, chunk } = &mut *lock(&reader);
             open.take_if(|(index, _)| *index != position.file);
-            let begin = || (position.file, CheckedReader::new(file, source, Origin::Cache));
+            let begin = || (position.file, CheckedReader::new(file, source));
             *chunk = open.get_or_insert_with(begin).1.read(part).ok();
             DiskOp::Finished(Ok(()))
         }))

@@ -192,6 +192,7 @@ impl Verifier {
         let mut bytes = vec![0; end(count - 1)];
         let read = self.disk.read(&value_file.file.name, start, &mut bytes);
         read.map_err(|error| value_file.damaged_block(first, &error))?;
+        self.disk.expect_no_read(&value_file.file.name, start..start + bytes.len() as u64);
         let mut bytes = Bytes::from(bytes);
         for (number, place) in (first..).zip(&rest[..count]) {
             let block = value_file.verify(number, bytes.split_to(place.len as usize))?;
