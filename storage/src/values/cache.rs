@@ -9,13 +9,15 @@
 //! used. Among the other items, second chance decides. The cache has shards with a lock each, which
 //! is never held during a read from the disk.
 //!
-//! While nobody reads values, written ones are not cached at all. Otherwise a server that only gets
-//! writes would fill new memory all the time, at the price of a page fault for each page.
+//! New memory costs a page fault for each page. So while nobody reads values, only large records that
+//! fit into a block are cached, such as Kubernetes' objects. A list of them would need one read from
+//! the disk for each few kilobytes.
 //!
 //! Laws:
-//!  1. All items take at most the limit, and the spare ones at most an eighth of it.
-//!  2. A written item is cached if at most a quarter of the limit was written since somebody read a
-//!     value, in memory or from a file.
+//!  1. All items take at most the limit, and the spare ones at most an eighth of it. Replaced records
+//!     take about a fifth of the cached bytes at most.
+//!  2. A written item may push others out if at most a quarter of the limit was written since somebody
+//!     read a value, in memory or from a file.
 //!  3. Each state that was opened or installed has a [`History`] of its own, and finds no item of
 //!     another one. A snapshot may repair this member, and then has other values at the same
 //!     revisions.
@@ -32,7 +34,7 @@ use holdfast_core::id::RevSub;
 use holdfast_core::store::Record;
 
 use super::active::TOGETHER;
-use super::block::{Block, RawRecord};
+use super::block::{BLOCK_BYTES_MAX, Block, RawRecord};
 
 mod shard;
 
@@ -254,7 +256,7 @@ impl ValueCache {
         }
     }
 
-    /// Caches a block that was written, if values are being read. Large records are cached only if
+    /// Caches a block that was written (law 2). Large records are cached only if
     /// they are new. Those that were moved from another file are cached already if they are read.
     pub(crate) fn insert_written(
         &self,
@@ -266,17 +268,32 @@ impl ValueCache {
         if block.has_large_records() && !is_new {
             return;
         }
-        let Some(wanted) = self.wanted.load(Relaxed).checked_sub(block.len()) else { return };
-        self.wanted.store(wanted, Relaxed);
+        self.admit_written(history, id, block);
+        // A small record may replace a large one, as each tombstone does.
+        if is_new && self.has_records.load(Relaxed) {
+            for prev in block.raw_records().filter_map(|raw| Some(history.record(raw.prev?))) {
+                self.shard(prev).replaced(prev, self.shard_limit());
+            }
+        }
+    }
+
+    fn admit_written(&self, history: History, id: BlockId, block: &Block) {
+        let wanted = self.wanted.load(Relaxed).checked_sub(block.len());
+        let is_wanted = wanted.inspect(|wanted| self.wanted.store(*wanted, Relaxed)).is_some();
         if !block.has_large_records() {
-            let make = || Item::Block(block.clone());
-            return self.insert(history.block(id), block.len(), Admission::Spare, make);
+            if is_wanted {
+                let make = || Item::Block(block.clone());
+                self.insert(history.block(id), block.len(), Admission::Spare, make);
+            }
+            return;
         }
         for raw in block.raw_records() {
-            if let Some(prev) = raw.prev.map(|prev| history.record(prev)) {
-                self.shard(prev).make_spare(prev, self.shard_limit());
-            }
-            let admission = if raw.tombstone { Admission::Spare } else { Admission::Likely };
+            let admission = match (is_wanted, raw.tombstone) {
+                (true, true) => Admission::Spare,
+                (true, false) => Admission::Likely,
+                (false, false) if raw.kv.len() < BLOCK_BYTES_MAX => Admission::IfRoom,
+                (false, _) => continue,
+            };
             self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
         }
     }
@@ -344,29 +361,43 @@ mod tests {
     }
 
     #[test]
-    fn written_values_are_cached_only_while_somebody_reads() {
+    fn huge_written_values_are_cached_only_while_somebody_reads() {
         let cache = ValueCache::new(1 << 20);
         let history = cache.new_history();
         let write =
-            |main| cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+            |main| cache.insert_written(history, id(main), &block(&[(main, None)], 20_000), true);
         write(1);
         assert_eq!(cache.counts().bytes, 0);
         cache.note_reader();
         (2..200).for_each(write);
-        assert!(has(&cache, history, 60) && !has(&cache, history, 70), "a quarter of the limit");
-        assert!(!has(&cache, cache.new_history(), 60), "law 3");
+        assert!(has(&cache, history, 12) && !has(&cache, history, 16), "a quarter of the limit");
+        assert!(!has(&cache, cache.new_history(), 12), "law 3");
     }
 
     #[test]
-    fn replaced_values_take_an_eighth_and_present_ones_stay() {
+    fn written_objects_fill_the_free_room_without_a_reader() {
         let cache = ValueCache::new(1 << 20);
+        let history = cache.new_history();
+        for main in 0..500 {
+            cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+        }
+        assert!((0..240).all(|main| has(&cache, history, main)) && !has(&cache, history, 499));
+        for main in 500..1000 {
+            cache.insert_written(history, id(main), &block(&[(main, Some(main - 500))], 9), true);
+        }
+        assert!(cache.counts().bytes < 5000, "small records have replaced them");
+    }
+
+    #[test]
+    fn replaced_values_take_a_fifth_and_present_ones_stay() {
+        let cache = ValueCache::new(16 << 20);
         let history = cache.new_history();
         for main in 0..5000 {
             cache.note_reader();
             let changed = block(&[(main, (main >= 100).then_some(main - 100))], 4000);
             cache.insert_written(history, id(main), &changed, true);
         }
-        assert!(cache.counts().bytes < 100 * 4200 + (1 << 17));
+        assert!(cache.counts().bytes < 125 * 4200);
         assert!((4900..5000).all(|main| has(&cache, history, main)));
     }
 

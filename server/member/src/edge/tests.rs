@@ -26,7 +26,7 @@ use holdfast_core::mvcc::Pairs;
 use holdfast_core::store::View;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_storage::disk::{Disk, MemoryDisk};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes, ValueCache};
 
 use super::*;
 use crate::auth::AuthOptions;
@@ -44,6 +44,7 @@ const MEMBER: MemberId = MemberId(1);
 
 struct Rig {
     engine: Engine,
+    cache: Arc<ValueCache>,
     machine: Machine,
     edge: Edge,
     events: Vec<response::Event>,
@@ -87,6 +88,7 @@ impl Rig {
             SnapshotMeta { at: Position::default(), voters: voters.to_vec(), learners: Vec::new() };
         let sizes = Sizes { warming_misses: 10, ..Sizes::default() };
         let options = EngineOptions { sizes, ..EngineOptions::default() };
+        let cache = options.cache.clone();
         let mut engine = Engine::create(disk, identity, options, genesis, meta)
             .expect("an empty disk takes an engine");
         let config = EdgeConfig {
@@ -111,7 +113,7 @@ impl Rig {
             InlineReaders::new(1, Budget::new(config.limits.edge_slice_keys / 8, usize::MAX), 0);
         let helpers = Helpers { readers: Box::new(readers), ..Helpers::inline(1) };
         let edge = Edge::new(config, engine.publish(), helpers);
-        Rig { engine, machine, edge, events, inbox, index: 0, now }
+        Rig { engine, cache, machine, edge, events, inbox, index: 0, now }
     }
 
     fn apply(&mut self, op: Op) -> Response {

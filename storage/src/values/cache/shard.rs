@@ -83,7 +83,7 @@ pub(super) enum Admission {
     Likely,
     /// It was written, and probably nobody reads it.
     Spare,
-    /// It was read together with another one, and must not push anything out.
+    /// Nobody has asked for it, so it must not push anything out.
     IfRoom,
 }
 
@@ -168,8 +168,16 @@ impl Shard {
         }
     }
 
+    /// The key of a record has changed. Only readers of older revisions need the record now.
+    pub(super) fn replaced(&mut self, key: Key, limit: usize) {
+        if self.places.contains_key(&key) {
+            self.make_spare(key, limit);
+            self.trim_spares(self.bytes / 5, limit);
+        }
+    }
+
     /// Makes an item spare, if the shard has it.
-    pub(super) fn make_spare(&mut self, key: Key, limit: usize) {
+    fn make_spare(&mut self, key: Key, limit: usize) {
         let Some(&place) = self.places.get(&key) else { return };
         let slot = self.slots[place as usize].as_mut().expect("law 1");
         if !slot.is_spare {
@@ -180,9 +188,8 @@ impl Shard {
         }
     }
 
-    /// Drops items until the shard keeps this limit: the spare ones first.
-    pub(super) fn trim(&mut self, limit: usize) {
-        while (self.spare_bytes > limit / 8 || self.bytes > limit)
+    fn trim_spares(&mut self, spare_limit: usize, limit: usize) {
+        while (self.spare_bytes > spare_limit || self.bytes > limit)
             && let Some(place) = self.spares.pop_front()
         {
             let slot = self.slots[place as usize].as_mut().expect("law 2");
@@ -192,6 +199,11 @@ impl Shard {
                 self.remove(place as usize);
             }
         }
+    }
+
+    /// Drops items until the shard keeps this limit: the spare ones first.
+    pub(super) fn trim(&mut self, limit: usize) {
+        self.trim_spares(limit / 8, limit);
         while self.bytes > limit && !self.places.is_empty() {
             self.hand = (self.hand + 1) % self.slots.len();
             let Some(slot) = &mut self.slots[self.hand] else { continue };
@@ -247,7 +259,7 @@ mod tests {
                     0..4 if shard.admits(key, bytes / 20, ways[step], limit) => {
                         shard.insert(key, item, ways[step], limit);
                     }
-                    4 => shard.make_spare(key, limit),
+                    4 => shard.replaced(key, limit),
                     5 => {
                         limit = bytes;
                         shard.trim(limit);

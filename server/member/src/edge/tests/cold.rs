@@ -66,6 +66,9 @@ fn cold() -> (Rig, Arc<NotingDisk>) {
         rig.engine.completed(token.number, disk.perform(op), &mut ops);
     }
     rig.publish();
+    let limit = rig.cache.counts().limit;
+    rig.cache.set_limit(0);
+    rig.cache.set_limit(limit);
     (rig, disk)
 }
 
