@@ -1,7 +1,12 @@
 //! Runs the threads of a process's further edges, and distributes the connections over them.
 //!
-//! The driver's thread accepts clients. It hands each HTTP/2 connection to the edge with the fewest
+//! The driver's thread accepts clients. It hands each HTTP/2 connection to the further edge with the fewest
 //! connections, with the bytes read so far. An edge's thread starts with its first connection, and stays.
+//!
+//! The driver's thread keeps no such connection once the member is ready. A connection cannot move later,
+//! and a quiet one may become the one that carries all pods of Kubernetes.
+//!
+//! Price: each write crosses threads twice.
 //!
 //! Leaves out what a thread does ([`holdfast_member::further_edge`]).
 //!
@@ -46,10 +51,10 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The number of threads for this many cores, if the flag is not set. On two cores there are none,
 /// because a handover to another thread costs more there than it gains. Otherwise half of the cores
-/// get a thread. The other half is for the driver, the kernel's part of each request, checkpoints
+/// get a thread, and at least two. The others are for the driver, the kernel's part of each request, checkpoints
 /// and hashes.
 pub fn chosen(cores: usize) -> usize {
-    if cores <= 2 { 0 } else { (cores / 2).min(CHOSEN_MAX) }
+    if cores <= 2 { 0 } else { (cores / 2).clamp(2, CHOSEN_MAX) }
 }
 
 /// The cores that this process may use.
@@ -125,12 +130,12 @@ impl EdgeThreads {
         EdgeThreads { threads, failure, runtime, has_warned }
     }
 
-    /// The thread for a new connection. `None` stands for the first edge, which has `own` connections.
-    fn choose(&self, own: usize) -> Option<(&Thread, &Running)> {
+    /// The thread for a new connection. `None` if no thread runs or can start.
+    fn choose(&self) -> Option<(&Thread, &Running)> {
         let least_loaded_of = |threads: &[Thread]| {
-            let counts = threads.iter().map(|thread| thread.mailboxes.connections());
-            let place = least_loaded(std::iter::once(own).chain(counts)).checked_sub(1)?;
-            Some((&self.threads[place], self.running(&self.threads[place])?))
+            let place = least_loaded(threads.iter().map(|thread| thread.mailboxes.connections()));
+            let thread = self.threads[..threads.len()].get(place)?;
+            Some((thread, self.running(thread)?))
         };
         // Threads start in their order. If the next one cannot start, the others share its work.
         let started = self.threads.partition_point(|thread| thread.running.get().is_some());
@@ -255,8 +260,8 @@ impl EdgeReports for EdgeThreads {
 }
 
 impl Spread<Socket> for EdgeThreads {
-    fn give(&self, own: usize, accepted: Accepted<Socket>) -> Option<Accepted<Socket>> {
-        let Some((thread, running)) = self.choose(own) else { return Some(accepted) };
+    fn give(&self, _: usize, accepted: Accepted<Socket>) -> Option<Accepted<Socket>> {
+        let Some((thread, running)) = self.choose() else { return Some(accepted) };
         // A socket that cannot be moved to another thread is broken, and is closed.
         let Accepted { io, tls, first, place } = accepted;
         let accepted = Accepted { io: io.detach().ok()?, tls, first, place };
@@ -333,7 +338,7 @@ mod tests {
 
     #[test]
     fn small_machines_get_no_threads_and_large_ones_a_bounded_number() {
-        assert_eq!([1, 2, 3, 4, 8, 16, 200].map(chosen), [0, 0, 1, 2, 4, 8, 8]);
+        assert_eq!([1, 2, 3, 4, 8, 16, 200].map(chosen), [0, 0, 2, 2, 4, 8, 8]);
     }
 
     #[test]

@@ -119,15 +119,15 @@ pub(crate) fn streams(config: &MemberConfig, number: u8) -> Streams {
 /// The memory for the waiting writes of all edges. The pool for large writes is twice what the
 /// transport lets in, because a write takes more memory than its message.
 pub(crate) fn write_memory(config: &MemberConfig) -> WriteMemory {
-    let (pool, edges) = (pool_bytes(config) as u64, 1 + config.further_edges as u64);
+    let (pool, edges) = (pool_bytes(config) as u64, config.further_edges.max(1) as u64);
     let granted = pool.saturating_add(config.boot.limits.message_bytes_max() as u64);
     WriteMemory::new(pool * edges, granted.saturating_mul(2 * edges))
 }
 
-/// An edge's part of a pool.
+/// An edge's part of a pool. The first edge does not count beside further ones, which get its connections.
 fn pool_bytes(config: &MemberConfig) -> usize {
     let all = config.pool_bytes.min(config.boot.limits.queued_bytes_max / 2);
-    (all / (1 + config.further_edges)).max(POOL_BYTES_MIN)
+    (all / config.further_edges.max(1)).max(POOL_BYTES_MIN)
 }
 
 pub(crate) fn services_config<R: Runtime>(

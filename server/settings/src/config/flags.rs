@@ -311,8 +311,8 @@ pub const FLAGS: &[Flag] = &[
         Text,
         Served,
         "auto",
-        "Threads that serve clients beside the one that drives the log: a number, or auto: none on one or two \
-         cores, else half of the cores, at most 8. Holdfast's own.",
+        "Threads that serve gRPC clients instead of the one that drives the log: a number, or auto: none on one or two \
+         cores, else half of the cores, from 2 to 8. Holdfast's own.",
     ),
     flag(
         "experimental-memory-bytes",

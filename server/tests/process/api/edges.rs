@@ -20,7 +20,7 @@ const TWO_MORE: &str = "--experimental-edge-threads=2";
 /// The longest wait for something that should happen soon.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Opens connections that stay open. Every third one belongs to the same edge.
+/// Opens connections that stay open. Every second one belongs to the same edge.
 async fn channels(server: &Server, count: usize) -> Vec<Channel> {
     let mut channels = Vec::new();
     for _ in 0..count {
@@ -114,7 +114,7 @@ async fn an_edge_starts_with_its_first_connection_and_knows_what_came_before() {
     let written = KvClient::new(open[0].clone()).put(with(&root, put("a", "1"))).await;
     let header = written.expect("is put").into_inner().header;
     // The connection that has waited for the start may have overlapped with the first one.
-    assert!(worked(&server).len() <= 1, "{:?}", worked(&server));
+    assert!(matches!(worked(&server).len(), 1 | 2), "{:?}", worked(&server));
     for _ in 0..8 {
         let channel = server.channel().await;
         let mut kv = KvClient::new(channel.clone());
@@ -213,8 +213,10 @@ fn value_bytes(folder: &std::path::Path) -> u64 {
 
 #[tokio::test]
 async fn edges_without_clients_keep_no_reclaimed_files() {
-    let server = Server::start("edges-idle", &[TWO_MORE, "--snapshot-count=50"]).await;
-    // One further edge starts and loses its client. The other one stays dormant.
+    let server =
+        Server::start("edges-idle", &["--experimental-edge-threads=4", "--snapshot-count=50"])
+            .await;
+    // One further edge starts and loses its client. Another one stays dormant.
     let first = channels(&server, 2).await.remove(0);
     let (mut kv, folder) = (KvClient::new(first), server.layout.data_dir(0));
     // Space is reclaimed when 256 MiB are unreadable. The value must not shrink when compressed.
@@ -262,7 +264,7 @@ async fn leases_locks_and_tokens_are_the_members() {
     let attached = pb::PutRequest { lease: 12, ..put("leased", "1") };
     KvClient::new(channels[2].clone()).put(attached).await.expect("is put");
     assert_eq!(keep_alive(&channels[0], 12).await.1, 60);
-    assert_eq!(keep_alive(&channels[2], 12).await.1, 60);
+    assert_eq!(keep_alive(&channels[1], 12).await.1, 60);
     let asked = pb::LeaseTimeToLiveRequest { id: 12, keys: true };
     let left = lease(1).lease_time_to_live(asked).await.expect("is told").into_inner();
     assert_eq!(left.keys, ["leased"]);

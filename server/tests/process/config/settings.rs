@@ -121,7 +121,7 @@ async fn clients_may_come_by_a_unix_socket() {
     let urls = format!("--listen-client-urls={},unix://client.sock", server.layout.client_url(0));
     server.layout.flags.push(urls);
     server.restart().await;
-    // Another thread serves some of these connections.
+    // Another thread serves these connections.
     for at in 0..3 {
         let mut kv = KvClient::new(by_socket(&server.layout.dir.join("client.sock")).await);
         kv.put(put("a", "1")).await.expect("is put");

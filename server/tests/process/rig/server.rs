@@ -1,8 +1,8 @@
 //! A cluster of one member, which is what most tests need.
 //!
 //! The member has further edges, as on every machine with more than two cores, unless a test gives
-//! other flags. A [`Server`] keeps a connection to its first edge open, so that a test's first
-//! connection goes to another thread.
+//! other flags. A [`Server`] keeps a connection to one edge open, so that a test's first
+//! connection goes to another one.
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;

@@ -101,11 +101,10 @@ impl Services for Recorded {
 }
 
 impl Spread<Stream> for Edges {
-    fn give(&self, own: usize, accepted: Accepted<Stream>) -> Option<Accepted<Stream>> {
+    fn give(&self, _: usize, accepted: Accepted<Stream>) -> Option<Accepted<Stream>> {
         let further = self.further.borrow();
         let counts = further.iter().map(|edge| edge.dormant.mailboxes.connections());
-        let place = least_loaded(std::iter::once(own).chain(counts));
-        let Some(chosen) = place.checked_sub(1).map(|place| &further[place]) else {
+        let Some(chosen) = further.get(least_loaded(counts)) else {
             return Some(accepted);
         };
         let counted = Counted::new(&chosen.dormant.mailboxes);
