@@ -250,12 +250,12 @@ impl MemberTls {
         let fault = |cause: String| Fault::new("preparing TLS", "the command line", cause);
         let open = |side| {
             let Some((options, hosts)) = config.wanted(side) else { return Ok(None) };
-            let credentials =
-                Credentials::open(options.clone(), config.data_dir(), &hosts).map_err(fault)?;
-            credentials.watch().map_err(|error| fault(error.to_string()))?;
-            Ok(Some(credentials))
+            Credentials::open(options.clone(), config.data_dir(), &hosts).map(Some).map_err(fault)
         };
-        Ok(MemberTls { clients: open(Side::Clients)?, peers: open(Side::Peers)? })
+        let (clients, peers) = (open(Side::Clients)?, open(Side::Peers)?);
+        let all: Vec<_> = clients.iter().chain(&peers).collect();
+        Credentials::watch_all(&all).map_err(|error| fault(error.to_string()))?;
+        Ok(MemberTls { clients, peers })
     }
 
     /// The counters of both kinds of connections, with their names.
@@ -278,7 +278,7 @@ pub struct Credentials {
     /// Limits the log lines about rejected connections.
     complaints: accept::LogLimit,
     /// The thread of [`Credentials::watch`].
-    watcher: Mutex<Option<PeriodicThread>>,
+    watcher: Mutex<Option<Arc<PeriodicThread>>>,
 }
 
 impl Credentials {
@@ -345,13 +345,24 @@ impl Credentials {
     /// # Errors
     /// The system cannot start a thread.
     pub fn watch(self: &Arc<Credentials>) -> std::io::Result<()> {
-        let credentials = Arc::downgrade(self);
-        let watcher = PeriodicThread::spawn("holdfast-tls", WATCH_EVERY, move || {
-            if let Some(credentials) = credentials.upgrade() {
+        Credentials::watch_all(&[self])
+    }
+
+    /// The same with one thread for all.
+    fn watch_all(all: &[&Arc<Credentials>]) -> std::io::Result<()> {
+        if all.is_empty() {
+            return Ok(());
+        }
+        let watched: Vec<_> = all.iter().map(|credentials| Arc::downgrade(credentials)).collect();
+        let watcher = Arc::new(PeriodicThread::spawn("holdfast-tls", WATCH_EVERY, move || {
+            for credentials in watched.iter().filter_map(std::sync::Weak::upgrade) {
                 credentials.look();
             }
-        })?;
-        *self.watcher.lock().unwrap_or_else(PoisonError::into_inner) = Some(watcher);
+        })?);
+        for credentials in all {
+            *credentials.watcher.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(watcher.clone());
+        }
         Ok(())
     }
 
