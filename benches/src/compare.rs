@@ -15,21 +15,19 @@
 //!
 //! Worked example: `compare --quick --rows put,get-64 --members 1`.
 
-mod backup;
 pub mod cluster;
 pub mod disk;
 pub mod failover;
-mod idle;
 mod limit;
 mod machine;
 pub mod measure;
 pub mod million;
 pub mod outcome;
-mod overload;
 pub mod plots;
 pub mod render;
 pub mod rows;
 pub mod stats;
+mod trials;
 
 #[doc(hidden)]
 pub use super::old_paths::in_compare::*;
@@ -47,6 +45,7 @@ use measure::Measure;
 use outcome::{Kind, Line, Outcome};
 use rows::{Fact, ROWS, Row, Scale, Stage, is_named};
 use stats::{Metric, Pairs, Run, Sample};
+use trials::{backup, idle, overload};
 
 use crate::loadgen::Tls;
 

@@ -11,12 +11,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::cluster::{Cluster, Side};
-use super::rows::is_named;
-use super::{Options, Setting, disk, write};
+use super::Table;
+use crate::compare::cluster::{Cluster, Side};
+use crate::compare::rows::is_named;
+use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Footprint, Op, Tls, Usage};
 
-pub(super) const IDS: [&str; 2] = ["one", "many"];
+pub const IDS: [&str; 2] = ["one", "many"];
 
 const MEMBERS: usize = 3;
 const KEYS: u64 = 200;
@@ -37,8 +38,8 @@ struct Trial<'a> {
 }
 
 /// Measures both sides, and prints a table. Returns whether every run was right.
-pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
-    let (mut text, mut good) = (HEAD.to_owned(), true);
+pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+    let mut table = Table::new(HEAD, setting);
     let shortened = |full: u32| if options.quick { full / 10 } else { full };
     for id in IDS.into_iter().filter(|id| is_named(id, &options.rows)) {
         let (clusters, seconds, tls) = match id {
@@ -54,20 +55,10 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
         for (side, binary) in &setting.sides {
             let cells =
                 Trial { side: *side, binary, clusters, tls: tls.clone(), time }.run(setting);
-            good &= cells.is_ok();
-            let cells = cells.unwrap_or_else(|what| format!("failed: {what} | | | | | | | |"));
-            let row = format!(
-                "| {} | {} | {cells}",
-                side.name(),
-                if tls.is_some() { "yes" } else { "no" }
-            );
-            setting.say(&row);
-            text.extend([&row, "\n"]);
+            table.push(&[side.name(), if tls.is_some() { "yes" } else { "no" }], cells);
         }
     }
-    println!("{text}");
-    write(options, "idle.md", &text)?;
-    Ok(good)
+    table.finish(options, "idle.md")
 }
 
 impl Trial<'_> {

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::cluster::{Cluster, Side};
-use super::rows::is_named;
-use super::{Options, Setting, write};
+use super::Table;
+use crate::compare::cluster::{Cluster, Side};
+use crate::compare::rows::is_named;
+use crate::compare::{Options, Setting};
 use crate::loadgen::bystander::{self, Experience};
 use crate::loadgen::{self, Config, Op, Usage, nuisance};
 
@@ -67,37 +68,29 @@ struct Results {
 }
 
 /// The names for `--rows`.
-pub(super) fn ids() -> impl Iterator<Item = &'static str> {
+pub fn ids() -> impl Iterator<Item = &'static str> {
     FLOODS.iter().map(|(_, id, _)| *id)
 }
 
 /// Measures both sides, and prints a table. Returns whether Holdfast's quiet client was unharmed: it
 /// got no error, kept its lease, and saw no election and no failed health check.
-pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let seconds = options.seconds.unwrap_or(if options.quick { 5.0 } else { 30.0 });
     let time =
         Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
     let targets = if options.quick { &["leader"][..] } else { &["leader", "follower"] };
-    let (mut text, mut good) = (HEAD.to_owned(), true);
+    let mut table = Table::new(HEAD, setting);
     for (flood, _, title) in FLOODS.iter().filter(|(_, id, _)| is_named(id, &options.rows)) {
         for (target, role) in targets.iter().enumerate() {
             for (side, binary) in &setting.sides {
                 let trial = Trial { flood: *flood, target, side: (*side, binary), time };
                 let results = trial.run(setting);
-                good &= *side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
-                let cells = results.map_or_else(
-                    |what| format!("| | | | | | | failed: {what} |"),
-                    |results| results.cells(),
-                );
-                let row = format!("| {title} | {role} | {} | {cells}", side.name());
-                setting.say(&row);
-                text.extend([&row, "\n"]);
+                let is_right = *side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
+table.push_judged(&[title, role, side.name()], results.map(|results| results.cells()), is_right);
             }
         }
     }
-    println!("{text}");
-    write(options, "overload.md", &text)?;
-    Ok(good)
+    table.finish(options, "overload.md")
 }
 
 impl Trial<'_> {

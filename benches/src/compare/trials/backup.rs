@@ -13,8 +13,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::cluster::{Cluster, Side};
-use super::{Options, Setting, disk, write};
+use super::Table;
+use crate::compare::cluster::{Cluster, Side};
+use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Op, bystander};
 
 const VALUE_BYTES: usize = 4_000;
@@ -33,23 +34,17 @@ struct Trial<'a> {
 }
 
 /// Measures both sides, and prints a table. Returns whether every run was right.
-pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let objects = options.objects.unwrap_or(if options.quick { 100_000 } else { 2_000_000 });
-    let (mut text, mut good) = (HEAD.to_owned(), true);
+    let mut table = Table::new(HEAD, setting);
     let (data, file) = (&setting.data, &setting.data.join("snapshot.db"));
     for (side, binary) in &setting.sides {
         let cells = Trial { side: *side, binary, data, file, objects }.run();
         // There is no file if the save has failed.
         let _ = fs::remove_file(file);
-        good &= cells.is_ok();
-        let cells = cells.unwrap_or_else(|what| format!("failed: {what} | | | | | |"));
-        let row = format!("| {} | {cells}", side.name());
-        setting.say(&row);
-        text.extend([&row, "\n"]);
+        table.push(&[side.name()], cells);
     }
-    println!("{text}");
-    write(options, "backup.md", &text)?;
-    Ok(good)
+    table.finish(options, "backup.md")
 }
 
 impl Trial<'_> {

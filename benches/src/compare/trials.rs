@@ -1,0 +1,40 @@
+//! The comparisons that print one table, with a row for each run of each side.
+
+pub(super) mod backup;
+pub(super) mod idle;
+pub(super) mod overload;
+
+use super::{Options, Setting, write};
+
+/// A table in Markdown. Each row is also printed as progress.
+struct Table<'a> {
+    setting: &'a Setting,
+    text: String,
+    is_right: bool,
+}
+
+impl<'a> Table<'a> {
+    fn new(head: &str, setting: &'a Setting) -> Table<'a> {
+        Table { setting, text: head.to_owned(), is_right: true }
+    }
+
+    /// Adds a row. Each of the `cells` ends with a bar.
+    fn push(&mut self, labels: &[&str], cells: Result<String, String>) {
+        let is_right = cells.is_ok();
+        self.push_judged(labels, cells, is_right);
+    }
+
+    fn push_judged(&mut self, labels: &[&str], cells: Result<String, String>, is_right: bool) {
+        let cells = cells.unwrap_or_else(|what| format!("failed: {what} |"));
+        let row = format!("| {} | {cells}", labels.join(" | "));
+        self.setting.say(&row);
+        self.text.extend([&row, "\n"]);
+        self.is_right &= is_right;
+    }
+
+    /// Prints and writes the table. Returns whether every run was right.
+    fn finish(self, options: &Options, file: &str) -> Result<bool, String> {
+        println!("{}", self.text);
+        write(options, file, &self.text).map(|()| self.is_right)
+    }
+}
