@@ -45,7 +45,7 @@ use measure::Measure;
 use outcome::{Kind, Line, Outcome};
 use rows::{Fact, ROWS, Row, Scale, Stage, is_named};
 use stats::{Metric, Pairs, Run, Sample};
-use trials::{backup, idle, overload};
+use trials::{backup, benchmark, idle, overload, replace};
 
 use crate::loadgen::Tls;
 
@@ -66,14 +66,17 @@ pub enum What {
     Backup,
     /// What one idle cluster costs, and a hundred.
     Idle,
+    /// How long a large cluster under load needs to replace a member that has lost its disk.
+    Replace,
+    /// The results of etcd's own program `benchmark`.
+    Benchmark,
 }
 
 /// A comparison.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "compare", about = "Real etcd beside Holdfast, on this machine")]
 pub struct Options {
-    /// A table of costs, charts of how they grow, the pauses when a leader ends, the costs of a
-    /// million pods, the effects of floods, the times of backups, or the costs of idle clusters.
+    /// What to measure.
     #[arg(value_enum, default_value = "table")]
     pub what: What,
     /// Smaller, one round, within three minutes.
@@ -96,7 +99,7 @@ pub struct Options {
     #[arg(long)]
     pub seconds: Option<f64>,
     /// Pods that million stores; 1,000,000, or 100,000 with --quick. For backup, values of 4,000
-    /// bytes; 2,000,000, or 100,000 with --quick.
+    /// bytes; 2,000,000, or 100,000 with --quick. For replace, the pods of each row.
     #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
     pub objects: Option<u64>,
     /// Clusters in the row many of idle; 100, or 10 with --quick.
@@ -114,6 +117,9 @@ pub struct Options {
     /// A binary of etcd, instead of building one.
     #[arg(long)]
     pub etcd: Option<PathBuf>,
+    /// The program of etcd's tools/benchmark.
+    #[arg(long, required_if_eq("what", "benchmark"))]
+    pub benchmark: Option<PathBuf>,
     /// Measure only Holdfast.
     #[arg(long)]
     pub no_etcd: bool,
@@ -165,6 +171,8 @@ impl Options {
             What::Overload => overload::ids().collect(),
             What::Backup => vec!["backup"],
             What::Idle => idle::IDS.to_vec(),
+            What::Replace => replace::IDS.to_vec(),
+            What::Benchmark => benchmark::ids().collect(),
         };
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {
@@ -267,6 +275,8 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Overload => overload::run(options, &setting)?,
         What::Backup => backup::run(options, &setting)?,
         What::Idle => idle::run(options, &setting)?,
+        What::Replace => replace::run(options, &setting)?,
+        What::Benchmark => benchmark::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);

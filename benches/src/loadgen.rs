@@ -32,6 +32,7 @@ mod values;
 mod work;
 mod worker;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -40,6 +41,7 @@ use clap::{Parser, ValueEnum};
 pub use holdfast_jepsen::harness::Tls;
 
 pub(crate) use process::Footprint;
+use process::ThreadTimes;
 pub use process::Usage;
 pub use ready::{Writer, leader_of, wait_ready};
 pub(crate) use ready::{term_of, term_with_tls};
@@ -129,6 +131,9 @@ pub struct Config {
     /// Values have from `val-size` to this many bytes, if it is more.
     #[arg(long, default_value_t = 0)]
     pub val_max: usize,
+    /// Values share their bytes, so that blocks of them compress about as well as pods.
+    #[arg(long)]
+    pub alike: bool,
     /// Prefix of the keys.
     #[arg(long, default_value = "/bench/")]
     pub prefix: String,
@@ -238,7 +243,7 @@ pub fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Result<Repo
         return Err("endpoints and prefix may not be empty".to_owned());
     }
     let threads = usize::from(config.threads.min(config.conns));
-    let pattern = Pattern::new(config.val_size.max(config.val_max));
+    let pattern = Pattern::of(config);
     let shared = Shared::default();
     std::thread::scope(|scope| {
         let start = |thread| {
@@ -258,13 +263,14 @@ pub fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Result<Repo
         if let Some(what) = failed {
             return Err(what);
         }
-        let Timed { begin, usage, after } = before?;
+        let Timed { begin, usage, after, threads } = before?;
         let after = after.map_or_else(|| Usage::of(&config.pids), Ok)?;
         let seconds = match config.total() {
             None => config.duration,
             Some(_) => tally.last.saturating_sub(begin).max(1) as f64 / 1e9,
         };
         let mut report = Report::new(config, tally, seconds, after.since(&usage));
+        report.thread_seconds = threads;
         let expected = config.events_expected(shared.changes.load(Relaxed));
         report.check_events(shared.events.load(Relaxed), expected);
         Ok(report)
@@ -278,6 +284,7 @@ struct Timed {
     usage: Usage,
     /// `None` if a number of calls ends the run.
     after: Option<Usage>,
+    threads: BTreeMap<String, f64>,
 }
 
 /// Starts the measured time when everything is prepared, and reads the counters at its start and
@@ -295,6 +302,7 @@ fn time_run(
         std::thread::sleep(seconds(warmup));
         announce();
         let usage = Usage::of(&config.pids)?;
+        let threads = ThreadTimes::of(&config.pids);
         let after = match config.total() {
             Some(_) => None,
             None => {
@@ -302,7 +310,9 @@ fn time_run(
                 Some(Usage::of(&config.pids)?)
             }
         };
-        Ok(Timed { begin, usage, after })
+        let threads =
+            after.map(|_| ThreadTimes::of(&config.pids).since(&threads)).unwrap_or_default();
+        Ok(Timed { begin, usage, after, threads })
     });
     if timed.is_err() {
         shared.broken.store(true, Relaxed);

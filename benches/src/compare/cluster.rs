@@ -130,6 +130,11 @@ impl Cluster {
         &self.endpoints
     }
 
+    /// The place of the member with the second address, and the processes of all members.
+    pub(super) fn first_follower(&mut self) -> (usize, &mut harness::Cluster) {
+        ((self.leader + 1) % self.members.size(), &mut self.members)
+    }
+
     /// The certificates for clients. `None`: no TLS.
     pub fn tls(&self) -> Option<&Tls> {
         self.members.tls()

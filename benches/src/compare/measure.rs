@@ -207,5 +207,10 @@ fn sample_of(report: &Report, row: &Row) -> Sample {
         ],
         errors,
         other_cores: (others / report.seconds).max(0.0),
+        thread_cpu: report
+            .thread_seconds
+            .iter()
+            .map(|(name, seconds)| (name.clone(), seconds * 1e6 / each))
+            .collect(),
     }
 }

@@ -55,7 +55,7 @@ impl Line {
                     .into_iter()
                     .collect(),
                 errors: measured.errors.clone(),
-                other_cores: 0.0,
+                ..Sample::default()
             };
             pairs.push(side, run.as_ref().map(sample).map_err(String::clone));
         }

@@ -108,7 +108,19 @@ impl Line {
         if others >= NOISY_CORES {
             notes.push(format!("others used up to {others:.1} cores"));
         }
+        notes.extend(self.thread_note());
         notes
+    }
+
+    /// The CPU time of each of Holdfast's threads, as the mean of the runs.
+    fn thread_note(&self) -> Option<String> {
+        let runs: Vec<_> = self.pairs.holdfast.iter().flatten().collect();
+        let mut means = std::collections::BTreeMap::<&str, f64>::new();
+        for (name, us) in runs.iter().flat_map(|run| &run.thread_cpu) {
+            *means.entry(name).or_default() += us / runs.len() as f64;
+        }
+        let means: Vec<_> = means.iter().map(|(name, us)| format!("{name} {us:.1}")).collect();
+        (!means.is_empty()).then(|| format!("CPU us of Holdfast's threads: {}", means.join(", ")))
     }
 
     /// The cores that other processes used, in the run that they disturbed most.

@@ -70,6 +70,8 @@ pub struct Sample {
     pub errors: Vec<String>,
     /// Cores that neither the servers nor the client used.
     pub other_cores: f64,
+    /// Microseconds of each thread's CPU time for a call, or an event.
+    pub thread_cpu: Vec<(String, f64)>,
 }
 
 impl Sample {

@@ -1,8 +1,13 @@
 //! The comparisons that print one table, with a row for each run of each side.
 
 pub(super) mod backup;
+pub(super) mod benchmark;
 pub(super) mod idle;
 pub(super) mod overload;
+mod relay;
+pub(super) mod replace;
+
+use std::process::Command;
 
 use super::{Options, Setting, write};
 
@@ -36,5 +41,16 @@ impl<'a> Table<'a> {
     fn finish(self, options: &Options, file: &str) -> Result<bool, String> {
         println!("{}", self.text);
         write(options, file, &self.text).map(|()| self.is_right)
+    }
+}
+
+/// The standard output of a command that must succeed.
+fn output_of(command: &mut Command) -> Result<String, String> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(format!("{program}: {}", said.lines().last().unwrap_or_default())),
     }
 }

@@ -5,6 +5,7 @@
 //! cent of one core at best; `write_bytes` counts pages when they become dirty, not when they reach
 //! the disk.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 /// The resources that some servers together, and this process, have used so far.
@@ -75,6 +76,44 @@ impl Footprint {
             sum.threads += counter(&read(&process, "status")?, "Threads:")?;
         }
         Ok(sum)
+    }
+}
+
+/// The name and the CPU seconds of each thread of some servers, by the thread's id.
+pub(super) struct ThreadTimes(BTreeMap<String, (String, f64)>);
+
+impl ThreadTimes {
+    /// Leaves out threads that end meanwhile.
+    pub fn of(servers: &[u32]) -> ThreadTimes {
+        let tasks = servers.iter().flat_map(|server| {
+            let tasks =
+                fs::read_dir(format!("/proc/{server}/task")).into_iter().flatten().flatten();
+            tasks.filter_map(move |task| {
+                let id = task.file_name().into_string().ok()?;
+                let task = format!("{server}/task/{id}");
+                let name = if id == server.to_string() {
+                    "driver".into()
+                } else {
+                    read(&task, "comm").ok()?
+                };
+                Some((id, (name, cpu_seconds(&read(&task, "stat").ok()?).ok()?)))
+            })
+        });
+        ThreadTimes(tasks.collect())
+    }
+
+    /// The seconds since an earlier reading. Threads whose names differ only in a number count as one.
+    pub fn since(&self, earlier: &ThreadTimes) -> BTreeMap<String, f64> {
+        let mut sums = BTreeMap::new();
+        for (id, (name, seconds)) in &self.0 {
+            let name = name
+                .trim_start_matches("holdfast-")
+                .trim_end_matches(|it: char| !it.is_alphabetic());
+            *sums.entry(name.to_owned()).or_default() +=
+                seconds - earlier.0.get(id).map_or(0.0, |it| it.1);
+        }
+        sums.retain(|_, seconds| *seconds > 0.0);
+        sums
     }
 }
 

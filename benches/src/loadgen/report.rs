@@ -1,5 +1,6 @@
 //! The result of a run, as text or as JSON.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ pub struct Report {
     pub events: u64,
     /// Events that should have come.
     pub events_expected: u64,
+    /// The CPU seconds of the servers' threads by their names, if a time has ended the run.
+    pub(crate) thread_seconds: BTreeMap<String, f64>,
     clients: u64,
     calls: Histogram<u64>,
 }
@@ -31,7 +34,16 @@ impl Report {
             calls.add(latencies.1).expect("all histograms have the same bounds");
         }
         let clients = u64::from(config.conns) * u64::from(config.inflight);
-        Report { tally, seconds, usage, events: 0, events_expected: 0, clients, calls }
+        Report {
+            tally,
+            seconds,
+            usage,
+            events: 0,
+            events_expected: 0,
+            thread_seconds: BTreeMap::new(),
+            clients,
+            calls,
+        }
     }
 
     pub(super) fn check_events(&mut self, events: u64, expected: u64) {

@@ -119,7 +119,7 @@ impl Tally {
         cell.worst = cell.worst.max(ns);
     }
 
-    pub(super) fn add(&mut self, other: Tally) {
+    pub(crate) fn add(&mut self, other: Tally) {
         for (kind, latencies) in other.latencies {
             let sum = self.latencies.entry(kind).or_insert_with(histogram);
             sum.add(&latencies).expect("all histograms have the same bounds");

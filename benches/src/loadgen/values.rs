@@ -26,25 +26,35 @@ const BEHIND: usize = 4 << 20;
 const NAMESPACES: u64 = 100;
 
 /// The bytes from which values are cut.
-pub(super) struct Pattern(Vec<u8>);
+pub(super) struct Pattern {
+    bytes: Vec<u8>,
+    /// The number of places at which new values begin.
+    places: usize,
+}
 
 impl Pattern {
     pub fn new(value_size_max: usize) -> Pattern {
         let mut random = Rng::new(42);
         let length = PATTERN + value_size_max.max(BEHIND);
-        Pattern((0..length).map(|_| b'A' + (random.next() >> 59) as u8 % 26).collect())
+        let bytes = (0..length).map(|_| b'A' + (random.next() >> 59) as u8 % 26).collect();
+        Pattern { bytes, places: PATTERN }
+    }
+
+    pub fn of(config: &Config) -> Pattern {
+        let places = if config.alike { 1 } else { PATTERN };
+        Pattern { places, ..Pattern::new(config.val_size.max(config.val_max)) }
     }
 
     /// Appends a field with a value of `size` bytes, sent at `now`, chosen by `random`.
     pub fn put(&self, out: &mut Vec<u8>, (field, size): (u32, usize), random: u64, now: u64) {
-        let from = (random % PATTERN as u64) as usize;
+        let from = (random % self.places as u64) as usize;
         pb::put_head(out, field, size);
         if let Some(rest) = size.checked_sub(HEAD) {
             put_hexadecimal(out, from as u64, WHENCE);
             put_hexadecimal(out, now, HEAD - WHENCE);
-            out.extend_from_slice(&self.0[from..from + rest]);
+            out.extend_from_slice(&self.bytes[from..from + rest]);
         } else {
-            out.extend_from_slice(&self.0[from..from + size]);
+            out.extend_from_slice(&self.bytes[from..from + size]);
         }
     }
 
@@ -54,7 +64,7 @@ impl Pattern {
         let Some((head, rest)) = value.split_at_checked(HEAD) else { return Some(0) };
         let (whence, when) = head.split_at(WHENCE);
         let from = usize::try_from(hexadecimal(whence)?).ok()?;
-        let wanted = self.0.get(from..from + rest.len())?;
+        let wanted = self.bytes.get(from..from + rest.len())?;
         if wanted == rest { hexadecimal(when) } else { None }
     }
 }

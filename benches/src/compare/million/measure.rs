@@ -4,7 +4,7 @@
 //!  1. The cluster's processes are halted between runs, also after a run that failed.
 //!  2. Each member streams all pods once before a run of the Kubernetes mix, because API servers
 //!     list everything when they start. This also reads back the files that the other side has
-//!     pushed out of the page cache. The row `start` leaves this out.
+//!     pushed out of the page cache. The rows `paced`, `loaded` and `start` leave this out.
 //!  3. Wrong and missing answers in a run of the mix do not end it. They stand beside its numbers.
 
 use std::net::SocketAddr;
@@ -55,9 +55,25 @@ const ERRORS: Quantity = ("errors", "errors");
 /// The quantities of a run of the Kubernetes mix, in the order of [`of_mix`].
 const MIX: &[Quantity] = &[RATE, SWAP_P99, LIST_P50, LIST_P99, CPU, WRITTEN, RESIDENT, ERRORS];
 
-/// Every row, in the order in which they run. The cold start is first, while both sides have the
+/// Every row, in the order in which they run. The cold start is early, while both sides have nearly the
 /// same data.
-pub(super) const ROWS: [Row; 5] = [
+pub(super) const ROWS: [Row; 7] = [
+    Row {
+        id: "paced",
+        title: "Kubernetes mix at 200/s, which both sides can answer",
+        members: &[1],
+        is_open_loop: true,
+        quantities: MIX,
+        measure: paced,
+    },
+    Row {
+        id: "loaded",
+        title: "The closed loop without a warm-up by a RangeStream",
+        members: &[1],
+        is_open_loop: false,
+        quantities: MIX,
+        measure: loaded,
+    },
     Row {
         id: "cold",
         title: "Restart with an empty page cache, then two RangeStreams over all pods",
@@ -190,6 +206,14 @@ impl Store {
     fn stream_from_each(&self) -> Result<(), String> {
         self.cluster.endpoints().iter().try_for_each(|member| self.stream_from(*member).map(drop))
     }
+}
+
+fn paced(store: &mut Store) -> Result<Measured, String> {
+    Ok(of_mix(&loadgen::run(&Config { rate: 200.0, ..store.open_loop() })?))
+}
+
+fn loaded(store: &mut Store) -> Result<Measured, String> {
+    Ok(of_mix(&loadgen::run(&store.closed_loop())?))
 }
 
 fn cold(store: &mut Store) -> Result<Measured, String> {

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::Table;
+use super::{Table, output_of};
 use crate::compare::cluster::{Cluster, Side};
 use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Op, bystander};
@@ -135,11 +135,6 @@ impl Trial<'_> {
 }
 
 fn timed(command: &mut Command) -> Result<Duration, String> {
-    let (program, begun) = (command.get_program().display().to_string(), Instant::now());
-    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    match output.status.success() {
-        true => Ok(begun.elapsed()),
-        false => Err(format!("{program}: {}", said.lines().last().unwrap_or_default())),
-    }
+    let begun = Instant::now();
+    output_of(command).map(|_| begun.elapsed())
 }

@@ -85,8 +85,13 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
             for (side, binary) in &setting.sides {
                 let trial = Trial { flood: *flood, target, side: (*side, binary), time };
                 let results = trial.run(setting);
-                let is_right = *side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
-table.push_judged(&[title, role, side.name()], results.map(|results| results.cells()), is_right);
+                let is_right =
+                    *side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
+                table.push_judged(
+                    &[title, role, side.name()],
+                    results.map(|results| results.cells()),
+                    is_right,
+                );
             }
         }
     }
