@@ -16,7 +16,7 @@
 //!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
 //!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
 //!  4. While the process has less than an eighth of the budget, the thread looks once a second, which
-//!     saves an idle member's CPU time. The cache may take a quarter of the budget meanwhile.
+//!     saves an idle member's CPU time. The cache leaves room for the growth of that second.
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
 //! for that long.
@@ -44,6 +44,9 @@ const CHOSEN_MIN: usize = 512 << 20;
 /// How often the resident memory is compared with the budget.
 const PERIOD: Duration = Duration::from_millis(100);
 const SLOW_PERIOD: Duration = Duration::from_secs(1);
+
+/// About the most that the other uses of memory grow in a slow period.
+const SLOW_PERIOD_BYTES: usize = 1 << 30;
 
 /// A warning follows when the budget was exceeded for this many periods in a row.
 const WARNING_PERIODS: u32 = 300;
@@ -141,10 +144,13 @@ impl Budget {
     /// the budget, so that it finds memory that the allocator holds unused.
     fn cache_limit(self, resident: usize, cached: usize) -> usize {
         let sixteenth = self.0 / 16;
+        let room = (14 * sixteenth).saturating_sub(resident);
         let limit = match resident.checked_sub(15 * sixteenth) {
             Some(excess) => cached.saturating_sub(excess / 8),
-            None if self.is_far_above(resident) => self.0 / 4,
-            None => cached + (14 * sixteenth).saturating_sub(resident).max(sixteenth / 100),
+            None if self.is_far_above(resident) => {
+                room.saturating_sub(SLOW_PERIOD_BYTES).max(self.0 / 4)
+            }
+            None => cached + room.max(sixteenth / 100),
         };
         limit.max(sixteenth)
     }
@@ -169,6 +175,11 @@ mod tests {
         assert_eq!(limit(1580, 1000), 990);
         assert_eq!(limit(9000, 100), 100, "law 2");
         assert_eq!(limit(199, 100), 400, "law 4");
+        assert_eq!(
+            Budget(16 << 30).cache_limit(1 << 30, 0),
+            12 << 30,
+            "a large store fits at once"
+        );
         assert_eq!([0, 1000, 2000].map(|answers| Budget(1600).beside(answers)), [1400, 400, 100]);
     }
 }
