@@ -10,7 +10,7 @@
 //!     read may return earlier and without a result. The readers free its partial answer, because
 //!     that can take milliseconds that the edge's thread must not spend.
 //!  2. The reads take turns, some bounded pieces each, so that a short one need not wait for the end of
-//!     a long one. The first pieces of all new reads come before the next piece of an old one.
+//!     a long one ([`turns`]).
 //!  3. The caller of `submit` bounds the number of reads under way.
 //!  4. The pieces of RangeStreams are read one after the other, on a thread with a low priority, and
 //!     more slowly while the edge is busy ([`super::pace`]). So are the slices of a compaction's hash.
@@ -21,6 +21,8 @@
 //! Worked example: a list of 10,000 keys is not complete after its first piece, so the edge calls
 //! `submit`. The thread reads the rest in a few pieces and wakes the edge. `reap` returns the
 //! complete list, and the edge answers.
+
+mod turns;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -44,6 +46,7 @@ use super::maintenance::hashes::HashSlice;
 use super::pace::{Pace, Rest};
 use super::reads::Source;
 use super::work::ReadWork;
+use turns::Turns;
 
 /// A read that has begun, or that needs a particular snapshot.
 #[derive(Debug)]
@@ -132,6 +135,10 @@ impl Reading {
         matches!(self.state, State::Going(_))
     }
 
+    fn is_for_watchers(&self) -> bool {
+        matches!(self.state, State::Going(ReadWork::Preload(_) | ReadWork::History(_)))
+    }
+
     fn goes_on(&mut self, mut piece: Budget) -> bool {
         if self.is_unwanted() {
             self.state = State::Dropped;
@@ -161,14 +168,6 @@ const PIECE_KEYS: usize = 4096;
 /// this much.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// The pieces for which a read is new. A read of a few values on the disk asks for them with the
-/// first, and takes them with the second.
-const NEW_PIECES: usize = 2;
-
-/// The pieces that an old read gets before the next one has its turn. So pages of lists end one
-/// after the other. With one piece each, all of them would hold their memory until the last ends.
-const PIECES_IN_A_ROW: usize = 32;
-
 /// The nice values of the threads for reads and for RangeStreams. Puts and short reads go first. A
 /// busy core still gives the first a quarter of its time, and the second a tenth.
 const PRIORITY: i32 = 5;
@@ -195,7 +194,7 @@ impl ThreadReaders {
         let give: Give = Arc::new(move |reading| give.send(reading).map(|()| wake()).is_ok());
         let (pace, give_bulk) = (Pace::default(), give.clone());
         let rest = pace.rest.clone();
-        let read = move |first, orders: &_| _ = take_turns(first, orders, &give);
+        let read = move |first, orders: &_| take_turns(first, orders, &give);
         let reads = OnDemandThread::new("holdfast-reader", || lower_priority(PRIORITY), read);
         let read = move |reading, _: &_| read_and_rest(reading, &give_bulk, &rest);
         let bulk = OnDemandThread::new("holdfast-bulk", || lower_priority(BULK_PRIORITY), read);
@@ -204,37 +203,26 @@ impl ThreadReaders {
 }
 
 /// The loop of law 2. It ends when no read is left, or when the edge is gone.
-fn take_turns(first: Box<Reading>, orders: &Receiver<Box<Reading>>, give: &Give) -> Option<()> {
-    let (mut new, mut old, mut pieces) = (VecDeque::from([first]), VecDeque::new(), 0);
-    let step = |mut reading: Box<Reading>, going: &mut VecDeque<Box<Reading>>| {
-        match reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {
-            true => going.push_back(reading),
-            false => give(reading).then_some(())?,
-        }
-        Some(())
-    };
+fn take_turns(first: Box<Reading>, orders: &Receiver<Box<Reading>>, give: &Give) {
+    let (mut turns, mut first) = (Turns::default(), Some(first));
     loop {
         loop {
-            match orders.try_recv() {
-                Ok(reading) => new.push_back(reading),
+            match first.take().map_or_else(|| orders.try_recv(), Ok) {
+                Ok(reading) => turns.push(reading.is_for_watchers(), reading),
                 Err(TryRecvError::Empty) => break,
-                Err(TryRecvError::Disconnected) => return None,
+                Err(TryRecvError::Disconnected) => return,
             }
         }
-        for _ in 0..NEW_PIECES {
-            for _ in 0..new.len() {
-                step(new.pop_front()?, &mut new)?;
+        if turns.is_empty() {
+            return;
+        }
+        turns.round(&mut |mut reading| {
+            if reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {
+                return Some(reading);
             }
-        }
-        old.append(&mut new);
-        let reading = old.pop_front()?;
-        let waiting = old.len();
-        step(reading, &mut old)?;
-        let continues = old.len() > waiting;
-        pieces = if continues { (pieces + 1) % PIECES_IN_A_ROW } else { 0 };
-        if pieces > 0 {
-            old.rotate_right(1);
-        }
+            give(reading);
+            None
+        });
     }
 }
 
