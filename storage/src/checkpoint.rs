@@ -24,7 +24,7 @@ use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
 use crate::data_files::{DataFile, Formats, Kind};
-use crate::disk::{BLOCK, Buffer, DiskOp, FileName, Job};
+use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName, Job};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes::Changes;
@@ -408,16 +408,19 @@ pub(crate) fn write_values(
     id: u64,
     from: &Values,
     sizes: Sizes,
-    order: &mut dyn FnMut(DiskOp) -> Result<(), Fault>,
+    order: &mut dyn FnMut(DiskOp) -> Result<Done, Fault>,
 ) -> Result<Sealed, Fault> {
     let mut output = Output::new(Kind::Values.file(id));
     order(output.create())?;
     let writer = ValueFileWriter::new(id, sizes.value_block_bytes, Formats::First);
     let mut values = ValueFile::new(writer, from.active.clone(), Readable::all(), sizes);
+    let fresh = || Buffer::with_capacity(sizes.piece_bytes + sizes.value_block_bytes + BLOCK);
+    let mut spare = None;
     loop {
-        let mut buffer = Buffer::with_capacity(sizes.piece_bytes + sizes.value_block_bytes + BLOCK);
+        let mut buffer = spare.unwrap_or_else(fresh);
+        buffer.clear();
         let last = values.next(&from.source, &mut buffer)?;
-        order(output.write(vec![buffer], last))?;
+        spare = order(output.write(vec![buffer], last))?.buffers.pop();
         if last {
             return Ok(values.finish(output.file));
         }

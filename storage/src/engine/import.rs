@@ -28,7 +28,8 @@ use holdfast_core::store::{
 };
 
 use super::open::{
-    CREATING, check_sizes, first_superblock, name_rng, perform, remove_leftovers, source, write_now,
+    CREATING, check_sizes, first_superblock, name_rng, output_of, remove_leftovers, source,
+    write_now,
 };
 use super::state::{State, forward_lookups};
 use super::{Engine, EngineIdentity, EngineOptions};
@@ -162,7 +163,7 @@ impl Import {
         }
         let (id, run, sizes) = (self.files.fresh_id(), values.active.sealed(), self.options.sizes);
         let write =
-            move || write_values(id, &values, sizes, &mut |op| perform(&*disk, op, CREATING));
+            move || write_values(id, &values, sizes, &mut |op| output_of(&*disk, op, CREATING));
         if self.has_threads {
             let thread = std::thread::Builder::new().name("import".into()).spawn(write);
             let thread = thread.map_err(|error| Fault::new(CREATING, FOLDER, error))?;

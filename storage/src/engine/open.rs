@@ -21,7 +21,7 @@ use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
 use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
-use crate::disk::{Disk, DiskOp, FileName};
+use crate::disk::{Disk, DiskOp, Done, FileName};
 use crate::engine::warm::Warming;
 use crate::operation_queue::OperationQueue;
 use crate::repair::Repairs;
@@ -284,9 +284,13 @@ pub(super) fn list(disk: &dyn Disk, what: &str) -> Result<Vec<(FileName, u64)>, 
 }
 
 pub(super) fn perform(disk: &dyn Disk, op: DiskOp, what: &str) -> Result<(), Fault> {
+    output_of(disk, op, what).map(drop)
+}
+
+pub(super) fn output_of(disk: &dyn Disk, op: DiskOp, what: &str) -> Result<Done, Fault> {
     let op = op.computed();
     let place = op.file().map(FileName::to_string).unwrap_or_default();
-    disk.perform(op).map(drop).map_err(|error| Fault::new(what, place, error))
+    disk.perform(op).map_err(|error| Fault::new(what, place, error))
 }
 
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
