@@ -440,6 +440,7 @@ impl Metrics {
     pub fn render(&self, out: &mut String) {
         let mut page = Page::new(out);
         self.render_server(&mut page);
+        process::render_driver(&mut page);
         self.render_store(&mut page);
         self.delays.borrow().render(&mut page);
         if let Some(sources) = &self.memory {

@@ -32,6 +32,16 @@ pub fn render(page: &mut Page<'_>) {
     descriptors(page);
 }
 
+/// Appends the CPU time of the calling thread, which must be the driver's.
+pub fn render_driver(page: &mut Page<'_>) {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    page.counter(
+        "holdfast_driver_cpu_seconds_total",
+        "CPU time of the thread that runs consensus.",
+    )
+    .value(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9);
+}
+
 /// Appends the bytes of all IP traffic in the process's network namespace, as the collector counts
 /// them.
 fn traffic(page: &mut Page<'_>) {

@@ -57,6 +57,7 @@ fn everything_is_there_from_the_start() {
         "etcd_disk_wal_fsync_duration_seconds_sum",
         "etcd_disk_wal_fsync_duration_seconds_count",
         "etcd_disk_wal_write_bytes_total",
+        "holdfast_driver_cpu_seconds_total",
         "process_cpu_seconds_total",
         "process_start_time_seconds",
         "process_resident_memory_bytes",
