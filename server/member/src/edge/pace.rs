@@ -5,10 +5,11 @@
 //! each, for longer while the edge's thread has too little idle time. Without the kernel's
 //! scheduler statistics it never rests.
 //!
-//! Law: a rest is at most [`REST_MAX`], so streams always advance.
+//! Law: the thread reads for at least a quarter of its time. A slower stream might not end before the
+//! next compaction, and its client would begin again.
 //!
-//! Worked example: the edge's thread is busy for 95 % of the time. The rest grows from one to two,
-//! three, four and a half times the reading time of a piece, until the thread is below 75 %.
+//! Worked example: the edge's thread is busy for 95 % of the time. The rest grows from one to two and
+//! three times the reading time of a piece, until the thread is below 75 %.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -26,7 +27,7 @@ const WINDOW: Duration = Duration::from_millis(40);
 
 /// The longest rest: as a time, and in percent of the time that the piece has taken.
 const REST_MAX: Duration = Duration::from_millis(20);
-const REST_PERCENT_MAX: u64 = 3000;
+const REST_PERCENT_MAX: u64 = 300;
 
 /// The rest after a piece, in percent of the time that the piece has taken. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +43,7 @@ impl Rest {
     fn adjust(&self, busy: Duration, time: Duration) {
         let percent = self.0.load(Ordering::Relaxed);
         let percent = match busy.as_nanos() * 100 > time.as_nanos() * BUSY_PERCENT_MAX {
-            true => (percent + (percent / 2).max(100)).min(REST_PERCENT_MAX),
+            true => (percent + 100).min(REST_PERCENT_MAX),
             false if time > 25 * WINDOW => 0,
             false => (percent - percent / 8).saturating_sub(10),
         };
@@ -95,8 +96,8 @@ mod tests {
             rest.after(piece)
         };
         assert_eq!(after(10, 50), Duration::ZERO);
-        assert_eq!(after(3, 95), 3 * piece);
-        assert_eq!(after(100, 100), REST_MAX);
+        assert_eq!(after(2, 95), 2 * piece);
+        assert_eq!(after(100, 100), 3 * piece);
         assert_eq!(after(50, 50), Duration::ZERO);
     }
 }
