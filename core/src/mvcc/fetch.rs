@@ -1,7 +1,7 @@
 //! Reads the pairs of the keys that a range has found, a batch of them at a time.
 //!
 //! Values are stored by revision. So pairs that are not in memory are read in that order,
-//! neighbours together, and kept until the answer takes them. The disk is asked for a thousand of
+//! neighbours together, and kept until the answer takes them. The disk is asked for up to a thousand of
 //! them at once, and other reads get a turn while it works. Leaves out which keys are found, and
 //! the answer.
 //!
@@ -104,7 +104,8 @@ impl Fetch {
 
     /// Asks the disk for the next pairs. Returns whether it has to read any.
     fn prefetch(&mut self, view: &dyn View, found: &[Found]) -> bool {
-        let next = self.turns[self.done..].iter().take(PREFETCHED_PAIRS);
+        let count = (2 * self.done).clamp(PREFETCHED_PAIRS_MIN, PREFETCHED_PAIRS);
+        let next = self.turns[self.done..].iter().take(count);
         self.together.clear();
         self.together.extend(next.map(|place| found[*place].at));
         self.asked = self.done + self.together.len();
@@ -144,6 +145,10 @@ impl Fetch {
 
 /// Most pairs that the disk is asked for at once: two pages of a list of Kubernetes.
 const PREFETCHED_PAIRS: usize = 1024;
+
+/// The pairs that the disk is asked for first. Many new lists would otherwise fill its queue with reads
+/// that they take only much later.
+const PREFETCHED_PAIRS_MIN: usize = 16;
 
 /// Most bytes of shared blocks.
 const SHARED_BYTES: usize = 4 << 20;
