@@ -4,6 +4,7 @@
 pub mod address;
 #[doc(hidden)]
 pub mod dial;
+mod kernel_timer;
 #[doc(hidden)]
 pub mod on_demand;
 pub mod socket;
@@ -74,6 +75,12 @@ pub trait Runtime: Clone + 'static {
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
+
+    /// A timer for a task that wakes regularly. Only its newest sleep may be awaited.
+    #[doc(hidden)]
+    fn single_timer(&self) -> Box<dyn Timer> {
+        Box::new(RuntimeTimer(self.clone()))
+    }
 }
 
 /// The clock of client connections, taken from a [`Runtime`].

@@ -9,9 +9,11 @@ use holdfast_core::time::Instant;
 use rustix::net::sockopt;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
+use crate::grpc::Timer;
 use crate::runtime::address::preferred_address;
+use crate::runtime::kernel_timer::KernelTimer;
 use crate::runtime::socket::{Listener, Socket, file_of};
-use crate::runtime::{Runtime, dial, socket};
+use crate::runtime::{Runtime, RuntimeTimer, dial, socket};
 
 /// Maximum number of connections that wait to be accepted: as many as Linux allows by default.
 /// Further clients dial again a second later.
@@ -107,6 +109,13 @@ impl Runtime for TokioRuntime {
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
         tokio::time::sleep(duration)
+    }
+
+    fn single_timer(&self) -> Box<dyn Timer> {
+        match KernelTimer::new(*self) {
+            Ok(timer) => Box::new(timer),
+            Err(_) => Box::new(RuntimeTimer(*self)),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use holdfast_core::message::Message;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
-use holdfast_net::grpc::LoopTimer;
+use holdfast_net::grpc::{LoopTimer, Timer};
 use holdfast_net::runtime::Runtime;
 pub use holdfast_storage::disk::DiskQueue;
 use holdfast_storage::disk::{DiskOp, Owner, Token};
@@ -148,7 +148,7 @@ impl<R: Runtime> DriverLoop<R> {
         let mut writes = LogWrites::new();
         let access = |edge: &Arc<EdgeMailboxes>| -> Rc<dyn MailboxAccess> { Rc::new(edge.clone()) };
         let mut router = Router::new(self.further.iter().map(access).collect());
-        let mut timer = LoopTimer::default();
+        let (mut timer, clock) = (LoopTimer::default(), self.runtime.single_timer());
         loop {
             self.sessions.borrow_mut().collect(&mut inbox);
             self.further.iter().for_each(|edge| edge.collect(&mut inbox));
@@ -182,7 +182,7 @@ impl<R: Runtime> DriverLoop<R> {
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;
             }
-            self.wait(&mut timer, self.deadline(&driver)).await;
+            self.wait(&mut timer, &*clock, self.deadline(&driver)).await;
         }
     }
 
@@ -237,7 +237,7 @@ impl<R: Runtime> DriverLoop<R> {
 
     /// Waits for the next event or deadline. This is the only place where the loop waits. Polling
     /// for a while before sleeping took at least a tenth more CPU, and did not help most loads.
-    async fn wait(&self, timer: &mut LoopTimer, deadline: Instant) {
+    async fn wait(&self, timer: &mut LoopTimer, clock: &dyn Timer, deadline: Instant) {
         let now = self.runtime.now();
         if deadline <= now {
             // Connections and peers run between two turns.
@@ -246,7 +246,7 @@ impl<R: Runtime> DriverLoop<R> {
         tokio::select! {
             biased;
             () = self.wake.notified() => {}
-            () = timer.until(deadline, || Box::pin(self.runtime.sleep(deadline.since(now)))) => {}
+            () = timer.until(deadline, || clock.sleep(deadline.since(now))) => {}
         }
     }
 }

@@ -16,9 +16,9 @@ use tokio::sync::Semaphore;
 
 use crate::edge_threads::{chosen, cores};
 
-/// The standard streams, the event loop, signals, the directory's lock, io_uring, and a connection
-/// that is being refused.
-const PROCESS: usize = 14;
+/// The standard streams, the event loop, the driver's timer, signals, the directory's lock, io_uring,
+/// and a connection that is being refused.
+const PROCESS: usize = 15;
 
 /// The four open folders, and the disk's reserve for the files that operations open for a moment.
 const DISK: usize = 9;
@@ -32,7 +32,7 @@ const EDGE: usize = 3;
 const UPLOADER: usize = 8;
 
 /// The fewest client connections with which a member starts.
-const CLIENTS_MIN: usize = 4;
+const CLIENTS_MIN: usize = 3;
 
 /// Connections get at most the limit less this number, or half of a low limit.
 const LEFT_TO_OTHERS: usize = 1024;
@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn clients_get_what_the_other_parts_leave() {
         let clients = |limit| Shares::of(limit).clients_beside(2);
-        assert_eq!([0, 54, 55].map(clients), [None, None, Some(4)]);
-        assert_eq!([64, 256, 1024, 65_536].map(clients), [13, 128, 512, 64_379].map(Some));
+        assert_eq!([0, 54, 55].map(clients), [None, None, Some(3)]);
+        assert_eq!([64, 256, 1024, 65_536].map(clients), [12, 128, 512, 64_378].map(Some));
         assert_eq!(clients(usize::MAX), Some(Semaphore::MAX_PERMITS));
     }
 }
