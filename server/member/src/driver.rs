@@ -242,7 +242,8 @@ impl Driver {
     /// The latest time for the next turn, even if no event arrives.
     pub fn deadline(&self) -> Instant {
         match self.known.is_empty() && self.ops.is_empty() && !self.engine.must_mend() {
-            true => self.node.deadline().min(self.next_retry),
+            // The periodic work shares the turn of the next tick, unless ticks are rare.
+            true => self.node.deadline().min(self.next_retry + RETRY / 4),
             false => Instant(0),
         }
     }
