@@ -95,19 +95,13 @@ fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     if ahead < value_file.file.len {
         source.disk.expect_read(&value_file.file.name, ahead, source.piece_bytes);
     }
-    // A reader that has missed one large record of a block has cached the others, too.
-    let is_cached = |number: usize| {
-        source.cache.has_record(source.history, value_file.footer.blocks[number].first)
-    };
-    let blocks_read = blocks.len();
-    let blocks: Vec<_> = (first..).zip(blocks).filter(|(number, _)| !is_cached(*number)).collect();
-    let newest = newest_records(state, blocks.iter().map(|(_, block)| block));
+    let newest = newest_records(state, blocks.iter());
     let is_newest = |record: &RawRecord<'_>| newest.binary_search(&record.at).is_ok();
-    for (number, block) in &blocks {
-        source.cache.insert_ahead(source.history, value_file.block_id(*number), block, &is_newest);
+    for (number, block) in (first..).zip(&blocks) {
+        source.cache.insert_ahead(source.history, value_file.block_id(number), block, &is_newest);
     }
     let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
-    let next = value_file.footer.blocks.get(first + blocks_read);
+    let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
     source.disk.expect_no_read(&value_file.file.name, value_file.footer.blocks[first].offset..end);
     Some(next.map_or(behind, |block| block.first))

@@ -195,12 +195,6 @@ impl ValueCache {
         items
     }
 
-    /// Whether the record at a revision has an entry of its own. This does not count as a use.
-    pub(crate) fn has_record(&self, history: History, at: RevSub) -> bool {
-        let key = history.record(at);
-        self.shard(key).place(key).is_some()
-    }
-
     /// A block, if it is cached as a whole.
     pub(crate) fn block(&self, history: History, id: BlockId) -> Option<Block> {
         match self.get(history.block(id))? {
@@ -210,16 +204,17 @@ impl ValueCache {
     }
 
     /// Caches a block that was read from the disk for the record at `wanted`. Large records beside
-    /// that one are cached only if there is room: then nobody has to read the block again.
+    /// that one are left out, because they may have been replaced long ago.
     pub(crate) fn insert_read(&self, history: History, id: BlockId, block: &Block, wanted: RevSub) {
         self.disk_reads.fetch_add(1, Relaxed);
         if !block.has_large_records() {
             let make = || Item::Block(block.clone());
             return self.insert(history.block(id), block.len(), Admission::Missed, make);
         }
-        for raw in block.raw_records() {
-            let admission = if raw.at == wanted { Admission::Missed } else { Admission::IfRoom };
-            self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
+        if let Some(raw) = block.raw_records().find(|raw| raw.at == wanted) {
+            self.insert_record(history.record(wanted), raw.kv.len(), Admission::Missed, || {
+                raw.copy()
+            });
         }
     }
 
@@ -402,14 +397,14 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_cached_if_there_is_room_and_small_records_as_a_block() {
+    fn a_large_record_is_cached_alone_and_small_records_as_a_block() {
         let cache = ValueCache::new(10_000);
         let history = cache.new_history();
         let large = |main| block(&[(main, None), (main + 1, None)], 4000);
         cache.insert_read(history, id(0), &large(10), RevSub::new(10, 0));
-        assert!(has(&cache, history, 11));
+        assert!(!has(&cache, history, 11));
         cache.insert_read(history, id(1), &large(20), RevSub::new(21, 0));
-        assert!(has(&cache, history, 21) && has(&cache, history, 11) && !has(&cache, history, 20));
+        assert!(has(&cache, history, 21) && has(&cache, history, 10) && !has(&cache, history, 20));
         cache.insert_read(history, id(2), &block(&[(30, None)], 100), RevSub::new(30, 0));
         assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
         assert_eq!(cache.counts().disk_reads, 3);
