@@ -63,6 +63,8 @@ pub(super) struct Checkpoints {
     /// A checkpoint is needed, no matter how much the log has grown: for a member that was added
     /// after the last one, before a shutdown, or on a full disk.
     is_wanted: bool,
+    /// A checkpoint that includes this entry is needed, once the entry is applied.
+    pub wanted_entry: Index,
     garbage: Garbage,
     /// How the checkpoint that is being made reclaims space; and how the next one does, if that is
     /// decided by a failure (law 4) or a postponement.
@@ -111,6 +113,7 @@ impl Checkpoints {
             has_transfer_failed: false,
             kept_after: None,
             is_wanted: false,
+            wanted_entry: Index(0),
             garbage: Garbage::default(),
             reclaim: Reclaim::Nothing,
             next_reclaim: None,
@@ -185,6 +188,7 @@ impl Checkpoints {
         let garbage = self.garbage(state);
         let is_due = self.is_due(state)
             || self.is_wanted
+            || (self.ordered < self.wanted_entry && self.wanted_entry <= state.applied.index)
             || self.next_reclaim.is_some()
             || garbage.is_some();
         if !is_due || self.is_under_way || raft.is_installing() {
@@ -205,6 +209,7 @@ impl Checkpoints {
             delayed_purge: self.delayed_purge,
             has_transfer_failed: self.has_transfer_failed,
             kept_after: self.kept_after,
+            wanted_entry: self.wanted_entry,
             ..Checkpoints::new(meta.clone())
         };
         out.effects.push(Effect::Checkpoint { meta, reclaim });
