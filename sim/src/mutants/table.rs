@@ -11,7 +11,7 @@ use super::Mutant;
 pub const MUTANTS: [Mutant; 160] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 869, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 9_000_000_000_869, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than the one it has spoken in. In one of some hundred
     // seeds there are also two leaders in one term (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -56,7 +56,7 @@ pub const MUTANTS: [Mutant; 160] = [
     // The log has an entry without a request id.
     row(Bug::RequestIdLost, "R8", 0, "a forwarded proposal loses its request id"),
     // A batch of several sectors that was only partly written counts as whole.
-    row(Bug::LogChecksumsIgnored, "R2", 2_000_000_000_261, "the checksums of the log are not checked"),
+    row(Bug::LogChecksumsIgnored, "R2", 262, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
     row(Bug::ConflictNotCut, "R2", 3_000_000_000_051, "a conflicting append does not cut the log"),
     // After a crash in between, entries are missing between the checkpoint and the log.
@@ -77,10 +77,10 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
     // Compactions run in slices of one record, and members crash between them. It imitates
     // <https://github.com/etcd-io/etcd/issues/17780>.
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 24_000_000_000_616, "a crash during a compaction takes the newest revision back"),
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 49_000_000_000_616, "a crash during a compaction takes the newest revision back"),
     // Watchers start exactly at the compacted revision, where the deletion is. It imitates
     // <https://github.com/etcd-io/etcd/issues/18089>.
-    row(Bug::LastTombstoneDropped, "W3", 1_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
+    row(Bug::LastTombstoneDropped, "W3", 2_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
     // Like M41. It imitates <https://github.com/etcd-io/etcd/issues/19179>.
     row(Bug::CompactedRevisionMissed, "W3", 8, "a watch that starts at the compacted revision misses that revision"),
     // Transactions write several keys. It imitates <https://github.com/etcd-io/etcd/issues/17247>.
@@ -93,10 +93,10 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
     // Members install snapshots while watch streams are open. It imitates
     // <https://github.com/etcd-io/etcd/issues/15271>.
-    row(Bug::ResumedWatchGoesBack, "W1", 20_000_000_000_059, "after a jump of the store, a watch goes back to earlier revisions"),
+    row(Bug::ResumedWatchGoesBack, "W1", 39_000_000_000_059, "after a jump of the store, a watch goes back to earlier revisions"),
     // Watchers resume on members that are behind. It imitates
     // <https://github.com/etcd-io/etcd/issues/20221>.
-    row(Bug::FutureWatchTooEarly, "W9", 5, "a watch from a future revision gets earlier events"),
+    row(Bug::FutureWatchTooEarly, "W9", 6, "a watch from a future revision gets earlier events"),
     // The model refuses the transaction. It imitates
     // <https://github.com/etcd-io/etcd/issues/18667>.
     row(Bug::CompactedReadInTxn, "K5", 3, "a transaction reads a compacted revision"),
@@ -111,14 +111,14 @@ pub const MUTANTS: [Mutant; 160] = [
     // Clients that use HTTP/2 send it.
     row(Bug::ZeroEndIsOrdinary, "K3", 1, "a range end of one zero byte counts as an ordinary end"),
     // Members compact at different times, and report different data although the data are equal.
-    row(Bug::DigestHasMember, "A2", 2_000_000_000_052, "the digest of applied entries contains something that differs between members"),
+    row(Bug::DigestHasMember, "A2", 5_000_000_000_052, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
     row(Bug::RevocationOrderDiffers, "R5", 31_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
-    row(Bug::DeposedLeaderExpires, "L1", 4_000_000_000_103, "a deposed leader goes on expiring leases"),
+    row(Bug::DeposedLeaderExpires, "L1", 105, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the question.
     row(Bug::FollowerRenewsLease, "L5", 13_000_000_000_055, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
@@ -138,7 +138,7 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::SuperblockTooEarly, "D1", 0, "a superblock names files that are not durable"),
     // The reads of a paused or slow member are answered by a confirmation that is older than they
     // are. It imitates <https://github.com/etcd-io/etcd/issues/20418>.
-    row(Bug::ReadJoinsEarlierRound, "K1", 122, "a read is served by a round of heartbeats that began before it"),
+    row(Bug::ReadJoinsEarlierRound, "K1", 13_000_000_000_122, "a read is served by a round of heartbeats that began before it"),
     // An operator adds a removed member with its old URLs.
     row(Bug::MemberIdReused, "R10", 2_000_000_000_022, "the id of a removed member is used again"),
     // The member that raised it refuses commands in the log, long after it has room again.
@@ -188,7 +188,7 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::LocalReadWithoutPermission, "A5", 1, "a serializable read does not check permissions"),
     // The member goes on with its old users, and refuses commands that the others carry out. It
     // imitates <https://github.com/etcd-io/etcd/issues/14571>.
-    row(Bug::PermissionsNotReloaded, "R5", 10, "permissions are not loaded again when a snapshot is installed"),
+    row(Bug::PermissionsNotReloaded, "R5", 1_000_000_000_010, "permissions are not loaded again when a snapshot is installed"),
     // The next offer deletes them, and the member cannot start any more. It imitates
     // <https://github.com/etcd-io/etcd/issues/18055>.
     row(Bug::SnapshotFilesLost, "R6", 1_000_000_000_562, "the receiver of a snapshot keeps its files on its own list after the installation"),
@@ -202,13 +202,13 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 531, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 3_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
     row(Bug::ReadIndexTwice, "K1", 2_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies as soon as it has told the member, and the third member lacks the same
     // entries.
-    row(Bug::VoteDespiteLostEntry, "R7", 120_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 165_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
     row(Bug::LeaseListAtNewestRevision, "K9", 1_000_000_000_052, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes the hash of the same history.
@@ -230,7 +230,7 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 78_000_000_000_434, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 91_000_000_000_434, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send one every second once the faults have stopped.
@@ -257,18 +257,18 @@ pub const MUTANTS: [Mutant; 160] = [
     // The follower has already proposed the command again.
     row(Bug::ProposalTermIgnored, "R9", 1_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
     // It was committed while the member was cut off, and the snapshot contains it.
-    row(Bug::ProposedAgainAfterSnapshot, "R9", 1_000_000_000_010, "a command is proposed again after a snapshot that may contain it"),
+    row(Bug::ProposedAgainAfterSnapshot, "R9", 2_000_000_000_010, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 2_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 72_000_000_000_187, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 189, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
     row(Bug::SegmentNotWitnessed, "D2", 12_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 74_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 108_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
     row(Bug::LostLogBegunAnew, "D2", 21_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
@@ -295,10 +295,10 @@ pub const MUTANTS: [Mutant; 160] = [
     // A member that catches up applies entries faster than its checkpoints save them.
     row(Bug::AppliedBeyondUnsavedLimit, "U1", 4_000_000_000_000, "entries are applied although the unsaved records have reached their limit"),
     // The member counts too few bytes, and applies entries beyond the limit.
-    row(Bug::LaterRecordsCountAsSaved, "U1", 7_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
+    row(Bug::LaterRecordsCountAsSaved, "U1", 8_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
-    row(Bug::EntriesUndated, "B1", 19_000_000_000_007, "an entry is dated when a member applies it"),
+    row(Bug::EntriesUndated, "B1", 23_000_000_000_007, "an entry is dated when a member applies it"),
     // A copy of the archive lacks the last writes, and does not refuse their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
     // The wall clock is right again, and a restore to a later time is refused.
@@ -312,19 +312,19 @@ pub const MUTANTS: [Mutant; 160] = [
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.
-    row(Bug::ArchiveSkipsOldLog, "B5", 6_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 13_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
     // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     // The archive is emptied and begins again, but the metric stays 0.
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
     // A copy of the disk loses its newest segment, and starts as if the log had ended before it.
-    row(Bug::DamagedLogCut, "D2", 3_000_000_000_002, "a damaged log is cut, and the lost entries are forgotten"),
+    row(Bug::DamagedLogCut, "D2", 4_000_000_000_002, "a damaged log is cut, and the lost entries are forgotten"),
     // One follower lags, the other loses the end of its log, and the leader crashes.
     row(Bug::ShortLogVotes, "D3", 37_000_000_000_002, "a member with a damaged log votes as its short log allows"),
     // A member with damage that it has not found yet sends a snapshot.
-    row(Bug::DamagedBlockSent, "D4", 1_000_000_000_002, "a snapshot is sent without verifying its blocks"),
+    row(Bug::DamagedBlockSent, "D4", 4_000_000_000_002, "a snapshot is sent without verifying its blocks"),
     // A start from a copy of the disk still cannot read the block.
-    row(Bug::DamagedFileKept, "D5", 6_000_000_000_000, "a value file whose records were fetched is never written anew"),
+    row(Bug::DamagedFileKept, "D5", 2, "a value file whose records were fetched is never written anew"),
     // The log submits the next batch.
     row(Bug::FailedFlushBelieved, "D6", 2, "a batch whose write or flush has failed counts as durable"),
     // All writes outside the log fail for some seconds.
