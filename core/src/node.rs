@@ -536,7 +536,8 @@ impl Node {
         // A checkpoint frees log entries that are kept for slow followers, and records that nobody can read.
         if is_full {
             self.checkpoints.want();
-            // One unapplied entry keeps a whole segment, and refused writes cause no later checkpoint.
+            // A log segment is freed only when a checkpoint includes all its entries. The log stops
+            // growing now, so no later checkpoint would become due.
             self.checkpoints.wanted_entry = self.raft.log().last().index;
         }
     }

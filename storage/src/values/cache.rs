@@ -264,7 +264,7 @@ impl ValueCache {
             return;
         }
         self.admit_written(history, id, block);
-        // A small record may replace a large one, as each tombstone does.
+        // Blocks of small records count, too: a tombstone is small, and may delete a large cached value.
         if is_new && self.has_records.load(Relaxed) {
             for prev in block.raw_records().filter_map(|raw| Some(history.record(raw.prev?))) {
                 self.shard(prev).replaced(prev, self.shard_limit());

@@ -38,7 +38,7 @@ impl RecentEntries {
         }
     }
 
-    /// The bytes of the groups with entries after `index`; `None` if these entries do not fit.
+    /// An upper bound for the bytes of the entries after `index`; `None` if they exceed the limit.
     pub fn bytes_after(&self, index: Index) -> Option<u64> {
         let later = self.groups.iter().filter(|(last, _)| *last > index);
         (index >= self.after).then(|| later.map(|(_, bytes)| bytes).sum())

@@ -5,7 +5,7 @@
 //! each, for longer while the edge's thread has too little idle time. Without the kernel's
 //! scheduler statistics it never rests.
 //!
-//! Law: the thread reads for at least a quarter of its time. A slower stream might not end before the
+//! Law: the reading thread works for at least a quarter of its time. A slower stream might not end before the
 //! next compaction, and its client would begin again.
 //!
 //! Worked example: the edge's thread is busy for 95 % of the time. The rest grows from one to two and

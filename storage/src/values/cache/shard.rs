@@ -83,7 +83,7 @@ pub(super) enum Admission {
     Likely,
     /// It was written, and probably nobody reads it.
     Spare,
-    /// Nobody has asked for it, so it must not push anything out.
+    /// No reader has asked for the item, so it must not evict another one.
     IfRoom,
 }
 
