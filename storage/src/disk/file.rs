@@ -234,6 +234,11 @@ impl FileDisk {
             true => 0,
             false => room_beside(file, len, CHECKPOINT_ROOM.min(total / 8), log),
         };
+        // A checkpoint writes little more than the member's files hold. They are listed only if that matters.
+        let rest = match len + rest > free && rest > CHECKPOINT_ROOM_MIN {
+            true => rest.min(CHECKPOINT_ROOM_MIN + len + self.used_bytes().unwrap_or(rest)),
+            false => rest,
+        };
         if len + rest <= free {
             return Ok(());
         }
@@ -241,6 +246,11 @@ impl FileDisk {
         let cause =
             format!("{len} bytes wanted and {rest} to spare, {free} are free below {place}");
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
+    }
+
+    /// The bytes of the log and of the state.
+    fn used_bytes(&self) -> io::Result<u64> {
+        Ok(self.list("wal")?.iter().chain(&self.list("data")?).map(|(_, len)| len).sum())
     }
 
     /// Fills a new file with zeros. With O_DIRECT this needs no copy, and a flush of the log waits
@@ -491,6 +501,9 @@ impl From<io::Error> for Failed {
 /// Bytes that the log leaves free for a checkpoint: records that are in no file yet, and an index
 /// of a million keys. At most an eighth of the file system stays free.
 const CHECKPOINT_ROOM: u64 = 192 << 20;
+
+/// The same for a member whose files are empty.
+const CHECKPOINT_ROOM_MIN: u64 = 16 << 20;
 
 /// Bytes that other files leave free where overwriting a block needs room: half of the log's
 /// reserve, which is smaller on a small file system.

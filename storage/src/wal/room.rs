@@ -7,8 +7,8 @@
 //! recovery cuts the log before the waiting batch.
 //!
 //! Thin volumes and file systems such as btrfs are such disks: they need free space even to
-//! overwrite a block. On every disk the log leaves 192 MiB free, or an eighth of a small one, so
-//! that a checkpoint has room to give space back.
+//! overwrite a block. On every disk the log leaves up to 192 MiB free, so that a checkpoint has room
+//! to give space back. A small disk or a small store needs less (`disk/file.rs`).
 //!
 //! Meanwhile reads continue, nothing acknowledged is lost, and no refused write counts as durable,
 //! in part or as a whole. The first refused write also removes the [`reserve`](crate::wal::room::reserve), so

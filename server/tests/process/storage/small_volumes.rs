@@ -117,8 +117,36 @@ async fn a_snapshot_from_a_large_volume_fits_on_a_small_one() {
         kv.put(value.clone()).await.expect("is put");
     }
     compact(&mut kv).await;
+    // The state before the compaction is larger than the small volume. So the snapshot must be newer.
+    let mut maintenance = pb::MaintenanceClient::new(cluster.channel(0).await);
+    let status = maintenance.status(pb::StatusRequest {}).await.expect("it answers").into_inner();
+    let begun = Instant::now();
+    while (0..2).any(|at| checkpoint_index(&cluster, at) <= status.raft_applied_index) {
+        assert!(begun.elapsed() < cluster.patience, "{}", cluster.log_excerpt(0));
+        kv.put(put("small", "")).await.expect("is put");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     cluster.start(2);
     catches_up(&cluster, 2, &mut kv).await;
+}
+
+/// The log index of a member's newest checkpoint.
+fn checkpoint_index(cluster: &Cluster, at: usize) -> u64 {
+    let said = cluster.layout.log_text(at);
+    let newest = said.rsplit_once(r#""saved snapshot to disk","snapshot-index":"#);
+    newest.and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok()).unwrap_or(0)
+}
+
+#[tokio::test]
+async fn a_small_store_takes_large_puts_on_a_nearly_full_volume() {
+    let mut server = Server::prepare("nearly-full", &[]);
+    let volume = server.layout.data_dir(0);
+    let Some(_small) = Small::mount(&volume, 1024) else { return skipped(MAY_NOT_MOUNT) };
+    let mut fill = Command::new("fallocate");
+    assert!(fill.args(["-l", "880M"]).arg(volume.join("other")).status().expect("runs").success());
+    server.restart().await;
+    churn(&mut server.kv().await, 1_500_000, 2).await;
+    was_never_full(&server);
 }
 
 #[tokio::test]
