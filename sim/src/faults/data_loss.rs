@@ -82,6 +82,10 @@ impl FaultHandler<'_> {
         let Some(survivor) = survivor.filter(|_| !lonely && self.traffic.is_operator_idle()) else {
             return;
         };
+        // Until its next check of the files, the member may write entries to a deleted segment.
+        if self.cluster[survivor].disk.has_lost_log_file() {
+            return;
+        }
         self.cx.say(|| format!("all but m{survivor} are lost"));
         for member in (0..self.cluster.len()).filter(|member| *member != survivor) {
             if self.cluster[member].started {
