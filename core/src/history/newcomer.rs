@@ -113,7 +113,8 @@ impl Newcomer {
 
 impl Listing {
     /// A member publishes its birth and its client URLs when it has started.
-    fn shows_use_of(&self, id: MemberId) -> bool {
+    #[doc(hidden)]
+    pub fn shows_use_of(&self, id: MemberId) -> bool {
         self.born.contains(&id)
             || self.members.iter().any(|member| member.id == id && !member.client_urls.is_empty())
     }

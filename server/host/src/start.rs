@@ -487,6 +487,12 @@ async fn member_identity(
     }
     let place = config.data_dir.display().to_string();
     let refused = |cause| Fault::new("starting a new member", place.clone(), cause);
+    if config.awaits_takeover
+        && (config.initial_cluster_state == ClusterState::New || config.initial_cluster.len() < 2)
+    {
+        let needs = "--initial-cluster-state=existing, and an etcd in --initial-cluster";
+        return Err(refused(format!("--await-takeover needs {needs}")));
+    }
     if config.initial_cluster_state == ClusterState::Existing
         && config.initial_flaw.is_none()
         && let Some(found) = join::takeover::identity(config, network).await.map_err(refused)?

@@ -166,6 +166,8 @@ pub struct Metrics {
     sources: OnceCell<Sources>,
     /// `--metrics extensive`
     extensive: bool,
+    /// `--metrics-key-names`
+    pub(crate) has_key_names: bool,
     heartbeat: Duration,
     gates: Option<FeatureGates>,
     work: Work,
@@ -200,7 +202,7 @@ pub struct Metrics {
     wal_bytes: Gauge,
     health: [Counter; 2],
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
-    tls: Vec<(&'static str, Arc<Tallies>)>,
+    pub(crate) tls: Vec<(&'static str, Arc<Tallies>)>,
     pub(crate) memory: Option<MemorySources>,
 }
 
@@ -218,6 +220,7 @@ impl Metrics {
             member,
             sources: OnceCell::new(),
             extensive: false,
+            has_key_names: true,
             heartbeat: Duration::MAX / 2,
             gates: None,
             work: Work::default(),
@@ -273,6 +276,7 @@ impl Metrics {
     pub fn with_config(self, config: &Config) -> Metrics {
         Metrics {
             extensive: config.extensive_metrics,
+            has_key_names: config.metrics_key_names,
             heartbeat: config.limits.heartbeat,
             gates: Some(config.feature_gates.clone()),
             work: self.work.with_slow(config.slow.apply),

@@ -150,6 +150,10 @@ pub struct Config {
     pub listen_metrics: Vec<MemberUrl>,
     /// `--metrics extensive`: metrics tell how long the calls of each method take.
     pub extensive_metrics: bool,
+    /// `--metrics-key-names`
+    pub metrics_key_names: bool,
+    /// `--await-takeover`
+    pub awaits_takeover: bool,
     pub http: HttpFlags,
     /// `--enable-distributed-tracing` and its settings; `None` without it.
     pub tracing: Option<TracingFlags>,
@@ -323,6 +327,8 @@ fn build(values: Values, machine: &Machine<'_>) -> Result<Config, ConfigError> {
         listen_metrics: places.listen_metrics,
         default_host: places.default_host,
         extensive_metrics: values.text("metrics") == "extensive",
+        metrics_key_names: values.switch("metrics-key-names"),
+        awaits_takeover: values.switch("await-takeover"),
         initial_cluster,
         initial_flaw,
         discovery,

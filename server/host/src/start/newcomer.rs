@@ -37,6 +37,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// The longest time for a question and its answer, with the connect and the TLS handshake.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// How long a member that may be new waits for silent peers, before it asks for another id. The
+/// founders of a cluster are silent while they create their files.
+const FOUNDING: Duration = Duration::from_secs(10);
+
 /// How long the call of a peer counts.
 const CALL_LIFE: Duration = Duration::from_secs(3);
 
@@ -109,7 +113,7 @@ impl<R: Runtime> Search<'_, R> {
                 && config.initial_cluster_state == ClusterState::New,
             has_run: matches!(self.past, Past::Lost | Past::Removed),
         };
-        let began = self.now();
+        let (began, mut doubted_at) = (self.now(), None);
         let (mut question, mut listed, mut next_line) =
             (Question::default(), BTreeSet::new(), began + SOUGHT);
         loop {
@@ -145,10 +149,16 @@ impl<R: Runtime> Search<'_, R> {
                 {
                     return None;
                 }
+                Next::Claim(_, member)
+                    if self.may_be_new(&survey, member)
+                        && self.now().since(*doubted_at.get_or_insert(self.now())) < FOUNDING =>
+                {
+                    "the cluster exists, and not all of its first members have answered"
+                }
                 Next::Claim(cluster, member) => {
                     question = Question::Claim { cluster, member };
                     if question != before {
-                        warn!(old_member_id = %Hex(member.0), "this member has lost its data, and asks to be replaced");
+                        self.log_claim(&survey, member);
                         next_line = self.now() + TELL_EVERY;
                     }
                     "the member is not replaced yet: that needs a leader, whose log has the reason"
@@ -163,6 +173,23 @@ impl<R: Runtime> Search<'_, R> {
                 warn!(reason, ?silent, "this member has no data, and waits for its cluster");
             }
             self.network.runtime.sleep(PAUSE).await;
+        }
+    }
+
+    /// Whether nothing shows that this process has run as that member.
+    fn may_be_new(&self, survey: &Survey, member: MemberId) -> bool {
+        self.past == Past::Empty && !survey.listings.iter().any(|it| it.shows_use_of(member))
+    }
+
+    fn log_claim(&self, survey: &Survey, member: MemberId) {
+        let old_member_id = Hex(member.0);
+        match self.may_be_new(survey, member) {
+            true => {
+                info!(%old_member_id, "a silent peer may know an earlier use of this member's id, so this member asks to be replaced")
+            }
+            false => {
+                warn!(%old_member_id, "this member has lost its data, and asks to be replaced")
+            }
         }
     }
 
@@ -258,7 +285,7 @@ fn is_listed(survey: &Survey, config: &Config) -> bool {
 
 /// Whether a listed member has the name and the peer URLs of this process. A member has no name
 /// until it has started.
-fn is_own(member: &Member, config: &Config) -> bool {
+pub(super) fn is_own(member: &Member, config: &Config) -> bool {
     let listed = config.initial_cluster.iter().filter(|listed| listed.name == config.name);
     // A member that joins is found by its entry in `--initial-cluster`, which may name other URLs.
     let mut own = listed.map(|listed| &listed.peer_urls).chain([&config.initial_advertise_peer]);

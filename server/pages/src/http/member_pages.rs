@@ -94,7 +94,7 @@ impl MemberProbe {
     /// search.
     async fn work_elsewhere(&self) -> String {
         let now = Instant::now();
-        let due = self.parts_due.get().is_none_or(|due| due <= now);
+        let due = self.metrics.has_key_names && self.parts_due.get().is_none_or(|due| due <= now);
         if due {
             self.parts_due.set(Some(now + PARTS_PERIOD));
         }
@@ -204,7 +204,9 @@ impl Probe for MemberProbe {
         self.metrics.render(&mut page);
         // Anybody can read the page on a client port. While authentication is on, names of keys and
         // users only appear on the ports for metrics.
-        if surface == Surface::Metrics || !machine::auth_state(snapshot).enabled {
+        if self.metrics.has_key_names
+            && (surface == Surface::Metrics || !machine::auth_state(snapshot).enabled)
+        {
             self.metrics.render_usage(&mut page);
         }
         page

@@ -148,6 +148,14 @@ pub const FLAGS: &[Flag] = &[
         "true",
         "Refuse member changes that would lose the quorum of started, connected members.",
     ),
+    flag(
+        "await-takeover",
+        Switch,
+        Served,
+        "false",
+        "A member without data waits until a cluster of etcd has added it. --initial-cluster need not \
+         list exactly the members of that cluster. Holdfast's own.",
+    ),
     flag("max-learners", Count, Served, "1", "Learners at the same time."),
     flag(
         "experimental-auto-replace",
@@ -494,6 +502,13 @@ pub const FLAGS: &[Flag] = &[
     ),
     flag("listen-metrics-urls", Urls, Served, "", "More URLs for /metrics and health checks."),
     flag("metrics", Text, Served, "basic", "basic, or extensive for how long calls take."),
+    flag(
+        "metrics-key-names",
+        Switch,
+        Served,
+        "true",
+        "Serve the metrics that have the beginnings of keys and the names of users. Holdfast's own.",
+    ),
     flag(
         "listen-client-http-urls",
         Urls,

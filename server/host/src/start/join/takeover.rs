@@ -24,15 +24,19 @@ use holdfast_settings::config::{Config, MemberUrl};
 use holdfast_takeover::{CLUSTER_ID, hex};
 use http::{Request, Response};
 use serde_json::Value;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{
     MemberIdentity, OPTIONAL_PATIENCE, PATIENCE, ask, find_own, refuse_started, unmatched_urls,
 };
 use crate::start::connection::PeerNetwork;
 use crate::start::late_names;
+use crate::start::newcomer::is_own;
 
 const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// The pause between two rounds of questions with `--await-takeover`.
+const PAUSE: Duration = Duration::from_secs(5);
 
 /// What a peer has shown of its cluster.
 enum Found {
@@ -49,17 +53,22 @@ pub(in crate::start) async fn identity(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
 ) -> Result<Option<MemberIdentity>, String> {
-    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    let mut asked: FuturesUnordered<_> =
-        others.flat_map(|it| &it.peer_urls).map(|url| examine(url, network)).collect();
     let (roster, versions) = loop {
-        match asked.next().await {
-            Some(Some(Found::Mixed(roster, versions))) => break (roster, versions),
-            Some(Some(Found::Holdfast)) | None => return Ok(None),
-            Some(None) => {}
+        let is_listed = |roster: &MemberList| roster.members.iter().any(|it| is_own(it, config));
+        match first_answer(config, network).await {
+            Some(Found::Mixed(roster, _)) if config.awaits_takeover && !is_listed(&roster) => {
+                info!("this member waits until `ctl takeover next` has added it");
+            }
+            None if config.awaits_takeover => {
+                warn!(
+                    "this member waits for a take-over, and no peer of --initial-cluster answers"
+                );
+            }
+            Some(Found::Mixed(roster, versions)) => break (roster, versions),
+            Some(Found::Holdfast) | None => return Ok(None),
         }
+        network.runtime.sleep(PAUSE).await;
     };
-    drop(asked);
     // A young cluster has the version 3.0 until its leader has reached all members.
     let cluster = versions["etcdcluster"]
         .as_str()
@@ -74,8 +83,12 @@ pub(in crate::start) async fn identity(
         ));
     }
     let unmatched = unmatched_urls(config, &roster);
-    let own =
-        late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?;
+    let own = match roster.members.iter().find(|it| config.awaits_takeover && is_own(it, config)) {
+        Some(own) => own,
+        None => {
+            late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?
+        }
+    };
     refuse_started(own)
         .map_err(|why| format!("{why}; {}", Finding::LostDataInTakeover.message()))?;
     let learners = roster.members.iter().filter(|member| member.is_learner).count();
@@ -92,6 +105,13 @@ pub(in crate::start) async fn identity(
     }
     let (member, MemberList { cluster, members, genesis }) = (own.id, roster.clone());
     Ok(Some(MemberIdentity { member, cluster, genesis, members }))
+}
+
+async fn first_answer(config: &Config, network: &PeerNetwork<'_, impl Runtime>) -> Option<Found> {
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    let asked: FuturesUnordered<_> =
+        others.flat_map(|it| &it.peer_urls).map(|url| examine(url, network)).collect();
+    asked.filter_map(std::future::ready).next().await
 }
 
 async fn examine(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Option<Found> {

@@ -151,7 +151,10 @@ fn every_flag_of_etcd_is_recorded() {
     let missing = flags.filter(|name| {
         !name.starts_with("experimental-") && !recorded.iter().any(|flag| flag == name)
     });
-    assert_eq!(missing.collect::<Vec<_>>(), ["enable-console", "version", "config-file"]);
+    assert_eq!(
+        missing.collect::<Vec<_>>(),
+        ["await-takeover", "metrics-key-names", "enable-console", "version", "config-file"]
+    );
 }
 
 #[test]
