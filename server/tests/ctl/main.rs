@@ -109,6 +109,12 @@ fn a_repeated_list_replaces_the_default_and_grows() {
 }
 
 #[test]
+fn a_misspelt_command_gets_a_suggestion() {
+    let said = parse(&["gte"]).expect_err("it is no command").to_string();
+    assert!(said.contains("Did you mean this?\n\tget\n"), "{said}");
+}
+
+#[test]
 fn what_is_not_understood_is_told_in_cobras_words() {
     let cases: [(&[&str], &str); 9] = [
         (&["foo"], r#"Error: unknown command "foo" for "etcdctl""#),

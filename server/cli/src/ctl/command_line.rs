@@ -15,6 +15,7 @@ mod table;
 use holdfast_border::steps::Program;
 use holdfast_client::exit::Exit;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
+use holdfast_settings::config::nearest;
 
 use super::commands::auth::Verb;
 use super::flags::{Flag, FlagError, Flags, Kind, Operands};
@@ -193,7 +194,13 @@ fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit>
                     "unknown command {} for \"{NAME}\"",
                     holdfast_settings::go_notation::quote(&word)
                 );
-                return Err(Exit::with_usage(text, format!("Run '{NAME} --help' for usage.")));
+                let meant = nearest(&word, here.below.iter().map(|command| command.name));
+                let hint = meant.map(|meant| format!("\nDid you mean this?\n\t{meant}\n\n"));
+                let hint = hint.unwrap_or_default();
+                return Err(Exit::with_usage(
+                    text,
+                    format!("{hint}Run '{NAME} --help' for usage."),
+                ));
             }
         }
     }

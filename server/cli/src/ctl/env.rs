@@ -13,6 +13,10 @@ use super::command_line::Invocation;
 
 const PREFIX: &str = "ETCDCTL_";
 
+/// The flags whose defaults `HOLDFAST_DEFAULT_*` replaces. A pod sets these variables for `kubectl exec`,
+/// where law 1 would forbid the flags.
+const DEFAULTED: [&str; 4] = ["endpoints", "cacert", "cert", "key"];
+
 /// Sets flags from the environment. Returns the warnings to print.
 pub fn apply(invocation: &mut Invocation, env: &[Variable]) -> Result<Vec<String>, Exit> {
     let mut warnings = Vec::new();
@@ -32,6 +36,12 @@ pub fn apply(invocation: &mut Invocation, env: &[Variable]) -> Result<Vec<String
                 let value = String::from_utf8_lossy(value);
                 warnings.push(format!("{name}={}", holdfast_tls::secrets::value(&name, &value)));
             }
+        }
+    }
+    for flag in DEFAULTED {
+        let default = value(env, &format!("HOLDFAST_DEFAULT_{}", flag.to_uppercase()));
+        if !default.is_empty() && !invocation.flags.changed(flag) {
+            drop(invocation.flags.set(flag, default));
         }
     }
     Ok(warnings)

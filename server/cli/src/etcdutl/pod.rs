@@ -1,4 +1,4 @@
-//! The commands `pod scale` and `pod restore`, which the Helm chart runs. Its image has no shell.
+//! The commands of `pod`, which the Helm chart runs. Its image has no shell.
 //!
 //! Law: each command may be killed at any moment, and a second run continues its work.
 //!
@@ -13,19 +13,23 @@ use signal_hook::flag::register_conditional_shutdown;
 
 use super::Failure;
 
+mod hook;
 mod plan;
 mod restore;
 mod root;
 mod scale;
+mod upload;
 
 /// `pod`
 #[derive(Debug, Subcommand)]
 pub enum Task {
-    /// Restores an archive for the first member of --initial-cluster, if no member has data
+    /// Restores a backup for the first member of --initial-cluster, if no member has data
     Restore(restore::Flags),
     /// Adds and removes members, one at a time, until the cluster has the wanted ones
     #[command(after_help = "The variables ETCDCTL_* give the endpoints, certificates and user.")]
     Scale(scale::Flags),
+    /// Passes the snapshot on the standard input to a waiting `pod restore --upload`
+    Upload,
 }
 
 /// Runs a task, and returns its final message.
@@ -36,5 +40,6 @@ pub fn run(task: Task) -> Result<String, Failure> {
     match task {
         Task::Restore(flags) => restore::run(&flags),
         Task::Scale(flags) => scale::run(&flags),
+        Task::Upload => upload::run(),
     }
 }

@@ -169,7 +169,7 @@ The console only reads. Its address contains a random token, so keep the address
 the port, for example with ssh -L. etcdctl does not have this command.";
 
 const TOP_FLAGS: &[Flag] = &[
-    Flag::switch("cluster", "ask all members of the cluster"),
+    Flag::switch("cluster", "ask all members, also for JSON; false asks only the endpoints"),
     Flag::switch("once", "print once, also on a terminal"),
     Flag::number("limit", "the most rows of each table"),
 ];
@@ -275,7 +275,10 @@ const ALARM: &[Command] = &[
 ];
 
 const SNAPSHOT: &[Command] =
-    &[leaf("save", "<filename>", "Saves a snapshot to a file", NONE, Action::SnapshotSave)];
+    &[leaf("save", "<filename>", "Saves a snapshot to a file", SAVE_FLAGS, Action::SnapshotSave)];
+
+const SAVE_FLAGS: &[Flag] =
+    &[Flag::switch("stdout", "write to the standard output, not to a file")];
 
 const CHECK: &[Command] = &[
     leaf(

@@ -12,10 +12,11 @@ mod progress;
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_client::client::{Answers, DEADLINE, Failure, error_text, text};
@@ -156,8 +157,14 @@ fn target_version(operands: &[Vec<u8>]) -> Result<String, Exit> {
 
 /// Runs `snapshot save`. It has no time limit, unless `--command-timeout` is given.
 pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
-    let path = match session.operands() {
-        [path] => PathBuf::from(OsStr::from_bytes(path)),
+    let path = match (session.operands(), session.invocation.flags.switch("stdout")) {
+        ([path], false) => Some(PathBuf::from(OsStr::from_bytes(path))),
+        ([], true) if !std::io::stdout().is_terminal() => None,
+        (_, true) => {
+            let text = "--stdout takes no filename, and writes to no terminal: redirect the output, \
+                        and leave out the flag -t of kubectl exec";
+            return Err(Exit::new(Exit::BAD_ARGS, text));
+        }
         _ => {
             let text = "snapshot save expects one argument <filename>";
             return Err(Exit::new(Exit::BAD_ARGS, text));
@@ -171,15 +178,21 @@ pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
         return Err(Exit::new(Exit::INTERRUPTED, text));
     }
     let client = settings.connect().await?;
+    let has_limit = session.invocation.flags.changed("command-timeout");
+    let limit = if has_limit { settings.time } else { Duration::MAX };
+    let late = |_| Exit::new(Exit::INTERRUPTED, DEADLINE);
+    let Some(path) = path else {
+        let print = |mut pieces: mpsc::Receiver<Bytes>| {
+            std::iter::from_fn(|| pieces.blocking_recv())
+                .try_for_each(|piece| crate::ctl::say(&piece))
+        };
+        let printed = async { receive(&client, open(&client).await?, print).await };
+        return timeout(limit, printed).await.map_err(late)?.map(drop);
+    };
     let mut part = path.clone().into_os_string();
     part.push(".part");
     let part = PathBuf::from(part);
-    let saved = match session.invocation.flags.changed("command-timeout") {
-        true => timeout(settings.time, save(&client, &part, &path))
-            .await
-            .unwrap_or_else(|_| Err(Exit::new(Exit::INTERRUPTED, DEADLINE))),
-        false => save(&client, &part, &path).await,
-    };
+    let saved = timeout(limit, save(&client, &part, &path)).await.map_err(late).flatten();
     let version = saved.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
     let mut text = [b"Snapshot saved at ", path.as_os_str().as_bytes(), b"\n"].concat();
     if !version.is_empty() {
@@ -196,12 +209,12 @@ async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit>
     let file = file.map_err(|cause| io("open", part, &cause))?;
     report_step(Format::Json, "created temporary db file", &[("path", &part.to_string_lossy())]);
     let (start, endpoint) = (Instant::now(), ("endpoint", client.settings.endpoints[0].as_str()));
-    let interrupted = |failure: Failure| failure.exit(Exit::INTERRUPTED, str::to_owned);
-    let request = tokio_stream::once(pb::SnapshotRequest {});
-    let stream = client.converse(&method::SNAPSHOT, request).await.map_err(interrupted)?;
+    let stream = open(client).await?;
     report_step(Format::Json, "opened snapshot stream; downloading", &[]);
     report_step(Format::Json, "fetching snapshot", &[endpoint]);
-    let (version, bytes) = receive(client, stream, file, part).await?;
+    let place = part.to_owned();
+    let (version, bytes) =
+        receive(client, stream, move |pieces| write_pieces(pieces, file, &place)).await?;
     report_step(Format::Json, "completed snapshot read; closing", &[]);
     let (size, took) = (go_notation::size(bytes), go_notation::duration(start.elapsed()));
     let fields = [endpoint, ("size", &size), ("took", &took), ("etcd-version", &version)];
@@ -215,18 +228,23 @@ async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit>
     Ok(version)
 }
 
-/// Writes a snapshot to `file`, whose path is `part`. Returns the server's version, and the number
+async fn open(client: &Client) -> Result<Answers<pb::SnapshotResponse>, Exit> {
+    let interrupted = |failure: Failure| failure.exit(Exit::INTERRUPTED, str::to_owned);
+    let request = tokio_stream::once(pb::SnapshotRequest {});
+    client.converse(&method::SNAPSHOT, request).await.map_err(interrupted)
+}
+
+/// Passes a snapshot to `write`, on another thread. Returns the server's version, and the number
 /// of bytes.
 async fn receive(
     client: &Client,
     mut stream: Answers<pb::SnapshotResponse>,
-    file: File,
-    part: &Path,
+    write: impl FnOnce(mpsc::Receiver<Bytes>) -> Result<(), Exit> + Send + 'static,
 ) -> Result<(String, u64), Exit> {
     let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
     let (mut version, mut progress) = (String::new(), Progress::start());
-    let ((to_writer, pieces), path) = (mpsc::channel(WAITING_PIECES), part.to_owned());
-    let writer = tokio::task::spawn_blocking(move || write_pieces(pieces, file, &path));
+    let (to_writer, pieces) = mpsc::channel(WAITING_PIECES);
+    let writer = tokio::task::spawn_blocking(move || write(pieces));
     while let Some(piece) = stream.next(client).await.map_err(|failure| {
         failure.exit(Exit::INTERRUPTED, |why| format!("could not write snapshot: {why}"))
     })? {
@@ -244,7 +262,7 @@ async fn receive(
         }
     }
     drop(to_writer);
-    writer.await.map_err(|cause| io("write", part, &cause.into()))??;
+    writer.await.map_err(|cause| Exit::new(Exit::INTERRUPTED, cause))??;
     if bytes % 512 != HASH_BYTES as u64 {
         let text = format!("sha256 checksum not found [bytes: {bytes}]");
         return Err(Exit::new(Exit::INTERRUPTED, text));

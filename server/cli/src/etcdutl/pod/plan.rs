@@ -25,7 +25,7 @@ pub enum Only {
 }
 
 /// The wanted state of the cluster.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Goal {
     /// The peer URL of each wanted member. All other members are removed
     #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]

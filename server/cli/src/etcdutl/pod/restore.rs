@@ -13,7 +13,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use clap::ArgAction;
+use clap::{ArgAction, ArgGroup};
 use holdfast_archive::name::Timeline;
 use holdfast_host::start;
 use holdfast_pages::logging;
@@ -21,18 +21,31 @@ use holdfast_recovery::restore::{Order, Source, restore};
 use holdfast_settings::config::{Command, Config};
 use holdfast_storage::disk::rename_file;
 
+use super::upload::Inbox;
 use crate::etcdutl::Failure;
 use crate::etcdutl::restore::{report, target};
 
+const OF_ARCHIVES: [&str; 4] = ["archive_keys", "to_revision", "to_time", "timeline"];
+
 /// `pod restore`
 #[derive(Debug, clap::Args)]
+#[command(group = ArgGroup::new("source").required(true))]
 pub struct Flags {
     /// Whether the cluster is being installed. With false, nothing is restored
     #[arg(long, action = ArgAction::Set, required = true)]
     installing: bool,
     /// The URL of the archive
-    #[arg(long, value_name = "URL")]
-    from: String,
+    #[arg(long, value_name = "URL", group = "source")]
+    from: Option<String>,
+    /// A snapshot file of etcd or Holdfast
+    #[arg(long, value_name = "FILE", group = "source", conflicts_with_all = OF_ARCHIVES)]
+    snapshot: Option<PathBuf>,
+    /// Waits for such a file from `pod upload`
+    #[arg(long, group = "source", conflicts_with_all = OF_ARCHIVES)]
+    upload: bool,
+    /// Raises the revision by this number, and marks all earlier ones as compacted
+    #[arg(long, value_name = "NUMBER")]
+    bump_revision: Option<u64>,
     /// The file with the secret key, if the archive is encrypted
     #[arg(long, value_name = "FILE")]
     archive_keys: Option<PathBuf>,
@@ -61,6 +74,8 @@ pub fn run(flags: &Flags) -> Result<String, Failure> {
     if config.initial_cluster.first().is_some_and(|first| first.name != config.name) {
         return skipped("this member gets its data from the first one");
     }
+    let inbox = flags.upload.then(Inbox::open).transpose();
+    let inbox = inbox.map_err(|error| format!("cannot make a temporary folder: {error}"))?;
     // The log says which peers have not answered.
     let log = logging::install(&config.log)?;
     let is_empty = start::is_cluster_empty(&config);
@@ -74,8 +89,14 @@ pub fn run(flags: &Flags) -> Result<String, Failure> {
     config.initial_cluster.truncate(1);
     remove(&config.data_dir).map_err(failed)?;
     let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
-    let from = Source::Archive { url: &flags.from, keys, target, timeline };
-    let order = Order { from, config: &config, skip_hash_check: false, bump_revision: None };
+    let uploaded = inbox.as_ref().map(|inbox| inbox.receive(&config.name));
+    let from = match (uploaded.as_ref().or(flags.snapshot.as_ref()), &flags.from) {
+        (Some(file), _) => Source::Path(file),
+        (None, Some(url)) => Source::Archive { url, keys, target, timeline },
+        (None, None) => unreachable!("the flags require a source"),
+    };
+    let order =
+        Order { from, config: &config, skip_hash_check: false, bump_revision: flags.bump_revision };
     let restored = restore(&order, &mut |_, _| ())?;
     move_member(&config.data_dir, &data_dir).map_err(failed)?;
     Ok(report(&order, &restored))

@@ -12,15 +12,19 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
+use holdfast_border::report::{Addition, Question};
 use holdfast_client::client::{Failure as CallFailure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::stub::Rpc;
 use holdfast_settings::go_notation;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tonic::Code;
 
+use super::hook::{self, Hook, Release};
 use super::plan::{Goal, Only, Step, url_of};
 use super::root;
 use crate::ctl::client::Client;
@@ -32,6 +36,10 @@ use crate::etcdutl::Failure;
 const PAUSE: Duration = Duration::from_millis(500);
 
 const LIST: pb::MemberListRequest = pb::MemberListRequest { linearizable: true };
+const STATUS: Rpc<Question, Addition> = Rpc::new(method::STATUS.path);
+
+const MIXED: &str =
+    "a take-over from etcd is under way: finish it with `etcdctl takeover next` first";
 
 /// `pod scale`
 #[derive(Debug, clap::Args)]
@@ -48,6 +56,8 @@ pub struct Flags {
 
 struct Run<'a> {
     goal: &'a Goal,
+    /// Whether the run leaves additions and removals to another one.
+    only_waits: bool,
     client: Client,
     /// The password of root, until authentication is known to be on.
     password: Option<String>,
@@ -75,10 +85,21 @@ pub fn run(flags: &Flags) -> Result<String, Failure> {
 }
 
 async fn scale(flags: &Flags) -> Result<String, String> {
+    let (hook, mut goal) = (Hook::current(), flags.goal.clone());
+    if matches!(hook, Some(Hook::Prepare | Hook::Gate)) {
+        match Release::current()? {
+            Release::Absent => return hook::without_cluster(),
+            Release::Installing if !has_cluster().await => return hook::without_cluster(),
+            // A failed upgrade may have removed members. Its rollback starts no other Job that adds them.
+            Release::Unchanged if hook == Some(Hook::Prepare) => goal.only = None,
+            _ => {}
+        }
+    }
+    let only_waits = matches!(hook, Some(Hook::Gate | Hook::Check));
     let client = client().await.map_err(|exit| exit.sentence().to_owned())?;
     let password = flags.enable_auth.then(|| root::password(&client)).transpose()?;
     let state = "no member has answered".to_owned();
-    let mut run = Run { goal: &flags.goal, client, password, seen: BTreeSet::new(), state };
+    let mut run = Run { goal: &goal, only_waits, client, password, seen: BTreeSet::new(), state };
     timeout(flags.give_up_after, run.finish()).await.unwrap_or_else(|_| {
         Err(format!(
             "gave up after {}: {}. Check that the members run, and repeat the command",
@@ -86,6 +107,13 @@ async fn scale(flags: &Flags) -> Result<String, String> {
             run.state
         ))
     })
+}
+
+/// Whether any endpoint answers, even with a refusal.
+async fn has_cluster() -> bool {
+    let Ok(client) = client().await else { return false };
+    let listed = client.ask(&method::MEMBER_LIST, &LIST).await;
+    !listed.is_err_and(|it| matches!(it.status.code(), Code::Unavailable | Code::DeadlineExceeded))
 }
 
 /// The client that `ctl` has in this environment.
@@ -136,6 +164,10 @@ impl Run<'_> {
             self.password = None;
         }
         let members = self.client.restarted().ask(&method::MEMBER_LIST, &LIST).await?.members;
+        let status = self.client.restarted().ask(&STATUS, &Question { wants_report: true }).await?;
+        if status.report.is_some_and(|report| report.is_mixed) {
+            return Ok(Progress::Refused(MIXED.into()));
+        }
         self.seen.extend(members.iter().map(|member| url_of(member).to_owned()));
         let healthy = self.healthy(&members).await;
         let client = self.client.restarted();
@@ -143,6 +175,10 @@ impl Run<'_> {
             Step::Done => return Ok(Progress::Done(members.len())),
             Step::Refuse(why) => return Ok(Progress::Refused(why.to_owned())),
             Step::Wait(why) => why,
+            Step::Add(url) if self.only_waits => format!("no member is added at {url} yet"),
+            Step::Remove(member) if self.only_waits => {
+                format!("the member at {} is not removed yet", url_of(member))
+            }
             Step::Add(url) if self.seen.contains(url) => {
                 return Ok(Progress::Refused(format!(
                     "the member at {url} was removed meanwhile: repeat the command if you want it"

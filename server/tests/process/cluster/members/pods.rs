@@ -148,3 +148,57 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
     cluster.put(0, "returned").await;
     assert!(cluster.has(0, "archived").await && cluster.has(0, "later").await);
 }
+
+#[tokio::test]
+async fn a_snapshot_leaves_one_pod_and_enters_another_through_pipes() {
+    let source = Cluster::begin("pod-pipe", 1, 1);
+    source.put(0, "piped").await;
+    let mut save = Command::new(binary());
+    save.args(["ctl", "snapshot", "save", "--stdout"]);
+    let saved =
+        save.env("HOLDFAST_DEFAULT_ENDPOINTS", source.client_url(0)).output().expect("it runs");
+    ends(
+        save.env("HOLDFAST_DEFAULT_ENDPOINTS", "unix://none")
+            .args(["--endpoints", &source.client_url(0)]),
+        0,
+    );
+
+    let mut cluster = Cluster::prepare("pod-upload", 1);
+    let folder = cluster.layout.dir.to_path_buf();
+    let pod = || {
+        let mut command = Command::new(binary());
+        command.args(["util", "pod"]).env("TMPDIR", &folder);
+        command
+    };
+    let upload = |bytes: &[u8], code| {
+        fs::write(folder.join("sent"), bytes).expect("is written");
+        ends(pod().arg("upload").stdin(fs::File::open(folder.join("sent")).expect("opens")), code)
+    };
+    has_all(&upload(&saved.stdout, 1), &["no restore waits"]);
+    let mut restore = pod();
+    restore.args(["restore", "--upload", "--installing=true", "--"]).args(cluster.arguments(0));
+    interrupt(&mut restore, "waiting for a snapshot");
+    for cut in [0, 32, saved.stdout.len() - 512] {
+        has_all(&upload(&saved.stdout[..cut], 1), &["no complete snapshot"]);
+    }
+    upload(&saved.stdout, 0);
+    ends(&mut restore, 0);
+    assert!(!folder.join("holdfast-upload").exists());
+    cluster.start_pod(0);
+    cluster.put(0, "later").await;
+    assert!(cluster.has(0, "piped").await);
+}
+
+#[test]
+fn hooks_need_no_cluster_during_an_installation_and_refuse_what_cannot_work() {
+    let mut cluster = Cluster::prepare("pod-hooks", 2);
+    let mut hook = cluster.scale(&[0, 1], &[]);
+    hook.envs([("HOLDFAST_HOOK", "prepare"), ("WANTED_ETCD_INITIAL_CLUSTER", "a,b")]);
+    has_all(&ends(&mut hook, 0), &["no cluster runs yet"]);
+    ends(hook.envs([("APPLIED_ETCD_INITIAL_CLUSTER", "a,b"), ("APPLIED_INSTALLING", "true")]), 0);
+    has_all(&ends(hook.env("APPLIED_ETCD_INITIAL_CLUSTER", "a"), 1), &["replicas cannot change"]);
+    hook.envs([("APPLIED_FIXED_VALUES", "size=1"), ("WANTED_FIXED_VALUES", "size=2")]);
+    has_all(&ends(&mut hook, 1), &["cannot change from `size=1` to `size=2`"]);
+    cluster.start_in(0, &[0], "new", &[]);
+    interrupt(hook.env("HOLDFAST_HOOK", "check"), "no member is added");
+}
