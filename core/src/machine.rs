@@ -81,7 +81,7 @@ pub use lease::{
     LeaseRow, attached_from, lease_granted, lease_keys, lease_keys_from, lease_rows, lease_ttl,
     leases, leases_from,
 };
-pub use ledger::{RECORD_OVERHEAD, applied_digest, stored_bytes};
+pub use ledger::{RECORD_OVERHEAD, applied_digest, old_bytes, stored_bytes};
 pub use member::{cluster_version, is_removed, mark_restored, membership, started};
 pub(crate) use task::keys_max;
 

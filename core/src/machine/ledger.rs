@@ -57,6 +57,13 @@ pub fn stored_bytes(view: &dyn View) -> u64 {
     Ledger::load(view).stored()
 }
 
+/// The part of the stored bytes that a compaction at the newest revision would free.
+#[doc(hidden)]
+pub fn old_bytes(view: &dyn View) -> u64 {
+    let ledger = Ledger::load(view);
+    ledger.garbage.saturating_sub(ledger.freed)
+}
+
 /// The running digest of a state; `None` if a version without digests has made it.
 pub fn applied_digest(view: &dyn View) -> Option<u64> {
     Ledger::load(view).digest

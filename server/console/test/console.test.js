@@ -16,7 +16,7 @@ const complaints = [];
 page.setDefaultTimeout(90000);
 page.on("pageerror", (error) => complaints.push(error.stack));
 page.on("console", (line) => /Content Security|Trusted/i.test(line.text()) && complaints.push(line.text()));
-page.on("request", (request) => request.url().startsWith(`${urls[0]}/`) || complaints.push(request.url()));
+page.on("request", (request) => new URL(request.url()).origin === urls[0] || complaints.push(request.url()));
 afterEach(() => assert.deepEqual(complaints.splice(0), []));
 after(() => browser.close());
 
@@ -64,7 +64,7 @@ test("lists have pages, and the keyboard reaches a key", async () => {
   await sees("36 keys");
   await page.keyboard.press("/");
   await page.keyboard.type("/many/\n");
-  await sees("35 keys, 350 B");
+  await sees("35 keys, 2.5 KiB with 0 B of old versions");
   await sees("11 other keys");
   await card("Folders and keys").getByRole("button", { name: "Next" }).press("Enter");
   await sees("Page 2");
@@ -72,6 +72,36 @@ test("lists have pages, and the keyboard reaches a key", async () => {
   for (const key of ["Shift+Tab", "Shift+Tab", "Enter"]) await page.keyboard.press(key);
   await sees("x", page.locator(".code"));
   assert.deepEqual(await texts("h1"), ["All keys/many/134"]);
+  await page.goBack();
+  await sees("Page 2");
+});
+
+test("a search finds a part of a name, and a value can be copied and downloaded", async () => {
+  await put("/find/a-Needle-b", [0, 255, 65]);
+  await open("keys");
+  await page.getByLabel("Prefix").fill("nEEdle");
+  await press("Search");
+  await card("Found keys").getByRole("link").click();
+  const download = page.waitForEvent("download");
+  await press("Download");
+  assert.deepEqual([...readFileSync(await (await download).path())], [0, 255, 65]);
+  await press("Copy");
+  await sees("Copied as base64.");
+  await page.context().grantPermissions(["clipboard-read"]);
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), "AP9B");
+});
+
+test("ctl console shows the clients of all members, and a member says which ones it lacks", async () => {
+  const body = JSON.stringify({ key: btoa("/busy/writer/a") });
+  const writer = setInterval(() => fetch(`${urls[2]}/v3/kv/put`, { method: "POST", body }), 200).unref();
+  const local = await browser.newPage();
+  await local.goto(`${await startConsole([`--endpoints=${urls[0]}`])}#load`);
+  await sees("3 of 3 members", local);
+  await sees("/busy/writer/", local.getByRole("region", { name: "Busiest prefixes" }));
+  clearInterval(writer);
+  await local.close();
+  await open("load");
+  await sees("The clients of m2, m3 are missing here.");
 });
 
 test("values have their formats, and two versions have a difference", async () => {
@@ -189,6 +219,10 @@ test("a restricted user sees only the permitted keys", async () => {
   await press("Log out");
   await logIn("root", "r");
   await sees("Healthy");
+  await page.getByRole("link", { name: "Users" }).click();
+  await sees("bob", card("Users"));
+  await sees("read the prefix /app/", card("Roles"));
+  await page.goBack();
 });
 
 test("an archive that cannot be written needs attention", async () => {
@@ -206,6 +240,45 @@ test("lost members, a lost majority and a lost connection are shown", async () =
   ]) {
     members[at].kill("SIGKILL");
     await sees(text);
+    if (at !== 1) continue;
+    await open("key", { key: "/app/config" });
+    await sees(/may be stale, because this member has no leader\..* \d+:\d\d/);
+    await open("cluster");
+  }
+});
+
+test("a nearly full store names its cause and the command that helps, and a fence is shown", async () => {
+  const cluster = await startCluster(3, ["--quota-backend-bytes=8400000"]);
+  await cluster.put("/config/large", "x".repeat(140000));
+  for (let nth = 0; nth < 80; nth++) await cluster.put("/state/hot", "x".repeat(100000));
+  const own = await browser.newPage();
+  await own.goto(cluster.urls[0]);
+  await sees("96 % of its quota", own);
+  await sees(/are old versions\. \/state\/hot has 7\.5 MiB/, own);
+  await cluster.ctl((await own.locator("code").first().textContent()).replace("holdfast ctl ", ""));
+  await sees("Healthy", own);
+  const data = `${folder}/${new URL(cluster.urls[2]).port}`;
+  renameSync(data, `${data}.moved`);
+  await sees("m3 is fenced", own);
+  await own.close();
+  for (const member of cluster.members) member.kill("SIGKILL");
+});
+
+test("a certificate that ends soon is shown, and one without a common name gets the login", async () => {
+  const [cert, key] = [`${folder}/nameless.crt`, `${folder}/nameless.key`];
+  const request = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /O=team -addext subjectAltName=IP:127.0.0.1";
+  await run("openssl", [...request.split(" "), "-out", cert, "-keyout", key]);
+  const tls = [`--cert-file=${cert}`, `--key-file=${key}`, `--trusted-ca-file=${cert}`, "--client-cert-auth"];
+  const ctlFlags = ["--cert", cert, "--key", key, "--cacert", cert];
+  const cluster = await startCluster(1, tls, { scheme: "https", ctlFlags });
+  const local = await browser.newPage();
+  await local.goto(await startConsole([`--endpoints=${cluster.urls}`, ...ctlFlags]));
+  await sees("A certificate of m1 expires", local);
+  await local.close();
+  await cluster.ctl(...USERS);
+  for (const version of ["--http1.1", "--http2"]) {
+    const flags = [version, ...ctlFlags, ..."--noproxy * -H x-holdfast-console:1 -X POST -w %{http_code}".split(" ")];
+    assert.match((await run("curl", [...flags, `${cluster.urls}/ui/api/session`])).stdout, /401$/, version);
   }
 });
 

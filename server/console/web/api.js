@@ -7,6 +7,9 @@ const PERIOD_MS = 2000;
 /** Has the event `required` when the member asks for a login. */
 export const login = new EventTarget();
 
+/** Whether `ctl console` serves this page. It can reach all members. */
+export const isRelayed = !/\/ui\/[^/]*$/.test(location.pathname);
+
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 export const logOut = () => sessionStorage.removeItem(TOKEN);
 

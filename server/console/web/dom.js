@@ -44,6 +44,11 @@ export function button(label, action) {
   return made;
 }
 
+/** Builds the current page anew. */
+export function reload() {
+  dispatchEvent(new Event("hashchange"));
+}
+
 /** The address of a page of the console. @param {string} page @param {Record<string, string>} query */
 export function address(page, query) {
   return `#${page}?${new URLSearchParams(query)}`;

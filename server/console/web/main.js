@@ -1,11 +1,13 @@
 // The frame of the console: navigation, the colour scheme, and the login.
 
 import { ask, hasToken, logIn, login, logOut } from "./api.js";
-import { clusterPage } from "./cluster.js";
 import { button, element, update } from "./dom.js";
-import { keyPage } from "./key.js";
-import { keysPage } from "./keys.js";
-import { leasePage, loadPage } from "./load.js";
+import { freshness } from "./freshness.js";
+import { clusterPage } from "./pages/cluster.js";
+import { keyPage } from "./pages/key.js";
+import { keysPage, searchPage } from "./pages/keys.js";
+import { leasePage, loadPage } from "./pages/load.js";
+import { usersPage } from "./pages/users.js";
 import { card, detail, empty, failure, loading } from "./widgets.js";
 
 /** @type {Map<string, [tab: string, (query: URLSearchParams, signal: AbortSignal) => Node[]]>} */
@@ -15,10 +17,12 @@ const PAGES = new Map([
   ["key", ["Keys", keyPage]],
   ["load", ["Load", loadPage]],
   ["lease", ["Load", leasePage]],
+  ["search", ["Keys", searchPage]],
+  ["users", ["Users", usersPage]],
 ]);
 const SCHEMES = ["auto", "light", "dark"];
 
-const tabs = ["Cluster", "Keys", "Load"].map((tab) => element("a", { href: `#${tab.toLowerCase()}` }, tab));
+const tabs = ["Cluster", "Keys", "Load", "Users"].map((tab) => element("a", { href: `#${tab.toLowerCase()}` }, tab));
 const viewer = element("span", "detail");
 const main = element("main", { class: "stack", tabindex: "-1" }, loading());
 const scheme = button("", () => setScheme(SCHEMES[SCHEMES.indexOf(document.documentElement.className) + 1]));
@@ -49,7 +53,9 @@ async function navigate() {
     update(viewer, session.user && `${session.user} on `, session.member);
     update(account, hasToken() ? "Log out" : "Log in");
     account.hidden = !session.user;
-    if (tab === "Keys" || session.is_root) main.replaceChildren(...page(new URLSearchParams(query), signal));
+    const warning = await freshness(signal, page === clusterPage || page === loadPage);
+    if (signal.aborted) return;
+    if (tab === "Keys" || session.is_root) main.replaceChildren(warning, ...page(new URLSearchParams(query), signal));
     else main.replaceChildren(card(tab, null, empty("This page needs the role root.")));
     if (document.activeElement === document.body && name) main.focus({ preventScroll: true });
   } catch (error) {

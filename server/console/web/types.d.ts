@@ -7,13 +7,19 @@ declare const Diff: typeof import("diff");
 interface Answers {
   login: { token: string };
   session: Session;
+  freshness: Doubt | null;
   cluster: Cluster;
   history: Point[];
   archive: { listing: ArchiveListing | { error: string } | null } | null;
   folder: Page<Entry>;
+  search: Page<Entry>;
   treemap: Entry;
   versions: Page<Version> & { is_compacted: boolean };
   value: Value | null;
+  /** Base64. */
+  bytes: string | null;
+  users: Page<User> & { is_enabled: boolean };
+  roles: Page<Role>;
   load: Load;
   leases: Page<Lease>;
   lease: Page<string>;
@@ -26,6 +32,8 @@ type Page<Row> = { rows: Row[]; next: Cursor | null };
 /** A column's title, its cell for a row, and a class for its cells. */
 type Column<Row> = [string, (row: Row) => Child | Child[], string?];
 type Session = { member: string; user: string; is_root: boolean };
+/** Why a member may be stale, when it was last known to be current, and when it last heard from a leader. */
+type Doubt = { reason: string; confirmed: number | null; contact?: number | null };
 /** Used bytes, and their limit or 0. */
 type Usage = [number, number];
 /** Reads, writes, failures; the median and 99th percentile of reads, and those of writes. */
@@ -41,6 +49,7 @@ interface Cluster {
   compacted: number;
   keys: number;
   bytes: number;
+  old_bytes?: number;
   members: Member[];
   alarms: { member: string; kind: string }[];
   takeover: { difference: string; obstacle: string } | null;
@@ -69,6 +78,10 @@ interface Summary {
   elections: Election[];
   equal_revision: number;
   differs: boolean;
+  fence?: string | null;
+  withdrawal?: string | null;
+  is_disk_full?: boolean;
+  certificate_end?: number | null;
 }
 
 type Election = { time: number; term: number; leader: string; reason: string | null; was_former_gone: boolean };
@@ -82,6 +95,9 @@ interface Entry {
   keys: number;
   bytes: number;
   is_estimated: boolean;
+  /** Only in a treemap: what the quota counts, and the part of that which a compaction frees. */
+  stored_bytes?: number;
+  old_bytes?: number;
   children?: Entry[];
 }
 
@@ -162,3 +178,14 @@ interface Lease {
   has_more_keys: boolean;
   first_key: string | null;
 }
+
+/** `count` includes the roles or permissions that the list leaves out. */
+type User = { name: string; has_password: boolean; roles: string[]; count: number };
+type Role = { name: string; permissions: Grant[]; count: number };
+type Grant = {
+  reads: boolean;
+  writes: boolean;
+  form: "all" | "key" | "prefix" | "from" | "range";
+  key: string;
+  end: string;
+};

@@ -43,6 +43,9 @@ export function prefixLink(prefix, label = prefix) {
   return element("a", { class: "key folder", href: address("keys", { prefix }) }, format.shortened(label));
 }
 
+/** @param {Entry} entry @param {string} label */
+export const entryLink = (entry, label = entry.name) => (entry.is_folder ? prefixLink : keyLink)(entry.name, label);
+
 /** A heading with a link for each folder of a key. @param {string} key */
 export function breadcrumbs(key) {
   const folders = [...key.slice(0, -1).matchAll(/\/?[^/]*\//gy)].slice(0, 12);
@@ -58,18 +61,21 @@ export function breadcrumbs(key) {
 export function delivered(...children) {
   const state = element("div", "", loading());
   const content = element("div", { class: "stack", hidden: "hidden" }, children);
+  let answered = 0;
+  const age = () => answered > 0 && detail(`The data below are from ${format.time(answered)}.`);
   /** @param {() => Promise<unknown>} work */
   async function attempt(work) {
     const late = setTimeout(() => {
-      update(state, failure("The member does not answer."));
+      update(state, failure("The member does not answer."), age());
       content.classList.add("stale");
     }, LATE_MS);
     try {
       await work();
+      answered = Date.now();
       update(state);
       content.hidden = false;
     } catch (error) {
-      update(state, failure(error));
+      update(state, failure(error), age());
     }
     clearTimeout(late);
     content.classList.toggle("stale", state.hasChildNodes());
@@ -82,10 +88,11 @@ export function delivered(...children) {
  * @template Row
  * @param {(from: Cursor) => Page<Row> | Promise<Page<Row>>} load The first page has the cursor "".
  * @param {(rows: Row[]) => Child} render
+ * @param {string} name With a name, the browser's Back returns to the same page of the list.
  */
-export function paged(load, render) {
+export function paged(load, render, name = "") {
   /** @type {Cursor[]} */
-  let trail = [""];
+  let trail = history.state?.[name] ?? [""];
   /** @type {Cursor | null} */
   let next = null;
   let asked = 0;
@@ -98,7 +105,10 @@ export function paged(load, render) {
 
   async function show(cursors = trail) {
     const own = ++asked;
-    if (cursors !== trail) [trail, next] = [cursors, null];
+    if (cursors !== trail) {
+      [trail, next] = [cursors, null];
+      if (name && body.isConnected) history.replaceState({ ...history.state, [name]: trail }, "");
+    }
     const page = await Promise.resolve(load(trail.at(-1) ?? "")).catch(failure);
     if (own !== asked) return;
     const hasFailed = page instanceof Node;
@@ -118,13 +128,17 @@ export function paged(load, render) {
  * @template Row
  * @param {(rows: Row[]) => Child} render
  */
-export function list(render, size = PAGE_ROWS) {
+export function list(render, size = PAGE_ROWS, name = "") {
   /** @type {Row[]} */
   let all = [];
-  const { root, refresh } = paged((from) => {
-    const end = Number(from) + size;
-    return { rows: all.slice(Number(from), end), next: end < all.length ? end : null };
-  }, render);
+  const { root, refresh } = paged(
+    (from) => {
+      const end = Number(from) + size;
+      return { rows: all.slice(Number(from), end), next: end < all.length ? end : null };
+    },
+    render,
+    name,
+  );
   /** @param {Row[]} rows */
   function set(rows) {
     all = rows;

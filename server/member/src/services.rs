@@ -61,13 +61,11 @@ use backups::Backups;
 use context::{CallContext, is_internal};
 use multi_step_calls::MultiStepCalls;
 use own_calls::OwnCalls;
-use unary::UnaryCalls;
 use watches::WatchStreams;
 
 /// The gRPC services for all client connections of one thread, over that thread's edge.
 pub struct EdgeServices {
     context: CallContext,
-    unary: UnaryCalls,
     watches: WatchStreams,
     multi_step: MultiStepCalls,
     backups: Backups,
@@ -116,7 +114,6 @@ pub use {
 impl EdgeServices {
     pub fn new(edge: Edge, config: ServicesConfig) -> EdgeServices {
         EdgeServices {
-            unary: UnaryCalls::new(config.origin),
             context: CallContext::new(edge, config),
             watches: WatchStreams::default(),
             multi_step: MultiStepCalls::default(),
@@ -138,7 +135,7 @@ impl EdgeServices {
 
     /// The counters, for metrics.
     pub fn counts(&self) -> ServiceCounts {
-        ServiceCounts { edge: self.view().counts(), heat: vec![self.unary.usage().clone()] }
+        ServiceCounts { edge: self.view().counts(), heat: vec![self.context.load.usage.clone()] }
     }
 
     /// Who is being delayed and why, for metrics.
@@ -266,7 +263,7 @@ impl EdgeServices {
             _ if multi_step::is_multi_step(method) => {
                 self.multi_step.begin(caller, method, &message, context);
             }
-            _ => self.unary.begin(caller, method, message, context),
+            _ => unary::begin(caller, method, message, context),
         }
         if requires_leader && context.calls.get(stream).is_some() {
             context.calls.require_leader.insert(stream, method);

@@ -288,14 +288,11 @@ async fn serve_page(
     probe: Rc<impl Probe>,
     options: Rc<HttpOptions>,
 ) {
-    let is_named = page.certified_user.as_ref().is_some_and(|name| !name.is_empty());
+    let certified_user = page.certified_user.clone().filter(|name| !name.is_empty());
+    let is_named = certified_user.is_some();
     let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
-    let visitor = Visitor {
-        remote: page.remote,
-        transport,
-        certified_user: page.certified_user.clone(),
-        relaying: Relaying::No,
-    };
+    let visitor =
+        Visitor { remote: page.remote, transport, certified_user, relaying: Relaying::No };
     let handler = async |mut request: Request<RequestBody>, line| {
         request.extensions_mut().insert(visitor);
         // HTTP/2 forbids the fields that ask for a WebSocket.

@@ -4,15 +4,17 @@
 //! The monitor always runs, so the past is there when somebody begins to look. It keeps nothing on
 //! disk.
 //!
-//! Law: the cost of the monitor does not depend on the number of people who look.
+//! Law: a report is made only if somebody asks, and at most once in a period.
 //!
 //! Worked example: every two seconds the monitor takes the load of all edges. It adds one point to
-//! the history, and replaces the report by one about the last five periods.
+//! the history. The next report is about the last five periods.
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_member::archive::wall_clock;
 use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -24,6 +26,7 @@ use report::Reporter;
 
 mod history;
 pub(crate) mod key_text;
+mod leader_contact;
 pub(crate) mod leases;
 mod report;
 
@@ -46,9 +49,12 @@ impl Monitor {
     }
 
     async fn run(self, history: Rc<RefCell<History>>) {
-        let (mut reporter, mut began) = (Reporter::default(), self.runtime.now());
+        let (reporter, mut began) = (Arc::<Mutex<Reporter>>::default(), self.runtime.now());
+        let source = reporter.clone();
+        self.services.borrow().load_report().set_source(Box::new(move |state| {
+            source.lock().expect("nothing panics with the lock").json(state)
+        }));
         loop {
-            self.publish(&reporter);
             tokio::time::sleep(PERIOD).await;
             let own = self.services.borrow_mut().take_load();
             let mut loads = self.threads.take_loads().await;
@@ -56,13 +62,10 @@ impl Monitor {
             let now = self.runtime.now();
             let length = now.since(std::mem::replace(&mut began, now));
             history.borrow_mut().add(self.metrics.calls(), length);
+            let has_leader = self.services.borrow().view().status().leader.is_some();
+            history.borrow_mut().leader.observe(wall_clock().0, has_leader);
+            let mut reporter = reporter.lock().expect("nothing panics with the lock");
             reporter.add(loads, (now, length), &self.metrics);
         }
-    }
-
-    fn publish(&self, reporter: &Reporter) {
-        let services = self.services.borrow();
-        let json = reporter.report(services.view().snapshot()).to_string();
-        *services.load_report().lock().expect("nothing panics with the lock") = json.into();
     }
 }

@@ -119,6 +119,16 @@ impl Settings {
         })
     }
 
+    /// Those of a member's client URLs that may get the caller's password. If an endpoint has TLS,
+    /// they must have it, too.
+    pub(crate) fn as_secure(&self, mut urls: Vec<String>) -> Vec<String> {
+        let has_tls = |url: &String| self.secure.route(url).is_ok_and(|route| route.tls.is_some());
+        if self.endpoints.iter().any(has_tls) {
+            urls.retain(has_tls);
+        }
+        urls
+    }
+
     /// The same settings for another cluster, to which the flags `--dest-*` belong. `endpoints` is
     /// a comma-separated list.
     ///

@@ -2,7 +2,7 @@
 //!
 //! [`crate::telemetry::load`] has the results and the rules for samples.
 //!
-//! Law: recording changes no answer, and prolongs no token.
+//! Law: recording changes no answer, and prolongs no token that the call itself does not use.
 //!
 //! Worked example: a list of `/registry/pods/` is answered with 5 MB after 400 ms. The bytes count
 //! for its client and its prefix, and the call is one of the slow calls of this period.
@@ -25,7 +25,7 @@ use crate::auth::Credential;
 use crate::telemetry::load::{
     Client, EdgeLoad, Sampler, SlowCall, Subject, Traffic, WatchPosition,
 };
-use crate::telemetry::prefix_usage::{prefix_of, touched};
+use crate::telemetry::prefix_usage::{PrefixUsage, prefix_of, touched};
 use crate::telemetry::slow_log::SlowOptions;
 
 /// The most slow calls of a period. The slowest are kept.
@@ -42,6 +42,8 @@ pub(super) struct LoadRecorder {
     answers: Sampler,
     period: EdgeLoad,
     slow_from_ns: u64,
+    /// The sampled requests since the start, for metrics.
+    pub usage: PrefixUsage,
 }
 
 impl LoadRecorder {
@@ -50,6 +52,7 @@ impl LoadRecorder {
             requests: Sampler::new(seed),
             answers: Sampler::new(!seed),
             period: EdgeLoad::default(),
+            usage: PrefixUsage::default(),
             slow_from_ns: slow.call.min(slow.apply).as_nanos().try_into().unwrap_or(u64::MAX),
         }
     }
@@ -89,6 +92,10 @@ impl CallContext {
             received_bytes: requests * bytes as u64,
             ..Traffic::default()
         };
+        if let Some(query) = query.filter(|query| touched(query).is_some()) {
+            // Unlike the report, the metrics name no certificates while authentication is off.
+            self.load.usage.add_sample(query, &self.edge.user(by), requests);
+        }
         self.count(stream, self.edge.name_of(by), subject_of(method, query), traffic);
     }
 

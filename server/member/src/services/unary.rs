@@ -13,7 +13,7 @@ use holdfast_core::machine::guard::Act;
 use holdfast_core::takeover::Mixed;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::Payload;
-use holdfast_net::wire::{self, Origin};
+use holdfast_net::wire;
 use prost::Message;
 
 use super::calls::CallState;
@@ -22,12 +22,6 @@ use super::learner;
 use crate::auth::{Caller, Credential};
 use crate::edge::CallQuery;
 use crate::telemetry::load::{LoadAnswer, LoadQuestion};
-use crate::telemetry::prefix_usage::PrefixUsage;
-
-/// The service of unary calls. It samples their keys and users for metrics.
-pub(super) struct UnaryCalls {
-    usage: PrefixUsage,
-}
 
 /// What the log shows of a request if its call takes long.
 pub(super) struct LoggedRequest {
@@ -43,63 +37,43 @@ pub(super) struct LoggedRequest {
     pub by: Credential,
 }
 
-impl UnaryCalls {
-    pub fn new(origin: Origin) -> UnaryCalls {
-        UnaryCalls { usage: PrefixUsage::new(origin.member.0) }
+/// Decodes a call, and passes its query to the edge.
+pub(super) fn begin(caller: Caller, method: Method, message: Bytes, context: &mut CallContext) {
+    let Caller { call, by } = caller;
+    if context.edge.status().role == Role::Learner && !learner::may_check(method, &message) {
+        return context.end(call, wire::status_of(Rejection::NotSupportedForLearner));
     }
-
-    /// Samples of the requests by prefix and user.
-    pub fn usage(&self) -> &PrefixUsage {
-        &self.usage
+    let query = match context.codec.decode_query(method, &message) {
+        Ok(query) => query,
+        Err(status) => return context.end(call, status),
+    };
+    let is_read_only_txn = matches!(&query, Query::Txn(txn) if txn.is_read_only());
+    let only_reads = is_read_only_txn || method == Method::Range;
+    if !context.has_memory_for(method, message.len(), only_reads) {
+        context.calls.streams().count_refusal(call);
+        return context.end(call, wire::status_of(Rejection::TooManyRequests));
     }
-
-    /// Decodes a call, and passes its query to the edge.
-    pub fn begin(
-        &mut self,
-        caller: Caller,
-        method: Method,
-        message: Bytes,
-        context: &mut CallContext,
-    ) {
-        let Caller { call, by } = caller;
-        if context.edge.status().role == Role::Learner && !learner::may_check(method, &message) {
-            return context.end(call, wire::status_of(Rejection::NotSupportedForLearner));
-        }
-        let query = match context.codec.decode_query(method, &message) {
-            Ok(query) => query,
-            Err(status) => return context.end(call, status),
-        };
-        let is_read_only_txn = matches!(&query, Query::Txn(txn) if txn.is_read_only());
-        let only_reads = is_read_only_txn || method == Method::Range;
-        if !context.has_memory_for(method, message.len(), only_reads) {
-            context.calls.streams().count_refusal(call);
-            return context.end(call, wire::status_of(Rejection::TooManyRequests));
-        }
-        let wants_report = method == Method::Status
-            && Question::decode(&message[..]).is_ok_and(|it| it.wants_report);
-        let wants_load = method == Method::Status
-            && LoadQuestion::decode(&message[..]).is_ok_and(|it| it.wants_load);
-        let (len, prefix) = (message.len(), logged_prefix(method, message));
-        let request =
-            LoggedRequest { prefix, len, only_reads, wants_report, wants_load, by: by.clone() };
-        context.open(call, method, CallState::Unary(request));
-        if is_read_only_txn {
-            context.calls.streams().set_reading(call);
-        } else if let Query::Write(Write::LeaseGrant { ttl, .. }) = &query {
-            context.calls.streams().tallies().lease_ttls.observe(*ttl);
-        }
-        if self.usage.is_sample() {
-            self.usage.add(&query, &context.edge.user(&by));
-        }
-        if !wants_load {
-            context.count_request((call, &by), method, Some(&query), len);
-        }
-        context.ask(CallQuery { call, query, by }, len);
-        // The refusals of a flood would otherwise pile up until the driver's next turn.
-        if context.edge.take_overloaded(call) {
-            context.calls.streams().count_refusal(call);
-            answer(call, Err(Rejection::TooManyRequests), context);
-        }
+    let wants_report =
+        method == Method::Status && Question::decode(&message[..]).is_ok_and(|it| it.wants_report);
+    let wants_load = method == Method::Status
+        && LoadQuestion::decode(&message[..]).is_ok_and(|it| it.wants_load);
+    let (len, prefix) = (message.len(), logged_prefix(method, message));
+    let request =
+        LoggedRequest { prefix, len, only_reads, wants_report, wants_load, by: by.clone() };
+    context.open(call, method, CallState::Unary(request));
+    if is_read_only_txn {
+        context.calls.streams().set_reading(call);
+    } else if let Query::Write(Write::LeaseGrant { ttl, .. }) = &query {
+        context.calls.streams().tallies().lease_ttls.observe(*ttl);
+    }
+    if !wants_load {
+        context.count_request((call, &by), method, Some(&query), len);
+    }
+    context.ask(CallQuery { call, query, by }, len);
+    // The refusals of a flood would otherwise pile up until the driver's next turn.
+    if context.edge.take_overloaded(call) {
+        context.calls.streams().count_refusal(call);
+        answer(call, Err(Rejection::TooManyRequests), context);
     }
 }
 
@@ -119,9 +93,8 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
                 if let Err(rejection) = context.edge.permit(by, Act::Admin) {
                     return context.end(stream, wire::status_of(rejection));
                 }
-                let json =
-                    context.reports.load.lock().expect("nothing panics with the lock").clone();
-                message = extended(&message, &LoadAnswer { json });
+                let json = context.reports.load.json(context.edge.snapshot());
+                message = extended(&message, &LoadAnswer { header: None, json });
             } else {
                 context.record_end(stream, &call, Some(Ok(message.len())));
             }

@@ -1,6 +1,6 @@
 //! What an edge reports about the load of its clients, for the console and for `ctl top`.
 //!
-//! The host takes an [`EdgeLoad`] from each edge periodically, and makes one report of them.
+//! The host takes an [`EdgeLoad`] from each edge periodically, and makes one report of them on demand.
 //! `ctl top` gets that report with the call Status, which etcd answers without one.
 //!
 //! Laws: (1) the first messages of a period and all large messages are counted exactly, and the
@@ -11,14 +11,16 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
+use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::call::Method;
+use holdfast_net::proto::etcdserverpb::ResponseHeader;
 
 use super::delays::Delays;
 
@@ -31,8 +33,23 @@ const DISTANCE_MAX: u64 = 256;
 const SUBJECT_ROWS_MAX: usize = 256;
 const CLIENT_ROWS_MAX: usize = 512;
 
-/// The newest report as JSON. All edges of a member share it.
-pub type SharedReport = Arc<Mutex<Bytes>>;
+type MakeReport = dyn Fn(&dyn View) -> Bytes + Send + Sync;
+
+/// The source of the report. All edges of a member share it.
+#[derive(Clone, Default)]
+pub struct SharedReport(Arc<OnceLock<Box<MakeReport>>>);
+
+impl SharedReport {
+    /// Only the first call has an effect.
+    pub fn set_source(&self, make: Box<MakeReport>) {
+        self.0.get_or_init(|| make);
+    }
+
+    /// The report as JSON. It is empty without a source.
+    pub fn json(&self, state: &dyn View) -> Bytes {
+        self.0.get().map_or_else(Bytes::new, |make| make(state))
+    }
+}
 
 /// A request for the status that asks for the report, too.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -44,6 +61,9 @@ pub struct LoadQuestion {
 /// What a member then adds to its status.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LoadAnswer {
+    /// The header of the status. Only the client sets this field, when it decodes the answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<ResponseHeader>,
     #[prost(bytes = "bytes", tag = "2001")]
     pub json: Bytes,
 }

@@ -1,27 +1,22 @@
 //! Estimates how much each user reads and writes below each prefix, from a sample of the requests.
 //!
-//! About one request in [`EVERY`] is sampled, and counts for all of them. The choice is random, so
-//! that a client's regular pattern does not distort the result. A prefix is a key's first two
+//! The sample is that of [`super::load`]. A prefix is a key's first two
 //! folders. The table has at most [`ROWS_MAX`] rows. When it is full, the row with the lowest rank
 //! is replaced. The new row inherits its rank, but not its numbers (the space-saving algorithm), so
 //! that frequent users stay in the table.
 //!
-//! Laws: (1) a request that is not sampled costs a subtraction; (2) a row never includes the
-//! numbers of a row that it has replaced. A user who returns to the table begins at zero.
+//! Law: a row never includes the numbers of a row that it has replaced. A user who returns to the
+//! table begins at zero.
 //!
-//! Worked example: 1,000 puts of `/registry/pods/default/a` by user `kube` make about 62 samples,
-//! and `holdfast_prefix_writes_total{prefix="/registry/pods/",user="kube"}` about 992.
+//! Worked example: a put of `/registry/pods/default/a` by user `kube` is a sample for 16 requests. It
+//! adds 16 to `holdfast_prefix_writes_total{prefix="/registry/pods/",user="kube"}`.
 
 use std::collections::BTreeMap;
 
 use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::request::{Txn, TxnOp};
-use holdfast_core::support::rng::Rng;
 
 use super::series::{Page, escaped, label};
-
-/// One request in this many is sampled.
-const EVERY: u64 = 16;
 
 /// Maximum number of rows in a thread's table.
 const ROWS_MAX: usize = 64;
@@ -41,43 +36,39 @@ struct Row {
 }
 
 /// The table of one thread.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PrefixUsage {
-    /// Requests until the next sample.
-    left: u64,
-    rng: Rng,
     /// Frequent ones move to the front.
     rows: Vec<Row>,
 }
 
 impl PrefixUsage {
-    pub fn new(seed: u64) -> PrefixUsage {
-        PrefixUsage { left: 1, rng: Rng::new(seed), rows: Vec::new() }
+    /// An empty table. The table draws no samples, so it needs no seed.
+    pub fn new(_seed: u64) -> PrefixUsage {
+        PrefixUsage::default()
     }
 
-    /// Counts a request. Returns whether to sample it.
-    #[inline]
+    /// Always true, because [`PrefixUsage::add`] counts one request.
     pub fn is_sample(&mut self) -> bool {
-        self.left -= 1;
-        if self.left > 0 {
-            return false;
-        }
-        self.left = 1 + self.rng.below(2 * EVERY - 1);
         true
     }
 
-    /// Counts a sample.
     pub fn add(&mut self, query: &Query, user: &[u8]) {
+        self.add_sample(query, user, 1);
+    }
+
+    /// Counts a query that stands for `weight` requests.
+    pub(crate) fn add_sample(&mut self, query: &Query, user: &[u8], weight: u64) {
         let Some((key, written)) = touched(query) else { return };
         let (prefix, user) = (prefix_of(key), &user[..user.len().min(NAME_BYTES_MAX)]);
         let row = self.row(prefix, user);
-        row.rank += EVERY;
+        row.rank += weight;
         match written {
             Some(bytes) => {
-                row.writes += EVERY;
-                row.written_bytes += EVERY * bytes as u64;
+                row.writes += weight;
+                row.written_bytes += weight * bytes as u64;
             }
-            None => row.reads += EVERY,
+            None => row.reads += weight,
         }
     }
 
@@ -169,6 +160,7 @@ mod tests {
     use bytes::Bytes;
     use holdfast_core::api::request::{KeyRange, Put, Range};
     use holdfast_core::id::LeaseId;
+    use holdfast_core::support::rng::Rng;
 
     use super::*;
 
@@ -217,8 +209,8 @@ mod tests {
                 }
                 _ => put(&format!("/u/{}/x", rng.below(100_000))),
             };
-            if usage.is_sample() {
-                usage.add(&query, b"kube");
+            if rng.below(16) == 0 {
+                usage.add_sample(&query, b"kube", 16);
             }
         }
         assert_eq!(usage.rows.len(), ROWS_MAX);
@@ -238,7 +230,7 @@ mod tests {
         let mut text = String::new();
         render(&mut Page::new(&mut text), &[usage.clone(), usage]);
         let line =
-            r#"holdfast_prefix_writes_total{prefix="/a\"\\x0a/b\\\\/",user="eve\"} 7\\x0a"} 32"#;
+            r#"holdfast_prefix_writes_total{prefix="/a\"\\x0a/b\\\\/",user="eve\"} 7\\x0a"} 2"#;
         assert!(text.lines().any(|own| own == line), "no {line} in\n{text}");
     }
 }

@@ -41,19 +41,24 @@ use super::json_gateway::{Gateway, http_status};
 use super::{Body, HangUp, Reply, RequestBody, client_ports, path, typed};
 use crate::monitor::{History, key_text, leases};
 pub use archive::ArchiveTimes;
+use freshness::Freshness;
 pub use overview::Overview;
 pub(super) use overview::SUMMARY_PATH;
 pub use policy::MARK;
 use policy::Policy;
 use viewer::Viewer;
 
+mod accounts;
 mod archive;
 mod background;
 mod files;
 mod folders;
+mod freshness;
 pub mod local;
 mod overview;
 mod policy;
+mod search;
+mod treemap;
 mod values;
 mod viewer;
 mod watch;
@@ -93,6 +98,8 @@ pub struct Console {
     /// `None` if only `ctl console` is served.
     policy: Option<Policy>,
     name: String,
+    id: String,
+    freshness: Freshness,
     services: Rc<RefCell<EdgeServices>>,
     ready: Readiness,
     /// Makes the calls of watches, and has the memory for large questions and answers.
@@ -137,6 +144,8 @@ impl Console {
         Rc::new(Console {
             policy: Policy::of(config),
             name: config.name.clone(),
+            id: format!("{:x}", member.config.boot.member.0),
+            freshness: Freshness::new(config.limits.election_timeout),
             services: member.sessions.clone(),
             ready: member.readiness(),
             gateway: client_ports::gateway(member),
@@ -202,7 +211,7 @@ impl Console {
         // This call waits until the member knows the token, and refuses a viewer without a name.
         viewer.query(Query::Status).await?;
         let (question, _room) = self.read(request, QUESTION_BYTES_MAX).await?;
-        let is_overview = ["session", "cluster", "history"].contains(&name);
+        let is_overview = ["session", "freshness", "cluster", "history"].contains(&name);
         if !(self.ready.is_ready() || is_overview && viewer.is_local_or_named()) {
             return Err(Status::unavailable(super::UNREADY));
         }
@@ -222,7 +231,14 @@ impl Console {
             }
             "treemap" => {
                 let keys = viewer.readable(&prefix)?;
-                self.apart(move || folders::treemap(&keys, &prefix)).await
+                self.apart(move || treemap::of(&keys, &prefix)).await
+            }
+            "search" => {
+                let (keys, from) = (viewer.readable(&prefix)?, question.key("from"));
+                self.apart(move || search::page(&keys, &question.key("text"), &from)).await
+            }
+            "freshness" => {
+                Ok(reply(self.freshness.check(&self.services, &self.history).await.to_string()))
             }
             "versions" => Ok(reply(
                 values::versions(&viewer, key, question.number("from")).await?.to_string(),
@@ -230,6 +246,10 @@ impl Console {
             "value" => {
                 let found = values::read(&viewer, key, question.number("revision")).await?;
                 self.apart(move || values::shown(&found, question.text("reveal") == "true")).await
+            }
+            "bytes" => {
+                let found = values::read(&viewer, key, question.number("revision")).await?;
+                self.apart(move || values::bytes(&found, question.text("reveal") == "true")).await
             }
             "watch" => watch::answer(&self.gateway, viewer, prefix, line).await,
             _ => self.ask_as_root(name, &question, &viewer).await,
@@ -254,9 +274,16 @@ impl Console {
                     (viewer.state(), question.lease("id"), question.key("from"));
                 return self.apart(move || leases::keys(&state, id, &from)).await;
             }
+            ("users" | "roles", _) => {
+                let page = if name == "users" { accounts::users } else { accounts::roles };
+                let (state, from) = (viewer.state(), question.key("from"));
+                return self.apart(move || page(&state, &from)).await;
+            }
+            ("load", _) if !["", &self.id].contains(&question.text("member")) => {
+                return Err(Status::failed_precondition("its client URL leads to another member"));
+            }
             ("load", _) => {
-                let report = self.services.borrow_mut().load_report().clone();
-                return Ok(reply(report.lock().expect("nothing panics with the lock").clone()));
+                return Ok(reply(self.services.borrow().load_report().json(&viewer.state())));
             }
             _ => {
                 return Err(Status::not_found(

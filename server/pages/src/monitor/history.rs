@@ -14,6 +14,8 @@ use holdfast_net::call::Method;
 use holdfast_net::grpc::tally::{CallStatistics, Latency};
 use serde_json::{Value, json};
 
+use super::leader_contact::LeaderContact;
+
 const POINTS_MAX: usize = (3600 / super::PERIOD.as_secs()) as usize;
 /// The first bucket ends at this many microseconds, and each further one at twice as many.
 const FIRST_BOUND_US: u64 = 100;
@@ -30,6 +32,7 @@ pub struct History {
     points: VecDeque<(u64, [f64; 7])>,
     /// Successful reads, successful writes, and failed calls since the start.
     totals: [Cumulative; 3],
+    pub(crate) leader: LeaderContact,
 }
 
 impl History {

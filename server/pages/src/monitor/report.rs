@@ -7,10 +7,12 @@
 //! Worked example: one client sends 1,000 small puts a second, and another lists 50 MB a second.
 //! The second one comes first, because a request counts like [`REQUEST_BYTES`].
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_core::id::LeaseId;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
@@ -42,6 +44,8 @@ pub(super) struct Reporter {
     slow: VecDeque<Value>,
     lagging: Vec<(Duration, WatchPosition)>,
     delays: Delays,
+    /// The report of these periods, once somebody has asked for it.
+    json: OnceCell<Bytes>,
 }
 
 type Row<'a> = (&'a Option<Client>, &'a Subject);
@@ -74,9 +78,14 @@ impl Reporter {
         self.periods.push_front((length, tables));
         self.periods.truncate(PERIODS);
         self.delays = delays;
+        self.json.take();
     }
 
-    pub fn report(&self, view: &dyn View) -> Value {
+    pub fn json(&self, view: &dyn View) -> Bytes {
+        self.json.get_or_init(|| self.report(view).to_string().into()).clone()
+    }
+
+    fn report(&self, view: &dyn View) -> Value {
         let seconds = self.periods.iter().map(|(length, _)| length).sum::<Duration>().as_secs_f64();
         let mut sums: BTreeMap<Row<'_>, Traffic> = BTreeMap::new();
         let tables = self.periods.iter().rev().flat_map(|(_, tables)| tables);

@@ -176,3 +176,54 @@ async fn versions_end_at_a_compaction_and_a_watch_ends_in_a_flood() {
         (Some(200), &json!(true))
     );
 }
+
+#[tokio::test]
+async fn the_treemap_explains_each_stored_byte_and_samples_a_long_history() {
+    let server = Server::start("console-treemap", &[]).await;
+    let (mut kv, large) = (server.kv().await, "x".repeat(20_000));
+    let treemap = || ask(&server, "", "treemap", "").json();
+    for key in ["/a/kept", "/b/gone", "/b/gone-too", "/a/replaced"] {
+        kv.put(put(key, &large)).await.expect("is put");
+    }
+    run_all(&server, &["compaction 5", "del /b/ --prefix", "put /a/replaced 1", "put /b/gone 2"]);
+    run_all(&server, &["del /b/gone", "put /a/replaced 3"]);
+    let all = treemap();
+    assert_eq!(all["stored_bytes"], ask(&server, "", "cluster", "").json()["bytes"], "{all}");
+    let deleted = &all["children"][0];
+    assert_eq!([&deleted["name"], &deleted["keys"]], [&json!("/b/"), &json!(0)], "{all}");
+    assert_eq!(all["is_estimated"], false);
+
+    let huge = "x".repeat(1_000_000);
+    for nth in 0..100 {
+        kv.put(put(if nth % 4 == 0 { "/cool" } else { "/hot" }, &huge)).await.expect("is put");
+    }
+    let hot = &treemap()["children"][0];
+    assert_eq!([&hot["name"], &hot["is_estimated"]], [&json!("/hot"), &json!(true)]);
+    assert!((55e6..95e6).contains(&hot["old_bytes"].as_f64().expect("a number")), "{hot}");
+}
+
+#[tokio::test]
+async fn searches_old_versions_and_downloads_keep_permissions_and_secrets() {
+    let flags = ["--bcrypt-cost=4", "--metrics-key-names=false"];
+    let server = Server::start("console-search", &flags).await;
+    let secret = "key=/registry/secrets/a";
+    run_all(&server, &["put /app/a 1", "put /registry/secrets/a 1", "put /registry/secrets/a 2"]);
+    assert_eq!(ask(&server, "", "bytes", secret).json(), Value::Null);
+    assert_eq!(ask(&server, "", "bytes", &format!("{secret}\nreveal=true")).json(), "Mg==");
+    let metrics = request(&server, "GET /metrics", OWN, "").text();
+    assert!(metrics.contains("holdfast_fenced") && !metrics.contains("/registry/"), "{metrics}");
+    run_all(
+        &server,
+        &["user add root:r", "user add bob:b", "role add app", "user grant-role bob app"],
+    );
+    assert!(!ask(&server, "", "users", "").text().contains("$2"));
+    run_all(&server, &["role grant-permission app read /app/ --prefix", "auth enable"]);
+    let login = ask(&server, "", "login", "name=bob\npassword=b").json();
+    let bob = |name, body| ask(&server, login["token"].as_str().expect("a token"), name, body);
+    assert_eq!(column(&bob("search", "text=/A").json(), "name"), json!(["/app/a"]));
+    assert_eq!(bob("treemap", "").json()["old_bytes"], 0);
+    assert_eq!(bob("freshness", "").json(), Value::Null);
+    for name in ["bytes", "users", "roles"] {
+        assert_eq!(bob(name, secret).status, 403, "{name}");
+    }
+}

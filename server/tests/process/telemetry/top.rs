@@ -89,6 +89,10 @@ async fn a_write_that_waits_for_a_peer_has_the_phase_replication() {
     let whole = call["seconds"].as_f64().expect("a number");
     assert!((seconds.iter().sum::<f64>() - whole).abs() < 1e-6, "{call}");
 
+    let other = cluster.layout.client_url(paused);
+    has_all(&run("ctl", &["--endpoints", &other, "top"]).1, &["Put key:"]);
+    assert!(!run("ctl", &["--endpoints", &other, "top", "--cluster=false"]).1.contains("Put key:"));
+
     cluster.kill(paused);
     let (has_succeeded, said) =
         run("ctl", &["--endpoints", &url, "top", "--cluster", "--command-timeout=3s"]);

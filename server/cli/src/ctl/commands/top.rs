@@ -4,8 +4,11 @@
 //! Laws: (1) no text of a member can control the terminal; (2) a member that fails does not hide the
 //! others; (3) without a terminal, the command prints once.
 //!
-//! Worked example: `top --cluster` asks three members every two seconds, and shows their rows
+//! Worked example: `top` asks three members every two seconds, and shows their rows
 //! together, beginning with the busiest.
+
+mod keyboard;
+mod members;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -21,6 +24,7 @@ use crate::ctl::client::Client;
 use crate::ctl::print::Format;
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, say};
+use members::Target;
 
 const STATUS: Rpc<LoadQuestion, LoadAnswer> = Rpc::new(method::STATUS.path);
 /// A member makes a new report this often.
@@ -100,19 +104,24 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
             return Err(Exit::new(Exit::BAD_ARGS, "top prints the formats simple, table and json"));
         }
     };
-    let clients = members(&settings, session.invocation.flags.switch("cluster")).await?;
-    let mut reports = ask_all(&clients).await;
+    let flags = &session.invocation.flags;
+    let clients = match (flags.switch("cluster"), flags.changed("cluster") || is_json) {
+        (true, _) => members::advertised(&settings).await?,
+        (false, true) => members::endpoints(&settings)?,
+        (false, false) => members::endpoints_and_others(&settings).await?,
+    };
+    let reports = ask_all(&clients).await;
     let has_answer = reports.iter().any(|(_, report)| report.is_ok());
     if has_answer
         && !is_json
         && std::io::stdout().is_terminal()
         && !session.invocation.flags.switch("once")
     {
-        loop {
-            say(screen(&reports, rows).as_bytes())?;
-            tokio::time::sleep(PERIOD).await;
-            reports = ask_all(&clients).await;
-        }
+        return tokio::select! {
+            biased;
+            () = keyboard::until_quit() => Ok(()),
+            failed = follow(&clients, reports, rows) => failed,
+        };
     }
     if is_json {
         let all = reports.iter().filter_map(|(endpoint, load)| {
@@ -122,38 +131,39 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     } else if has_answer {
         say((lines(&reports, if rows == 0 { 10 } else { rows }).join("\n") + "\n").as_bytes())?;
     }
-    reports.into_iter().try_for_each(|(_, report)| report.map(drop))
+    let required = clients.iter().filter(|target| !target.is_optional).count();
+    reports.into_iter().take(required).try_for_each(|(_, report)| report.map(drop))
 }
 
-/// A name and a client for each member to ask. The list of members needs no majority.
-async fn members(settings: &Settings, are_all_wanted: bool) -> Result<Vec<(String, Client)>, Exit> {
-    let mut named: Vec<_> =
-        settings.endpoints.iter().map(|url| (url.clone(), vec![url.clone()])).collect();
-    if are_all_wanted {
-        let request = method::MemberListRequest { linearizable: false };
-        let list = Client::new(settings.from_now())?.ask(&method::MEMBER_LIST, &request).await?;
-        let started = list.members.into_iter().filter(|member| !member.client_ur_ls.is_empty());
-        named = started.map(|member| (member.name, member.client_ur_ls)).collect();
+/// Shows the load again and again, until the output fails.
+async fn follow<'a>(
+    clients: &'a [Target],
+    mut reports: Vec<Report<'a>>,
+    rows: usize,
+) -> Result<(), Exit> {
+    loop {
+        say(screen(&reports, rows).as_bytes())?;
+        tokio::time::sleep(PERIOD).await;
+        reports = ask_all(clients).await;
     }
-    named
-        .into_iter()
-        .map(|(name, endpoints)| {
-            Ok((name, Client::new(Settings { endpoints, ..settings.from_now() })?))
-        })
-        .collect()
 }
 
-async fn ask_all(clients: &[(String, Client)]) -> Vec<Report<'_>> {
-    let tasks: Vec<_> =
-        clients.iter().map(|(_, client)| tokio::spawn(ask(client.restarted()))).collect();
+async fn ask_all(clients: &[Target]) -> Vec<Report<'_>> {
+    let begin = |Target { client, expected, .. }: &Target| {
+        let client =
+            client.as_ref().map(Client::restarted).map_err(|why| Exit::new(Exit::ERROR, why));
+        let expected = *expected;
+        tokio::spawn(async move { ask(client?, expected).await })
+    };
+    let tasks: Vec<_> = clients.iter().map(begin).collect();
     let mut reports = Vec::new();
-    for ((name, _), task) in clients.iter().zip(tasks) {
+    for (Target { name, .. }, task) in clients.iter().zip(tasks) {
         reports.push((&**name, task.await.expect("it does not panic")));
     }
     reports
 }
 
-async fn ask(client: Client) -> Result<Value, Exit> {
+async fn ask(client: Client, expected: Option<u64>) -> Result<Value, Exit> {
     let answer =
         client.ask(&STATUS, &LoadQuestion { wants_load: true }).await.map_err(|failure| {
             let is_denied = failure.status.code() == tonic::Code::PermissionDenied;
@@ -161,6 +171,9 @@ async fn ask(client: Client) -> Result<Value, Exit> {
                 format!("{why}{}", if is_denied { ": top needs the role root" } else { "" })
             })
         })?;
+    if expected.is_some_and(|id| id != answer.header.unwrap_or_default().member_id) {
+        return Err(Exit::new(Exit::ERROR, "its client URL leads to another member"));
+    }
     let missing = "the member reports no load: it is etcd, or an older release of Holdfast";
     serde_json::from_slice(&answer.json).map_err(|_| Exit::new(Exit::ERROR, missing))
 }

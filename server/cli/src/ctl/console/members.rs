@@ -1,10 +1,12 @@
 //! Sends the questions of the console to a member, over HTTP/1 at its endpoint.
 //!
 //! Laws:
-//!  1. Questions go to one member until it fails, because each member has its own charts and load.
+//!  1. Questions go to one member until it fails, because each member has its own charts.
 //!     Then the next endpoint is asked. No question changes data, so a repetition does no harm.
 //!  2. The caller is the user who has logged in on the page, or else the one of the command. The
 //!     command's password and token never reach the browser.
+//!  3. The question for the load of a certain member goes to that member. Its address comes from the
+//!     cluster, never from the page.
 //!
 //! Worked example: the token of `--user root` has expired. The member answers with the status 401.
 //! The command logs in again and repeats the question, and the page notices nothing.
@@ -30,6 +32,7 @@ use tonic::Status;
 use crate::ctl::client::Client;
 
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
+const CLUSTER_BYTES_MAX: usize = 4 << 20;
 const NO_CONSOLE: &str = "it has no console for this command: it is a peer port, etcd, a gRPC \
                           proxy, or an older release of Holdfast";
 
@@ -67,6 +70,53 @@ impl Members {
 
     /// The answer of a member. Its body may be a stream.
     pub async fn ask(&self, question: &Question) -> Result<Response<Incoming>, Status> {
+        match question.body.strip_prefix(b"member=") {
+            Some(id) if question.name == "load" => {
+                self.ask_member(&String::from_utf8_lossy(id), question).await
+            }
+            _ => self.ask_logged_in(question).await,
+        }
+    }
+
+    /// Law 3.
+    async fn ask_member(
+        &self,
+        id: &str,
+        question: &Question,
+    ) -> Result<Response<Incoming>, Status> {
+        let (settings, login) = (&self.client.settings, question.login.clone());
+        let listing = Question { name: "cluster".into(), login, body: Bytes::new() };
+        let listed = self.ask_logged_in(&listing).await?;
+        if listed.status() != StatusCode::OK {
+            return Ok(listed);
+        }
+        let body = timeout(settings.time, async {
+            http1::collect(listed.into_body(), CLUSTER_BYTES_MAX).await.unwrap_or_default()
+        });
+        let cluster: Value =
+            serde_json::from_slice(&body.await.unwrap_or_default()).unwrap_or_default();
+        if cluster["own"] == id {
+            return self.ask_any(question).await;
+        }
+        let member = cluster["members"].as_array().into_iter().flatten().find(|it| it["id"] == id);
+        let urls =
+            member.and_then(|member| serde_json::from_value(member["client_urls"].clone()).ok());
+        let mut why = "it has no usable client URL".to_owned();
+        for url in settings.as_secure(urls.unwrap_or_default()) {
+            let Ok(route) = settings.secure.page(&url) else { continue };
+            why = match self.ask_in_time(&route, question).await {
+                // This status would end the login of the whole page.
+                Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
+                    "it does not know this login".into()
+                }
+                Ok(answer) => return Ok(answer),
+                Err(why) => why,
+            };
+        }
+        Err(Status::unavailable(holdfast_tls::secrets::hidden(&why)))
+    }
+
+    async fn ask_logged_in(&self, question: &Question) -> Result<Response<Incoming>, Status> {
         let answer = self.ask_any(question).await?;
         let is_renewable =
             question.login.is_none() && matches!(self.client.settings.caller, Caller::User(..));
@@ -94,9 +144,7 @@ impl Members {
     async fn ask_any(&self, question: &Question) -> Result<Response<Incoming>, Status> {
         let (first, count, mut failures) = (self.at.get(), self.routes.len(), Vec::new());
         for at in (first..count).chain(0..first) {
-            let route = &self.routes[at];
-            let asked = timeout(self.client.settings.time, self.ask_one(route, question)).await;
-            match asked.unwrap_or_else(|_| Err(route.unreached(&ErrorKind::TimedOut.into()))) {
+            match self.ask_in_time(&self.routes[at], question).await {
                 Ok(answer) => {
                     self.at.set(at);
                     return Ok(answer);
@@ -105,6 +153,15 @@ impl Members {
             }
         }
         Err(Status::unavailable(holdfast_tls::secrets::hidden(&failures.join("; "))))
+    }
+
+    async fn ask_in_time(
+        &self,
+        route: &Route,
+        question: &Question,
+    ) -> Result<Response<Incoming>, String> {
+        let asked = timeout(self.client.settings.time, self.ask_one(route, question)).await;
+        asked.unwrap_or_else(|_| Err(route.unreached(&ErrorKind::TimedOut.into())))
     }
 
     /// Fails if another endpoint may do better.

@@ -10,7 +10,6 @@
 //! Worked example: the keys `/a/x`, `/a/y/z` and `/b` give two entries for the prefix `/`: the
 //! folder `/a/` with two keys, and the key `/b`.
 
-use std::cmp::Reverse;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use holdfast_core::api::key_range::KeyRange;
@@ -20,17 +19,15 @@ use serde_json::{Value, json};
 use crate::metrics::{after, between};
 use crate::monitor::key_text::text;
 
-const PAGE_ENTRIES: usize = 25;
+pub(super) const PAGE_ENTRIES: usize = 25;
 /// A page also ends after this many bytes of names.
-const PAGE_BYTES: usize = 256 << 10;
+pub(super) const PAGE_BYTES: usize = 256 << 10;
 /// The rows that a scan visits exactly.
-const ROWS_MAX: u64 = 4_000_000;
+pub(super) const ROWS_MAX: u64 = 4_000_000;
 /// After those rows, a folder is estimated from this many of its own.
-const SAMPLE_ROWS: u64 = 1000;
-/// The most tiles on the first level of a treemap, and inside each of those.
-const TILES_MAX: [usize; 2] = [24, 12];
-/// An entry with a longer name counts among the others of a treemap.
-const TILE_NAME_BYTES_MAX: usize = 4 << 10;
+pub(super) const SAMPLE_ROWS: u64 = 1000;
+/// No folder with a longer name is skipped, or gets a tile of a treemap.
+pub(super) const NAME_BYTES_MAX: usize = 4 << 10;
 
 /// The keys from `start` on, and before `end` if there is one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,17 +73,17 @@ pub(super) struct Readable<V> {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Entry {
-    name: Vec<u8>,
-    is_folder: bool,
-    keys: u64,
+pub(super) struct Entry {
+    pub name: Vec<u8>,
+    pub is_folder: bool,
+    pub keys: u64,
     /// The bytes of the keys and of their newest values.
-    bytes: u64,
-    is_estimated: bool,
+    pub bytes: u64,
+    pub is_estimated: bool,
 }
 
 impl Entry {
-    fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         json!({
             "name": text(&self.name), "is_folder": self.is_folder,
             "keys": self.keys, "bytes": self.bytes, "is_estimated": self.is_estimated,
@@ -94,7 +91,7 @@ impl Entry {
     }
 
     /// Extends the entry to this many keys, at the mean size of those that it has.
-    fn extrapolate(&mut self, keys: u64) {
+    pub fn extrapolate(&mut self, keys: u64) {
         self.bytes =
             (u128::from(self.bytes) * u128::from(keys) / u128::from(self.keys.max(1))) as u64;
         (self.is_estimated, self.keys) = (self.is_estimated || keys != self.keys, keys);
@@ -102,7 +99,12 @@ impl Entry {
 }
 
 impl<V: View> Readable<V> {
-    fn count(&self, span: &Span) -> u64 {
+    pub fn has(&self, key: &[u8]) -> bool {
+        let begun = &self.spans[..self.spans.partition_point(|span| &span.start[..] <= key)];
+        begun.last().is_some_and(|span| span.end.as_deref().is_none_or(|end| key < end))
+    }
+
+    pub fn count(&self, span: &Span) -> u64 {
         self.spans
             .iter()
             .filter_map(|own| own.within(span))
@@ -111,7 +113,7 @@ impl<V: View> Readable<V> {
     }
 
     /// Visits the rows of a span with the sizes of their pairs. A deleted key has no size.
-    fn scan(&self, span: &Span, mut visit: impl FnMut(&[u8], Option<u64>) -> ControlFlow<()>) {
+    pub fn scan(&self, span: &Span, mut visit: impl FnMut(&[u8], Option<u64>) -> ControlFlow<()>) {
         for span in self.spans.iter().filter_map(|own| own.within(span)) {
             let mut flow = Continue(());
             self.state.scan(&span.range(), &mut |key, row| {
@@ -129,7 +131,7 @@ impl<V: View> Readable<V> {
 
     /// Visits the entries below a prefix from a key on, until `visit` breaks or twice `rows_max` rows
     /// are read. Returns the key to continue with.
-    fn entries(
+    pub fn entries(
         &self,
         (prefix, from): (&[u8], &[u8]),
         rows_max: u64,
@@ -146,11 +148,9 @@ impl<V: View> Readable<V> {
                         next = Some(key.to_vec());
                         return Break(());
                     }
-                    let slash = key[prefix.len()..].iter().position(|byte| *byte == b'/');
-                    key[..slash.map_or(key.len(), |at| prefix.len() + at + 1)]
-                        .clone_into(&mut entry.name);
-                    (entry.is_folder, entry.keys, entry.bytes, first_row) =
-                        (slash.is_some(), 0, 0, rows);
+                    let (name, is_folder) = entry_of(key, prefix);
+                    name.clone_into(&mut entry.name);
+                    (entry.is_folder, entry.keys, entry.bytes, first_row) = (is_folder, 0, 0, rows);
                 }
                 entry.keys += u64::from(bytes.is_some());
                 entry.bytes += bytes.unwrap_or(0);
@@ -172,36 +172,14 @@ impl<V: View> Readable<V> {
         }
     }
 
-    /// The largest entries below a prefix, and the sum of all entries.
-    fn largest(&self, prefix: &[u8], most: usize, rows_max: u64) -> (Vec<Entry>, Entry) {
-        let (mut largest, mut all) = (
-            Vec::<Entry>::new(),
-            Entry { name: prefix.to_vec(), is_folder: true, ..Entry::default() },
-        );
-        self.entries((prefix, b""), rows_max, |entry| {
-            (all.keys, all.bytes) = (all.keys + entry.keys, all.bytes + entry.bytes);
-            all.is_estimated |= entry.is_estimated;
-            let is_large = largest.get(most - 1).is_none_or(|least| least.bytes < entry.bytes);
-            if is_large && entry.name.len() <= TILE_NAME_BYTES_MAX {
-                largest.truncate(most - 1);
-                largest.push(entry.clone());
-                largest.sort_by_key(|entry| Reverse(entry.bytes));
-            }
-            Continue(())
-        });
-        all.extrapolate(self.count(&Span::of_prefix(prefix)));
-        (largest, all)
-    }
-
     /// The deepest folder that has all keys of a prefix, or the prefix itself.
-    fn common_folder(&self, prefix: &[u8]) -> Vec<u8> {
+    pub fn common_folder(&self, prefix: &[u8]) -> Vec<u8> {
         let (whole, mut first, mut rows) = (Span::of_prefix(prefix), prefix.to_vec(), 0..ROWS_MAX);
         self.scan(&whole, |key, bytes| {
             bytes.inspect(|_| first = key.to_vec());
             if bytes.is_some() || rows.next().is_none() { Break(()) } else { Continue(()) }
         });
-        let ends =
-            (prefix.len()..first.len().min(TILE_NAME_BYTES_MAX)).filter(|at| first[*at] == b'/');
+        let ends = (prefix.len()..first.len().min(NAME_BYTES_MAX)).filter(|at| first[*at] == b'/');
         let all = self.count(&whole);
         let common = ends
             .map(|at| &first[..=at])
@@ -223,21 +201,10 @@ pub(super) fn page(keys: &Readable<impl View>, prefix: &[u8], from: &[u8]) -> Va
     json!({ "rows": rows, "next": next.filter(has_keys).as_deref().map(text) })
 }
 
-/// The sum of a prefix, with its largest entries and theirs.
-pub(super) fn treemap(keys: &Readable<impl View>, prefix: &[u8]) -> Value {
-    let (largest, all) = keys.largest(&keys.common_folder(prefix), TILES_MAX[0], ROWS_MAX);
-    let tiles = largest.iter().map(|entry| {
-        let mut tile = entry.json();
-        if entry.is_folder {
-            let share = (ROWS_MAX.saturating_mul(entry.keys) / all.keys.max(1)).max(SAMPLE_ROWS);
-            let (inner, _) = keys.largest(&keys.common_folder(&entry.name), TILES_MAX[1], share);
-            tile["children"] = inner.iter().map(Entry::json).collect();
-        }
-        tile
-    });
-    let mut root = all.json();
-    root["children"] = tiles.collect();
-    root
+/// The name of the entry that a key belongs to below a prefix, and whether that is a folder.
+pub(super) fn entry_of<'k>(key: &'k [u8], prefix: &[u8]) -> (&'k [u8], bool) {
+    let slash = key[prefix.len()..].iter().position(|byte| *byte == b'/');
+    slash.map_or((key, false), |at| (&key[..=prefix.len() + at], true))
 }
 
 #[cfg(test)]

@@ -15,9 +15,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use holdfast_core::api::advice::Finding;
 use holdfast_core::api::response;
 use holdfast_core::id::MemberId;
 use holdfast_core::machine;
@@ -87,7 +89,12 @@ impl Overview {
         let report = services.comparisons().lock().expect("nothing panics with the lock").clone();
         let (edge, damage) = (services.view(), &self.metrics.damage);
         let budget = self.metrics.memory.as_ref().map_or(0, |memory| memory.budget_bytes);
+        let ends = self.metrics.tls.iter().map(|(_, tallies)| tallies.ends.load(Relaxed));
         json!({
+            "fence": edge.status().fence.map(Finding::message),
+            "withdrawal": edge.status().withdrawal.map(Finding::message),
+            "is_disk_full": self.metrics.is_spared(),
+            "certificate_end": ends.filter(|end| *end > 0).min().map(|end| end.saturating_mul(1000)),
             "id": hex(self.config.boot.member), "version": env!("CARGO_PKG_VERSION"),
             "commit": edge.status().commit.0, "applied": edge.status().applied.index.0,
             "store": [machine::stored_bytes(edge.snapshot()), edge.quota().max(0)],
@@ -123,7 +130,7 @@ impl Overview {
             "version": machine::cluster_version(state).map(|version| version.to_string()),
             "revision": state.mark().revision.0, "compacted": state.mark().compacted.0,
             "keys": state.count(&Span::of_prefix(b"").range()),
-            "bytes": machine::stored_bytes(state),
+            "bytes": machine::stored_bytes(state), "old_bytes": machine::old_bytes(state),
             "members": members, "alarms": Value::from_iter(alarms), "takeover": takeover,
             "repairs": self.metrics.damage.events.all(),
         })

@@ -91,3 +91,9 @@ pub(super) fn shown(answer: &RangeAnswer, reveals: bool) -> Value {
         "lease": (kv.lease != LeaseId::NONE).then(|| leases::id_text(kv.lease)),
     })
 }
+
+/// The stored bytes of a value, in base64. Null if the key does not exist, or has hidden values.
+pub(super) fn bytes(answer: &RangeAnswer, reveals: bool) -> Value {
+    let kv = pair(answer).filter(|_| reveals || shown(answer, false)["is_hidden"] == false);
+    kv.map(|kv| BASE64_STANDARD.encode(kv.value)).into()
+}

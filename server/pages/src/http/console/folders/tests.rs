@@ -9,6 +9,7 @@ use holdfast_core::store::{Fault, Mark, Record, Row, Table, VisitTable};
 use holdfast_core::support::rng::Rng;
 
 use super::*;
+use crate::http::console::treemap;
 
 /// A key index without values.
 struct Index(BTreeMap<Vec<u8>, Row>);
@@ -105,7 +106,7 @@ fn pages_have_each_readable_entry_once_whatever_the_budget() {
             estimated += u32::from(entry.is_estimated);
         }
         assert_eq!(
-            treemap(&keys, prefix)["bytes"],
+            treemap::of(&keys, prefix)["bytes"],
             expected.values().map(|(_, bytes)| bytes).sum::<u64>(),
             "seed {seed}"
         );

@@ -1,8 +1,8 @@
 // The live charts of requests and latency.
 
-import { element } from "./dom.js";
-import * as format from "./format.js";
-import { card } from "./widgets.js";
+import { element } from "../dom.js";
+import * as format from "../format.js";
+import { card } from "../widgets.js";
 
 const HOUR_MS = 3600000;
 const HEIGHT = 190;

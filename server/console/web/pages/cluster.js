@@ -1,13 +1,11 @@
 // The page of the cluster: health, members, charts, elections, repairs, the archive, and a take-over.
 
-import { ask, repeat } from "./api.js";
+import { ask, repeat } from "../api.js";
+import { element, update } from "../dom.js";
+import * as format from "../format.js";
+import { badge, bar, card, delivered, detail, empty, failure, list, loading, table } from "../widgets.js";
 import { charts } from "./charts.js";
-import { element, update } from "./dom.js";
-import * as format from "./format.js";
-import { badge, bar, card, delivered, detail, empty, failure, list, loading, table } from "./widgets.js";
-
-/** Seconds. A change normally reaches the archive within two. */
-const ARCHIVE_LAG_MAX = 20;
+import { NEARLY_FULL, nameOf, problems, whyFull } from "./health.js";
 
 /** @type {Record<string, string>} */
 const REASONS = {
@@ -16,12 +14,6 @@ const REASONS = {
   leader_disconnected: "The leader was disconnected.",
   leader_silent: "The leader was connected, but silent.",
   majority_lost: "The leader had lost its majority.",
-};
-
-/** @type {Record<string, string>} */
-const ALARMS = {
-  NOSPACE: "Puts are refused. Delete keys and compact, or add space. Then run “ctl alarm disarm”.",
-  CORRUPT: "Its data differ from those of the other members. Replace it with “ctl member replace”.",
 };
 
 /** @type {Column<Member & { role: string, is_own: boolean }>[]} */
@@ -41,7 +33,10 @@ const MEMBERS = [
       it.etcd !== null
         ? `etcd ${it.etcd}`
         : it.summary
-          ? `Holdfast ${it.summary.version}`
+          ? [
+              `Holdfast ${it.summary.version}`,
+              it.summary.fence === undefined && detail("reports no fence or certificate"),
+            ]
           : it.problem
             ? "–"
             : "older Holdfast",
@@ -86,7 +81,7 @@ export function clusterPage(_, signal) {
   const members = list(table(MEMBERS, "This member does not know its cluster yet."));
   const elections = list(table(ELECTIONS, "No leader was elected since the members started."), 5);
   const repairs = list(table(REPAIRS, "This member has found no damage since its start."), 5);
-  const plots = charts(signal);
+  const [plots, full] = [charts(signal), whyFull(signal)];
   const events = element(
     "div",
     "pair",
@@ -95,6 +90,7 @@ export function clusterPage(_, signal) {
   );
   const { root, attempt } = delivered(
     head,
+    full.root,
     card("Members", identity, members.root),
     plots.root,
     events,
@@ -110,6 +106,7 @@ export function clusterPage(_, signal) {
       summary?.repaired ? `${summary.repaired} on ${name}` : [],
     );
     update(head, problems(cluster).map(failure), figures(cluster), takeover(cluster));
+    full.refresh(cluster);
     update(identity, `cluster ${cluster.id}`, cluster.version && ` · API ${cluster.version}`);
     update(repaired, others.join(", "));
     members.set(cluster.members.map((it) => ({ ...it, is_own: it.id === cluster.own, role: role(cluster, it) })));
@@ -128,27 +125,9 @@ export function clusterPage(_, signal) {
 
 /** @param {Cluster} cluster @param {Member} member */
 function role(cluster, member) {
+  if (member.summary?.fence) return "fenced";
   if (member.is_learner) return "learner";
   return member.id === cluster.leader ? "leader" : member.problem || !cluster.leader ? "voter" : "follower";
-}
-
-/** @param {Cluster} cluster @param {string} id */
-const nameOf = (cluster, id) => cluster.members.find((it) => it.id === id)?.name || id;
-
-/** @param {Cluster} cluster */
-function problems(cluster) {
-  const damaged = cluster.members.filter((it) => it.summary?.damaged);
-  const lag = Math.max(0, ...cluster.members.map((it) => it.summary?.archive_lag ?? 0));
-  const different = cluster.takeover ? cluster.members.filter((it) => it.summary?.differs) : [];
-  return [
-    ...(cluster.leader ? [] : ["This member has no leader. Writes fail until a majority of the voters is connected."]),
-    ...cluster.alarms.slice(0, 10).map((it) => `Alarm ${it.kind} of ${nameOf(cluster, it.member)}. ${ALARMS[it.kind]}`),
-    ...(lag < ARCHIVE_LAG_MAX
-      ? []
-      : [`The archive lacks the changes of the last ${format.duration(lag)}. The leader's log has the reason.`]),
-    ...damaged.map((it) => `Files of ${it.name} are damaged, and not repaired yet.`),
-    ...different.map((it) => `The data of ${it.name} differ from etcd's. See “ctl takeover status”.`),
-  ];
 }
 
 /** @param {Cluster} cluster */
@@ -157,7 +136,7 @@ function figures(cluster) {
   const up = voters.filter((it) => !it.problem).length;
   const [health, tone] = problems(cluster).length
     ? ["Needs attention", "bad"]
-    : up < voters.length
+    : cluster.members.some((it) => it.problem)
       ? ["Degraded", "warn"]
       : ["Healthy", "good"];
   /** @type {[string, Child, string][]} */
@@ -190,7 +169,7 @@ function usage(summary, kind) {
   const [used, limit] = summary[kind];
   if (!limit) return kind === "disk" ? "–" : [format.bytes(used), detail("no limit")];
   // The cache fills the memory on purpose.
-  const [high, full] = kind === "memory" ? [1.05, 1.5] : [0.85, 0.95];
+  const [high, full] = kind === "memory" ? [1.05, 1.5] : [NEARLY_FULL, 0.95];
   const tone = used > limit * full ? "bad" : used > limit * high ? "warn" : "";
   const amount = kind === "disk" ? `${format.bytes(limit - used)} free` : format.bytes(used);
   return [amount, element("span", "detail", ` of ${format.bytes(limit)}`), bar(used / limit, tone)];

@@ -1,10 +1,10 @@
 // The page of a key: its value, its versions, and the difference between two of them.
 
-import { ask } from "./api.js";
-import { button, element, update } from "./dom.js";
-import * as format from "./format.js";
+import { ask } from "../api.js";
+import { button, element, update } from "../dom.js";
+import * as format from "../format.js";
+import { badge, breadcrumbs, card, detail, empty, failure, list, loading, paged, table } from "../widgets.js";
 import { code, decoded, difference } from "./text.js";
-import { badge, breadcrumbs, card, detail, empty, failure, list, loading, paged, table } from "./widgets.js";
 
 const PAGE_LINES = 400;
 
@@ -25,7 +25,21 @@ export function keyPage(query, signal) {
     isFolded = !isFolded;
     show();
   });
-  [secret.hidden, fold.hidden] = [true, true];
+  /** @type {Value | undefined} */
+  let single;
+  const outcome = element("span", { role: "status" });
+  const exports = element(
+    "span",
+    "tools",
+    outcome,
+    button("Copy", () => single && update(outcome, copy(single))),
+    button("Download", () =>
+      ask("bytes", { key, revision: chosen.shown, reveal }, signal)
+        .then((bytes) => download(key, bytes))
+        .catch((error) => update(outcome, failure(error))),
+    ),
+  );
+  [secret.hidden, fold.hidden, exports.hidden] = [true, true, true];
 
   async function show() {
     const own = ++asked;
@@ -39,6 +53,9 @@ export function keyPage(query, signal) {
     const view = presented(isFolded ? values.map(folded) : values);
     content.replaceChildren(answers instanceof Node ? answers : view.content);
     update(facts, view.facts);
+    update(outcome);
+    single = values.length === 1 ? values[0] : undefined;
+    exports.hidden = !single || single.is_hidden;
     update(fold, isFolded ? "Show managed fields" : "Hide managed fields");
     fold.hidden = values.every((it) => folded(it).content === it.content);
     update(secret, reveal ? "Hide secret values" : "Show secret values");
@@ -62,6 +79,7 @@ export function keyPage(query, signal) {
       return page;
     },
     table(columns, "Only a key that exists has versions here."),
+    "versions",
   );
   versions.root.addEventListener("click", ({ target }) => {
     if (!(target instanceof HTMLButtonElement) || (target.name !== "shown" && target.name !== "other")) return;
@@ -73,10 +91,34 @@ export function keyPage(query, signal) {
   });
   versions.refresh().then(show);
   const cards = [
-    card("Value", [facts, fold, secret], content),
+    card("Value", [facts, fold, secret, exports], content),
     card("Versions", newest > 0 && `up to revision ${format.count(newest)}`, versions.root, end),
   ];
   return [breadcrumbs(key), element("div", "split wide-first", cards)];
+}
+
+/** Returns what to tell the user. `navigator.clipboard` would need TLS or loopback. @param {Value} value */
+function copy({ format, content }) {
+  /** @param {ClipboardEvent} event */
+  function fill(event) {
+    event.clipboardData?.setData("text/plain", content);
+    event.preventDefault();
+  }
+  document.addEventListener("copy", fill);
+  const isCopied = document.execCommand("copy");
+  document.removeEventListener("copy", fill);
+  if (!isCopied) return "The browser refuses to copy.";
+  return { text: "Copied.", kubernetes: "Copied as YAML.", bytes: "Copied as base64." }[format];
+}
+
+/** Saves the stored bytes. The ending keeps the system from running them. @param {string} key @param {string | null} base64 */
+function download(key, base64) {
+  if (base64 === null) throw new Error("This version does not exist any more.");
+  const bytes = Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0));
+  const href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
+  const name = key.slice(key.lastIndexOf("/") + 1).slice(-100) || "key";
+  element("a", { href, download: `${name}.value` }).click();
+  URL.revokeObjectURL(href);
 }
 
 /** One value, or the difference from an older one to a newer one. @param {Value[]} values */

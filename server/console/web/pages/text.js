@@ -1,6 +1,6 @@
 // Turns a value into lines: JSON is indented, YAML and text stay as they are, and other bytes become hex.
 
-import { element } from "./dom.js";
+import { element } from "../dom.js";
 
 /** @typedef {{ text: string, number?: number, sign?: string }} Line */
 

@@ -1,25 +1,34 @@
-// Shows what fills a prefix. The area of a tile is the size of its keys and their newest values.
+// Shows what fills a prefix. The area of a tile is the size of its keys with all their versions.
 
-import { ask } from "./api.js";
-import { address, element, update } from "./dom.js";
-import * as format from "./format.js";
-import { card, empty, failure, loading } from "./widgets.js";
+import { ask } from "../api.js";
+import { address, element, update } from "../dom.js";
+import * as format from "../format.js";
+import { card, empty, failure, loading } from "../widgets.js";
 
 const HUES = [185, 285, 75, 240, 20, 145, 330];
 const LABEL_HEIGHT = 26;
 
 /** @typedef {import("d3-hierarchy").HierarchyRectangularNode<Entry>} Tile */
 
+/** The bytes that count for the quota. An older member knows only the newest values. @param {Entry} entry */
+export const stored = (entry) => entry.stored_bytes ?? entry.bytes;
+
 /** @param {Entry} entry */
-export const size = (entry) => `${entry.is_estimated ? "≈ " : ""}${format.bytes(entry.bytes)}`;
+export const size = (entry) => `${entry.is_estimated ? "≈ " : ""}${format.bytes(stored(entry))}`;
+
+/** @param {Entry} entry */
+function described(entry) {
+  const old = entry.old_bytes === undefined ? "without" : `with ${format.bytes(entry.old_bytes)} of`;
+  return `${format.counted(entry.keys, "key")}, ${size(entry)} ${old} old versions`;
+}
 
 /** @param {string} prefix @param {AbortSignal} signal */
 export function treemap(prefix, signal) {
   const [area, total] = [element("div", "treemap", loading()), element("span")];
   /** @param {Entry} root */
   function show(root) {
-    if (!root.keys) return update(area, empty("There is nothing to draw."));
-    update(total, `${format.counted(root.keys, "key")}, ${size(root)} without history`);
+    if (!stored(root)) return update(area, empty("There is nothing to draw."));
+    update(total, described(root));
     const sizes = new ResizeObserver(() => update(area, tiles(root, area)));
     sizes.observe(area);
     signal.addEventListener("abort", () => sizes.disconnect());
@@ -31,16 +40,17 @@ export function treemap(prefix, signal) {
 /** The children of an entry, and one without a name for all that the member has left out. @param {Entry} entry */
 function parts({ children, ...entry }) {
   if (!children) return null;
+  /** @param {(entry: Entry) => number} of */
+  const left = (of) => Math.max(0, of(entry) - children.reduce((sum, child) => sum + of(child), 0));
   /** @type {Entry} */
-  const rest = { ...entry, name: "" };
-  for (const child of children)
-    [rest.keys, rest.bytes] = [rest.keys - child.keys, Math.max(0, rest.bytes - child.bytes)];
-  return rest.keys > 0 ? [...children, rest] : children;
+  const rest = { ...entry, name: "", keys: left((it) => it.keys), stored_bytes: left(stored) };
+  rest.old_bytes &&= left((it) => it.old_bytes ?? 0);
+  return stored(rest) > 0 ? [...children, rest] : children;
 }
 
 /** @param {Entry} root @param {HTMLElement} area */
 function tiles(root, area) {
-  const tree = d3.hierarchy(root, parts).sum((it) => (it.children ? 0 : it.bytes));
+  const tree = d3.hierarchy(root, parts).sum((it) => (it.children ? 0 : stored(it)));
   /** @type {import("d3-hierarchy").TreemapLayout<Entry>} */
   const layout = d3.treemap();
   layout.size([area.clientWidth, area.clientHeight]).round(true);
@@ -57,14 +67,15 @@ function tiles(root, area) {
 function tile({ data, parent, depth, x0, x1, y0, y1 }, hue) {
   const [width, height] = [x1 - x0, y1 - y0];
   if (width < 4 || height < 4) return null;
-  const name = data.name ? format.relative(data.name, parent?.data.name ?? "") : format.counted(data.keys, "other key");
+  const others = data.keys ? format.counted(data.keys, "other key") : "other deleted keys";
+  const name = data.name ? format.relative(data.name, parent?.data.name ?? "") : others;
   const target = data.name || depth === 1 ? data : (parent?.data ?? data);
   const attributes = {
     class: `tile level${depth}`,
     href:
       target.name &&
       (target.is_folder ? address("keys", { prefix: target.name }) : address("key", { key: target.name })),
-    title: `${format.shortened(data.name || name)}\n${format.counted(data.keys, "key")}, ${size(data)}`,
+    title: `${format.shortened(data.name || name)}\n${described(data)}`,
     tabindex: depth > 1 ? "-1" : "",
     style: `left: ${x0}px; top: ${y0}px; width: ${width}px; height: ${height}px; --hue: ${hue};`,
   };

@@ -1,9 +1,9 @@
 // The live watch of a prefix. It says so whenever it has left out changes.
 
-import { repeat, watch } from "./api.js";
-import { button, element, update } from "./dom.js";
-import * as format from "./format.js";
-import { badge, card, detail, failure, keyLink, list, prefixLink, table } from "./widgets.js";
+import { repeat, watch } from "../api.js";
+import { button, element, update } from "../dom.js";
+import * as format from "../format.js";
+import { badge, card, detail, failure, keyLink, list, prefixLink, table } from "../widgets.js";
 
 const CHANGES_MAX = 500;
 

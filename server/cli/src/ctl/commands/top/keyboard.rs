@@ -1,0 +1,50 @@
+//! Waits for the key `q`.
+//!
+//! Law: the terminal gets its settings back, also if SIGINT, SIGQUIT or SIGTERM ends the command.
+//!
+//! Worked example: ctrl-c turns the echo on again, and then ends the process as usual.
+
+use std::io::{Read, stdin};
+
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
+use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::low_level::emulate_default_handler;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The former settings of the terminal. They return when this is dropped.
+struct Saved(Termios);
+
+impl Drop for Saved {
+    fn drop(&mut self) {
+        let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
+    }
+}
+
+/// Never ends if the command cannot read the terminal.
+pub async fn until_quit() {
+    if read_keys().await.is_none() {
+        std::future::pending().await
+    }
+}
+
+async fn read_keys() -> Option<()> {
+    // A job in the background would be stopped for touching the terminal.
+    tcgetpgrp(stdin()).ok().filter(|group| *group == rustix::process::getpgrp())?;
+    let saved = Saved(tcgetattr(stdin()).ok()?);
+    let on = |number| signal(SignalKind::from_raw(number)).ok();
+    let (mut interrupt, mut abort, mut terminate) = (on(SIGINT)?, on(SIGQUIT)?, on(SIGTERM)?);
+    let mut unbuffered = saved.0.clone();
+    unbuffered.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+    // After a failure, the key needs Enter.
+    let _ = tcsetattr(stdin(), OptionalActions::Now, &unbuffered);
+    let quit = || stdin().lock().bytes().map_while(Result::ok).any(|key| b"qQ".contains(&key));
+    let number = tokio::select! {
+        biased;
+        _ = interrupt.recv() => SIGINT,
+        _ = abort.recv() => SIGQUIT,
+        _ = terminate.recv() => SIGTERM,
+        Ok(true) = tokio::task::spawn_blocking(quit) => return Some(()),
+    };
+    drop(saved);
+    emulate_default_handler(number).ok()
+}

@@ -1,0 +1,50 @@
+//! Remembers when a member has last heard from a leader.
+//!
+//! A member believes in its leader for up to two election timeouts after the last message. It also
+//! does so when it continues after a long pause. So the newest observations of a leader do not count.
+//!
+//! Worked example: a member has a leader at 10:00:00 and 10:00:02, and is paused. It still names that
+//! leader at 11:00:00, and none at 11:00:02. Its last contact counts as 10:00:00.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Enough for the longest election timeout.
+const TIMES_MAX: usize = 64;
+
+/// The last times with a leader, in milliseconds since 1970. The newest comes first.
+#[derive(Default)]
+pub(crate) struct LeaderContact(VecDeque<u64>);
+
+impl LeaderContact {
+    /// Call this once in each period of the monitor.
+    pub fn observe(&mut self, time: u64, has_leader: bool) {
+        if has_leader {
+            self.0.truncate(TIMES_MAX - 1);
+            self.0.push_front(time);
+        }
+    }
+
+    /// A time shortly before the last contact. `None` if the member has hardly had a leader since its start.
+    pub fn last(&self, election_timeout: Duration) -> Option<u64> {
+        let doubtful = (2 * election_timeout.as_millis()).div_ceil(super::PERIOD.as_millis()) + 1;
+        self.0.get(doubtful as usize).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_is_no_contact() {
+        let (mut contact, timeout) = (LeaderContact::default(), Duration::from_secs(1));
+        assert_eq!(contact.last(timeout), None);
+        for (second, has_leader) in
+            [(2, true), (4, true), (3600, true), (3602, true), (3604, false)]
+        {
+            contact.observe(second * 1000, has_leader);
+        }
+        assert_eq!(contact.last(timeout), Some(4000));
+    }
+}
