@@ -82,7 +82,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/outside
+      # The kubelet of the part `chart` needs control groups of version 1, which these machines lack.
+      - run: .ci/outside twin imports logs guests clients kubernetes archive damage models takeovers controls
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
@@ -116,11 +117,10 @@ jobs:
         with:
           environment-name: chart
           create-args: kubernetes-helm=${{ matrix.helm }} kubernetes-server=1.34 kubernetes-client=1.34 python=3.11 pip
-      - run: pip install -r server/packaging/helm/tests/requirements.txt
       - run: cargo build --release --locked
       - run: |
-          for part in quick api pods; do
-            sudo env "PATH=$PATH" HOLDFAST_SKIPPED=target/skipped server/packaging/helm/tests/run.py "$part"
+          for part in quick api; do
+            sudo env "PATH=$PATH" HOLDFAST_SKIPPED=target/skipped server/packaging/helm/tests/run.py "$part" --binary target/release/holdfast
           done
           test ! -e target/skipped
       - if: failure()

@@ -11,18 +11,30 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
+global:
+  # Replaces the registry in image.repository.
+  imageRegistry: ""
+  imagePullSecrets: []
+
+# Labels for the pods, and for all objects that the chart renders.
+commonLabels: {}
+
 # The volume of each member. These values cannot change after the installation.
 storage:
+  # With false, a member's data end with its pod. That is only for trials.
+  persistent: true
   size: 8Gi
   # Empty means the default class.
   className: ""
 
-# Mutual TLS for clients and between members. It cannot be turned on or off after the installation.
+# TLS for clients and between members. It cannot be turned on or off after the installation.
 tls:
   # A Secret with tls.crt, tls.key and ca.crt.
   secret: ""
   # Another such Secret for the connections between members. Empty means the same one.
   peerSecret: ""
+  # Whether clients need a certificate. Members always need one. This value can change.
+  clientAuth: true
   certManager:
     # Lets cert-manager make the Secret, such as {name: my-ca, kind: ClusterIssuer}.
     issuerRef: {}
@@ -43,9 +55,15 @@ archive:
   # Public keys of age, for which the archive is encrypted.
   publicKeys: []
 
-# Only `helm install` restores.
+# Only an installation restores. Without `upload`, `snapshot` or `from`, the store begins empty.
 restore:
-  # The URL of an archive. Empty means an empty store.
+  # The first pod waits for a snapshot of etcd or Holdfast from `kubectl exec`.
+  upload: false
+  # The path of such a file in the pods, on archive.claim or on one of extraVolumes.
+  snapshot: ""
+  # Raises the revision, so that watchers notice the restore. Kubernetes needs that: take 1000000000.
+  bumpRevision: 0
+  # The URL of an archive. The remaining values concern only an archive.
   from: ""
   # At most one of these two. Without them, the newest state is restored.
   toRevision: 0
@@ -57,8 +75,23 @@ restore:
   # A Secret whose entry archive.key has the secret key of an encrypted archive.
   keySecret: ""
 
-# The first two need the Prometheus operator. Its selectors may need labels.
+takeover:
+  # The peer URLs of all members of a running etcd. The pods then wait until they are added to that cluster.
+  peerUrls: []
+
+# Who may connect to the members, beside the pods of this release. Each list is a `from` of a NetworkPolicy.
+networkPolicy:
+  enabled: false
+  # The pods of this namespace.
+  clients: [{podSelector: {}}]
+  # The pods of all namespaces.
+  metrics: [{namespaceSelector: {}}]
+  peers: []
+
 monitoring:
+  # Adds the metrics with the beginnings of keys and the names of users. Their port needs no certificate or password.
+  keyNames: false
+  # These two need the Prometheus operator. Its selectors may need labels.
   podMonitor:
     enabled: false
     labels: {}
@@ -96,6 +129,8 @@ resources:
 
 # With `required`, a pod waits for a node without a member. With `preferred`, members may share a node.
 spread: preferred
+# It is added to the rule of `spread`. The Jobs get only its nodeAffinity.
+affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
@@ -138,5 +173,5 @@ listenAddress: 0.0.0.0
 clusterDomain: cluster.local
 fullnameOverride: ""
 
-# For tools that only run `helm template`: first `installing`, then `installed`. See README.md.
+# For tools that know no hooks of Helm: first `installing`, then `installed`. See README.md.
 templateOnly: ""

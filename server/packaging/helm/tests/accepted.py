@@ -10,6 +10,8 @@ VARIANTS = [
     "--set=replicas=3",
     "--set=replicas=1,tls.secret=tls,templateOnly=installing",
     "--set=replicas=9,auth.rootPasswordSecret=root,templateOnly=installed",
+    "--set=storage.persistent=false,restore.upload=true",
+    "--set=takeover.peerUrls={http://etcd:2380},auth.rootPasswordSecret=root",
 ]
 
 

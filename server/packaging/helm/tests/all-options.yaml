@@ -9,6 +9,7 @@ auth: {rootPasswordSecret: my-password, rootPasswordKey: my-entry}
 archive: {url: "s3://my-bucket", credentialsSecret: my-writer, claim: my-claim, retention: 48h, publicKeys: [age1a, age1b]}
 restore: {from: "s3://my-source", toRevision: 12345678901, timeline: 2, credentialsSecret: my-reader, keySecret: my-key}
 monitoring:
+  keyNames: true
   podMonitor: {enabled: true, labels: {release: my-monitor}}
   rules: {enabled: true, labels: {release: my-rules}}
   dashboard: {enabled: true, labels: {folder: my-dashboard}}
@@ -33,3 +34,16 @@ jobs: {timeoutSeconds: 3600, podAnnotations: {note: my-job}, podLabels: {team: m
 listenAddress: "[::]"
 clusterDomain: my-domain
 fullnameOverride: my-name-that-is-as-long-as-the-chart-allows-it-1
+global: {imageRegistry: my-registry, imagePullSecrets: [{name: my-global-pull}]}
+commonLabels: {owner: my-owner, team: loses}
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms: [{matchExpressions: [{key: my-pool, operator: Exists}]}]
+  podAntiAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: my-rack, labelSelector: {}}]
+networkPolicy:
+  enabled: true
+  clients: [{podSelector: {matchLabels: {app: my-client}}}]
+  metrics: [{namespaceSelector: {matchLabels: {name: my-scraper}}}]
+  peers: [{podSelector: {matchLabels: {app: my-etcd}}}]

@@ -8,19 +8,16 @@ import subprocess
 from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 
-from tools import Json, certificate, run, until
+from tools import Json, certificate, until
 
-CONTROLLERS = "statefulset,job,garbagecollector,pvc-protection,disruption"
+CONTROLLERS = "statefulset,job,garbagecollector,pvc-protection,disruption,endpointslice,persistentvolume-binder"
+# The usual ports are left to a static pod.
+STORE, PEERS = "http://127.0.0.1:4379", "--listen-peer-urls=http://127.0.0.1:4380"
 
 
 class ControlPlane:
     def __init__(self, folder: Path, binary: Path) -> None:
         self.folder, self.binary, self.token = folder, binary, secrets.token_hex()
-        (folder / "logs").mkdir()
-        # Nobody listens at this name server, so a name that `hosts` lacks fails at once.
-        for name, text in ("hosts", "127.0.0.1 localhost\n"), ("resolv.conf", "nameserver 127.0.0.1\n"):
-            (folder / name).write_text(text)
-            run("mount", "--bind", folder / name, f"/etc/{name}")
         certificate(folder, "ca")
         certificate(folder, "api", "IP:127.0.0.1")
         self.tls = ssl.create_default_context(cafile=folder / "ca.crt")
@@ -33,21 +30,25 @@ class ControlPlane:
             "current-context": "test",
         }
         (folder / "config").write_text(json.dumps(config))
-        os.environ.update(KUBECONFIG=f"{folder}/config", HOME=str(folder))
-        self.start(binary, "--unsafe-no-fsync")
+        os.environ.update(KUBECONFIG=f"{folder}/config")
+        self.start(binary, f"--unsafe-no-fsync --listen-client-urls={STORE} --advertise-client-urls={STORE} {PEERS}")
         self.start(
             "kube-apiserver",
-            "--etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 "
+            f"--etcd-servers={STORE} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 "
             "--endpoint-reconciler-type=none --tls-cert-file=api.crt --tls-private-key-file=api.key "
             "--token-auth-file=tokens --authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/24 "
             "--service-account-issuer=test --service-account-key-file=api.crt "
-            "--service-account-signing-key-file=api.key",
+            "--service-account-signing-key-file=api.key "
+            "--kubelet-client-certificate=api.crt --kubelet-client-key=api.key",
         )
         until("the API server is ready", self.is_ready)
 
     def start_controllers(self) -> None:
         flags = f"--kubeconfig=config --leader-elect=false --secure-port=0 --controllers={CONTROLLERS}"
-        self.start("kube-controller-manager", flags)
+        self.start(
+            "kube-controller-manager",
+            f"{flags} --pvclaimbinder-sync-period=1s --flex-volume-plugin-dir=/run/volume-plugins",
+        )
 
     def start(self, program: str | Path, flags: str) -> None:
         with open(self.folder / "logs" / Path(program).name, "w") as log:
@@ -76,4 +77,6 @@ class ControlPlane:
     def namespace(self, name: str) -> None:
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.call("POST", "", {"metadata": {"name": name, "labels": labels}})
-        self.call("POST", f"{name}/serviceaccounts", {"metadata": {"name": "default"}})
+        self.call(
+            "POST", f"{name}/serviceaccounts", {"metadata": {"name": "default"}, "automountServiceAccountToken": False}
+        )

@@ -1,14 +1,10 @@
-"""Clients that write through a stand-in for the Service, over connections that stay open.
+"""Clients that write through the Service, over connections that stay open.
 
 Like etcd's client, they wait for a connection and log in again when their token is refused. They repeat no other
 request.
 """
 
-import contextlib
 import itertools
-import random
-import socket
-from collections.abc import Callable
 from threading import Event, Thread
 
 import grpc
@@ -16,36 +12,11 @@ import grpc
 from tools import until
 
 
-def serve(address: str, backends: Callable[[], list[tuple[str, int]]]) -> None:
-    """Passes each connection to a random backend, as kube-proxy does."""
-    listener = socket.create_server((address, 2379))
-
-    def copy(source: socket.socket, sink: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(65536):
-                sink.sendall(data)
-        with contextlib.suppress(OSError):
-            sink.shutdown(socket.SHUT_WR)
-
-    def accept() -> None:
-        while client := listener.accept()[0]:
-            try:
-                member = socket.create_connection(random.choice(backends()))
-            except (OSError, IndexError):
-                client.close()
-                continue
-            for ends in (client, member), (member, client):
-                Thread(target=copy, args=ends, daemon=True).start()
-
-    Thread(target=accept, daemon=True).start()
-
-
 class Load:
     numbers = itertools.count()
 
-    def __init__(self, host: str, tls: grpc.ChannelCredentials | None, password: str) -> None:
-        self.host, self.tls, self.password, self.stopped = host, tls, password, Event()
+    def __init__(self, host: str, tls: grpc.ChannelCredentials | None, password: str, port: int = 2379) -> None:
+        self.target, self.tls, self.password, self.stopped = f"{host}:{port}", tls, password, Event()
         self.acknowledged: list[str] = []
         self.failures: list[str] = []
         self.threads = [Thread(target=self.write, daemon=True) for _ in range(4)]
@@ -62,7 +33,7 @@ class Load:
             thread.join()
 
     def write(self) -> None:
-        target, options = f"{self.host}:2379", [("grpc.use_local_subchannel_pool", 1)]
+        target, options = self.target, [("grpc.use_local_subchannel_pool", 1), ("grpc.max_reconnect_backoff_ms", 2000)]
         channel = grpc.secure_channel(target, self.tls, options) if self.tls else grpc.insecure_channel(target, options)
         token = ""
         with channel:

@@ -4,7 +4,7 @@ import json
 import re
 import textwrap
 
-from tools import ALL_OPTIONS, CHART, HERE, ROOT, render, run
+from tools import ALL_OPTIONS, CHART, HERE, ROOT, VERSION, render, run
 
 # Values, and a part of their refusal.
 REFUSED = {
@@ -25,6 +25,11 @@ REFUSED = {
     "restore.toRevision=2": "need restore.from",
     "tls.secret=a,tls.certManager.issuerRef.name=b": "only one of tls",
     "tls.certManager.issuerRef.kind=Issuer": "issuerRef",
+    "restore.upload=true,restore.snapshot=/a": "only one of restore.from",
+    "restore.bumpRevision=5": "needs restore.from",
+    "takeover.peerUrls={https://etcd:2380}": "set tls exactly if",
+    "takeover.peerUrls={http://etcd:2380},networkPolicy.enabled=true": "networkPolicy.peers",
+    "storage.persistent=false,replicas=2": "need storage.persistent",
     "tls.peerSecret=a": "needs tls.secret",
     "extraArgs={--force-new-cluster}": "must not set --force-new-cluster",
     "extraEnv[0].name=ETCD_INITIAL_CLUSTER_STATE": "must not set --initial-cluster-state",
@@ -35,8 +40,7 @@ REFUSED = {
 def check() -> None:
     for flags in [], [ALL_OPTIONS]:
         run("helm", "lint", "--strict", "--kube-version=1.30.0", CHART, *flags)
-    version = re.findall(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.M)[0]
-    assert f"version: {version}\nappVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), version
+    assert f"version: {VERSION}\nappVersion: {VERSION}\n" in (CHART / "Chart.yaml").read_text(), VERSION
     print("ok: helm lint, and the version")
     for values, refusal in REFUSED.items():
         render(f"--set={values}", refusal=refusal)
@@ -54,6 +58,11 @@ def options() -> None:
     words += ["--enable-auth", "after=3600s", "requiredDuring", "minAvailable: 4", "1000680000", r"age1a\nage1b"]
     for word in words:
         assert word in full and word not in plain, word
+    names = re.findall(r"^kind: (.*)\nmetadata:\n  name: (.*)", full, re.M)
+    assert len(set(names)) == full.count("\nkind: "), "kustomize refuses two objects with one name"
+    assert full.count("my-owner") == len(names) + full.count(" containers:") and "kubernetes.io/hostname" in full
+    assert 'KEY_NAMES, value: "false"' in plain and 'KEY_NAMES, value: "true"' in full
+    assert '"mirror:5000/holdfast:' in render("--set=global.imageRegistry=mirror:5000")
     monitoring = ROOT / "docs/monitoring"
     rules = textwrap.indent((monitoring / "alerts.yml").read_text(), "  ", lambda _: True)
     assert rules.strip() in full
@@ -67,7 +76,11 @@ def options() -> None:
 
 def founding() -> None:
     assert "STATE: new" in render() and "STATE: new" in render("--set=templateOnly=installing", "--no-hooks")
-    for flag in "--no-hooks", "--set=templateOnly=installed", "--set=restore.from=s3://b":
+    for flag in (
+        "--set=takeover.peerUrls={http://etcd:2380}",
+        "--set=templateOnly=installed",
+        "--set=restore.from=s3://b",
+    ):
         assert "STATE: new" not in render(flag), flag
     only = "--show-only=templates/statefulset.yaml"
     seven = render(only, ALL_OPTIONS, "--set=replicas=7", "--is-upgrade")

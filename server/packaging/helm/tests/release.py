@@ -2,31 +2,32 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from uuid import uuid4
 
 import grpc
 
-from kubelet import Kubelet, Pod
-from load import Load, serve
-from tools import CHART, certificate, run, until
+from load import Load
+from node import Node
+from tools import CHART, Json, certificate, run, until
 
-# All pods share one network here, and their names resolve within four seconds. Cheap logins spare a busy machine.
-VALUES = "listenAddress=$(POD_IP),drainSeconds=1,readyDelaySeconds=2,extraArgs={--bcrypt-cost=4}"
+# Many members share one node, and its DNS has no cache. Cheap logins spare a busy machine.
+VALUES = "image.pullPolicy=Never,resources.requests.cpu=20m,resources.requests.memory=64Mi"
+VALUES += ",drainSeconds=3,readyDelaySeconds=3,extraArgs={--bcrypt-cost=4}"
 
 
 class Release:
-    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
-        self.kubelet, self.plane, self.namespace = kubelet, kubelet.plane, namespace
-        self.host, self.domain = f"holdfast.{namespace}.svc", f"holdfast-members.{namespace}.svc.cluster.local"
+    def __init__(self, node: Node, namespace: str) -> None:
+        self.node, self.plane, self.namespace = node, node.plane, namespace
+        self.zone, self.folder = f"{namespace}.svc.cluster.local", node.plane.folder / "releases" / namespace
+        self.host, self.domain = f"holdfast.{self.zone}", f"holdfast-members.{self.zone}"
+        self.folder.mkdir(parents=True)
         self.password = ""
         self.tls: grpc.ChannelCredentials | None = None
         self.ctl_flags: list[str] = []
         self.written: set[str] = set()
         self.plane.namespace(namespace)
-        address = kubelet.new_address()
-        kubelet.publish(self.host, address)
-        serve(address, self.backends)
 
     def helm(self, verb: str, *args: str, refusal: str = "") -> str:
         return run("helm", verb, "holdfast", *args, f"--namespace={self.namespace}", refusal=refusal)
@@ -39,7 +40,7 @@ class Release:
 
     def uninstall(self) -> None:
         self.helm("uninstall")
-        until("the pods are gone", lambda: not self.plane.call("GET", f"{self.namespace}/pods")["items"])
+        until("the pods are gone", lambda: not self.kubectl("get pods --selector=app.kubernetes.io/component=member"))
 
     def revision(self) -> str:
         return str(json.loads(self.helm("status", "--output=json"))["version"])
@@ -56,7 +57,8 @@ class Release:
 
     def certificates(self, secret: str) -> Path:
         """Makes an authority, and a Secret for the members. The returned folder also has a client's certificate."""
-        folder = self.kubelet.runtime.folder()
+        folder = self.folder / secret
+        folder.mkdir()
         for name, hosts in ("ca", ""), ("tls", f"DNS:*.{self.domain},DNS:{self.host}"), ("app", "DNS:app"):
             certificate(folder, name, hosts)
         self.secret(secret, {name: (folder / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")})
@@ -75,28 +77,46 @@ class Release:
     def path(self, at: int) -> str:
         return f"{self.namespace}/pods/holdfast-{at}"
 
-    def pods(self, prefix: str = "") -> list[Pod]:
-        start = f"{self.namespace}/pods/holdfast-{prefix}"
-        return [it for it in list(self.kubelet.pods.values()) if it.path.startswith(start) and not it.deleted.is_set()]
+    def pods(self, prefix: str = "") -> list[Json]:
+        """The pods whose names continue with `prefix`, unless they are being deleted."""
+        pods = self.plane.call("GET", f"{self.namespace}/pods?resourceVersion=0")["items"]
+        named = [pod for pod in pods if pod["metadata"]["name"].startswith(f"holdfast-{prefix}")]
+        return [pod for pod in named if "deletionTimestamp" not in pod["metadata"]]
 
-    def backends(self) -> list[tuple[str, int]]:
-        service = self.plane.call("GET", f"{self.namespace}/services/holdfast")["spec"]
-        pods = [pod for pod in self.pods() if pod.is_ready and pod.is_selected_by(service)]
-        return [(pod.address, pod.port(service["ports"][0]["targetPort"])) for pod in pods]
+    def backends(self) -> list[str]:
+        """The addresses of the members that are ready."""
+        members = [pod["status"] for pod in self.pods() if "subdomain" in pod["spec"]]
+        return [it["podIP"] for it in members if any(one["ready"] for one in it.get("containerStatuses", []))]
+
+    def log(self, prefix: str = "") -> str:
+        text = ""
+        for pod in self.pods(prefix):
+            # The kubelet removes the logs of ended containers.
+            with suppress(FileNotFoundError):
+                text += "".join(map(Path.read_text, Path("/var/log/pods").glob(f"*_{pod['metadata']['uid']}/*/*.log")))
+        return text
 
     def says(self, prefix: str, text: str) -> None:
-        until(f"pod {prefix} says `{text}`", lambda: any(text in pod.log.read_text() for pod in self.pods(prefix)))
+        until(f"pod {prefix} says `{text}`", lambda: text in self.log(prefix))
 
     def kill(self, prefix: str) -> None:
-        processes = [pod.process for pod in self.pods(prefix) if pod.process and pod.process.poll() is None]
-        assert processes, f"no pod {prefix} runs"
-        for process in processes:
-            process.kill()
+        def running() -> list[str]:
+            containers = [it for pod in self.pods(prefix) for it in pod["status"].get("containerStatuses", [])]
+            return [it["containerID"].split("/")[-1] for it in containers if "running" in it["state"]]
+
+        until(f"a pod {prefix} runs", running)
+        for container in running():
+            run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=KILL", container)
+
+    def shell(self, line: str, refusal: str = "") -> str:
+        """Runs a line of README.md."""
+        kubectl = f'kubectl() {{ command kubectl --namespace={self.namespace} "$@"; }}'
+        return run("sh", "-ec", f"{kubectl}; cd {self.folder}; {line}", refusal=refusal)
 
     @contextmanager
     def down(self, *members: int) -> Iterator[None]:
         """Deletes these pods. No node takes their successors meanwhile."""
-        self.kubelet.held.update(map(self.path, members))
+        self.node.held.update(map(self.path, members))
         names = "pod --ignore-not-found " + " ".join(f"holdfast-{at}" for at in members)
         uids = f"get {names} --no-headers --output=custom-columns=UID:.metadata.uid"
         old = set(self.kubectl(uids).split())
@@ -104,11 +124,13 @@ class Release:
         self.kubectl(f"delete --wait=false {names}")
         until("the pods are deleted", lambda: old.isdisjoint(self.kubectl(uids).split()))
         yield
-        self.kubelet.held.difference_update(map(self.path, members))
+        self.node.held.difference_update(map(self.path, members))
 
     def lose_volumes(self, *members: int) -> None:
         with self.down(*members):
             self.kubectl("delete pvc " + " ".join(f"data-holdfast-{at}" for at in members))
+            # The controller makes new claims only after a change, such as a scheduler's report on the pod.
+            self.kubectl(f"annotate statefulset holdfast --overwrite lost={uuid4()}")
 
     def ids(self, at: int = 0) -> set[int]:
         return {member["ID"] for member in json.loads(self.ctl(at, "member", "list", "-wjson"))["members"]}
@@ -125,12 +147,14 @@ class Release:
             assert not lost, f"member {at} lacks {len(lost)} acknowledged writes"
 
     @contextmanager
-    def step(self, title: str, size: int, may_fail: bool = False) -> Iterator[None]:
+    def step(self, title: str, size: int, may_fail: bool = False, host: str = "") -> Iterator[None]:
         """Runs a step under load. It must end with `size` members."""
-        until("a pod is ready", self.backends)
-        load = Load(self.host, self.tls, self.password)
+        until("a pod is ready", lambda: host or self.backends())
+        load = Load(host or self.host, self.tls, self.password)
         try:
             load.progress()
+            # kube-proxy may have learnt of the first pod only now.
+            load.failures.clear()
             yield
             until(f"{size} pods are ready", lambda: len(self.backends()) == size)
             load.progress()

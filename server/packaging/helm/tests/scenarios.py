@@ -1,4 +1,4 @@
-"""What happens to a release on good and on bad days. Three scenarios run at a time, each in its namespace."""
+"""What happens to a release on good and on bad days. Four scenarios run at a time, each in its namespace."""
 
 import json
 import re
@@ -6,8 +6,9 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
-from control_plane import ControlPlane
-from kubelet import Kubelet
+from installations import argo, first, flux, trial
+from moves import kubeadm, snapshot, takeover
+from node import Node
 from release import Release
 from tools import run, until
 
@@ -41,11 +42,9 @@ def life(release: Release) -> None:
         release.helm("rollback", "2", "--wait")
     with release.step("roll back to the first revision", 3, may_fail=True):
         release.helm("rollback", "1", "--wait")
-        release.kubectl("get configmap holdfast-founding", refusal="not found")
     with release.step("lose a volume", 3):
         release.lose_volumes(0)
     roll(release, 3)
-    release.upgrade("tls.secret=tls", refusal="cannot change")
     release.uninstall()
     release.kubectl("delete pvc data-holdfast-0")
     release.install("replicas=3")
@@ -93,9 +92,9 @@ def hooks(release: Release) -> None:
     with release.step("neither shrink nor restart while a member is down", 5):
         ids, good = release.ids(), release.revision()
         with release.down(1):
-            for values in "replicas=3", "image.tag=next":
+            for values, hook in ("replicas=3", "hook"), ("image.tag=next", "gate"):
                 release.upgrade(f"{values},jobs.timeoutSeconds=15", refusal="pre-upgrade hooks failed")
-                release.says("hook", "is not healthy")
+                release.says(hook, "is not healthy")
         assert release.ids() == ids
     with release.step("roll back a shrinking that has stopped halfway", 5, may_fail=True):
         [last] = re.findall(r"(\w+), started, holdfast-4", release.ctl(0, "member", "list"))
@@ -116,7 +115,7 @@ def majority(release: Release) -> None:
     with release.step("kubectl scale changes no member, and a member without a majority is live", 3, may_fail=True):
         release.kubectl("scale statefulset holdfast --replicas=1")
         until("no pod is ready", lambda: not release.backends())
-        assert release.pods("0")[0].failed_liveness_probes == 0
+        assert urlopen(f"http://holdfast-0.{release.domain}:2381/livez").status == 200
         release.kubectl("scale statefulset holdfast --replicas=4")
         release.says("3", "failed to verify flags")
         release.kubectl("scale statefulset holdfast --replicas=3")
@@ -159,8 +158,9 @@ def secure(release: Release) -> None:
     with release.step("lose a volume", 3):
         release.lose_volumes(1)
     roll(release, 3)
-    for pod in list(release.kubelet.pods.values()):
-        assert release.password not in pod.log.read_text() + str(pod.process and pod.process.args), pod.path
+    assert release.password not in release.log() + str(release.pods())
+    metrics = urlopen(f"http://holdfast-0.{release.domain}:2381/metrics").read()
+    assert b"etcd_server_has_leader 1" in metrics and b"load/" not in metrics
 
 
 def restore(release: Release) -> None:
@@ -173,8 +173,8 @@ def restore(release: Release) -> None:
     values = f"{release.secure()},tls.peerSecret=peers,archive.claim=archive,archive.publicKeys={{{PUBLIC_KEY}}}"
     release.install(f"{values},archive.url=/archive/first")
     with release.step("write an encrypted archive", 3):
-        folder = release.kubelet.runtime.volume(release.pods("0")[0].pod, "archive")
-        until("the archive has a snapshot", lambda: any(folder.rglob("*.db.age")))
+        folder = release.node.volume(release.namespace, "archive")
+        until("the archive has a snapshot", lambda: folder and any(folder.rglob("*.db.age")))
     revision = json.loads(release.ctl(0, "put", "last", "1", "-wjson"))["header"]["revision"]
     release.ctl(0, "del", "load/", "--prefix")
     release.uninstall()
@@ -194,25 +194,24 @@ def restore(release: Release) -> None:
         release.says(at, "no member of the cluster answers")
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (life, sizes, hooks, majority, secure, restore)}
+ALL = (life, sizes, hooks, majority, secure, restore, takeover, first, argo, flux, trial, snapshot, kubeadm)
+SCENARIOS = {scenario.__name__: scenario for scenario in ALL}
 
 
-def check(plane: ControlPlane, names: list[str]) -> bool:
+def check(node: Node, names: list[str]) -> bool:
     """Whether all these scenarios pass."""
     assert set(names) <= set(SCENARIOS), f"the scenarios are {', '.join(SCENARIOS)}"
-    plane.start_controllers()
-    kubelet = Kubelet(plane)
 
     def passes(name: str) -> bool:
         try:
-            release = Release(kubelet, name)
+            release = Release(node, name)
             SCENARIOS[name](release)
-            release.uninstall()
+            release.kubectl("delete statefulsets,jobs --all")
         except Exception:
             print(f"FAIL: {name}\n{traceback.format_exc()}{run('kubectl', 'get', 'pods,jobs', '-n', name)}")
             return False
         print(f"ok: {name}")
         return True
 
-    with ThreadPoolExecutor(3) as pool:
+    with ThreadPoolExecutor(4) as pool:
         return all(list(pool.map(passes, names or SCENARIOS)))

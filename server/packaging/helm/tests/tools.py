@@ -1,5 +1,6 @@
 """Runs programs, and waits for conditions."""
 
+import re
 import subprocess
 import time
 from collections.abc import Callable
@@ -10,6 +11,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
 CHART = HERE.parent / "holdfast"
 ALL_OPTIONS = f"--values={HERE / 'all-options.yaml'}"
+VERSION = re.findall(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.M)[0]
+NODE, NODE_ADDRESS = "node", "10.244.0.1"
 
 # Ends a test that hangs. It says nothing about speed.
 PATIENCE_SECONDS = 300
@@ -31,7 +34,16 @@ def until(what: str, holds: Callable[[], object]) -> None:
     end = time.monotonic() + PATIENCE_SECONDS
     while not holds():
         assert time.monotonic() < end, f"it does not happen that {what}"
-        time.sleep(0.3)
+        time.sleep(0.7)
+
+
+def persist(*command: str | Path) -> str:
+    """Repeats a command until it succeeds, as an operator does who is told to wait."""
+    end = time.monotonic() + PATIENCE_SECONDS
+    while (ended := subprocess.run(command, capture_output=True, text=True, input="")).returncode:
+        assert time.monotonic() < end, f"{command}: {ended.stderr}"
+        time.sleep(2)
+    return ended.stdout
 
 
 def render(*flags: str, refusal: str = "") -> str:

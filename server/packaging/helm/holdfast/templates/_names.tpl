@@ -46,11 +46,15 @@ app.kubernetes.io/component: member
 {{- define "holdfast.metadata" -}}
 name: {{ print (include "holdfast.name" .root) (.suffix | default "") | quote }}
 namespace: {{ .root.Release.Namespace | quote }}
-labels:
-  {{- include "holdfast.instance" .root | nindent 2 }}
-  app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
-  app.kubernetes.io/managed-by: {{ .root.Release.Service }}
-  {{- with .labels }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+{{- $own := dict "app.kubernetes.io/version" .root.Chart.AppVersion "app.kubernetes.io/managed-by" .root.Release.Service }}
+labels: {{ include "holdfast.labels" (list .root $own .labels) }}
+{{- end }}
+
+{{/* Takes the root and further labels. Earlier labels win, so no value can change a selector. */}}
+{{- define "holdfast.labels" -}}
+{{- $labels := include "holdfast.instance" (first .) | fromYaml -}}
+{{- range append (rest .) (first .).Values.commonLabels -}}
+  {{- $_ := merge $labels (. | default dict) -}}
+{{- end -}}
+{{ toJson $labels }}
 {{- end }}

@@ -9,18 +9,22 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
 {{- end }}
-{{- with .Values.image.pullSecrets }}
+{{- with concat .Values.image.pullSecrets ((.Values.global).imagePullSecrets | default list) }}
 imagePullSecrets:
   {{- range . }}
-  - name: {{ quote . }}
+  - {{ kindIs "map" . | ternary . (dict "name" .) | toJson }}
   {{- end }}
 {{- end }}
 {{- end }}
 
 {{/* What all containers have. */}}
 {{- define "holdfast.container" -}}
+{{- $repository := .Values.image.repository -}}
+{{- with (.Values.global).imageRegistry -}}
+  {{- $repository = print (trimSuffix "/" .) "/" (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "") -}}
+{{- end -}}
 {{- with .Values.image -}}
-image: "{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
+image: "{{ $repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
 imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
 command: [/usr/local/bin/holdfast]
@@ -47,8 +51,10 @@ securityContext:
 {{- if eq $scheme "https" }}
 - --cert-file=/etc/holdfast/tls/tls.crt
 - --key-file=/etc/holdfast/tls/tls.key
+{{- if dig "clientAuth" true .Values.tls }}
 - --trusted-ca-file=/etc/holdfast/tls/ca.crt
 - --client-cert-auth
+{{- end }}
 - --peer-cert-file=/etc/holdfast/peer-tls/tls.crt
 - --peer-key-file=/etc/holdfast/peer-tls/tls.key
 - --peer-trusted-ca-file=/etc/holdfast/peer-tls/ca.crt
@@ -56,6 +62,10 @@ securityContext:
 {{- /* DNS has the address of a new pod late. The name in the certificate tells members from clients instead. */}}
 - --peer-skip-client-san-verification
 - --peer-cert-allowed-hostname={{ include "holdfast.name" . }}-0.{{ $domain }}
+  {{- range (.Values.takeover).peerUrls }},{{ (urlParse .).hostname }}{{ end }}
+{{- end }}
+{{- if (.Values.takeover).peerUrls }}
+- --await-takeover
 {{- end }}
 {{- with .Values.archive }}
 {{- if .url }}
@@ -79,12 +89,19 @@ securityContext:
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 - name: POD_IP
   valueFrom: {fieldRef: {fieldPath: status.podIP}}
+{{- $number := (include "holdfast.state" . | fromJson).number }}
+{{- range $variable, $key := dict "ETCD_INITIAL_CLUSTER_STATE" "STATE" "INSTALLING" "INSTALLING" }}
+- name: {{ $variable }}
+  valueFrom: {configMapKeyRef: {name: {{ include "holdfast.name" $ }}-founded, key: {{ $key }}_{{ $number }}, optional: true}}
+{{- end }}
+{{- /* An image without this setting would refuse a flag. */}}
+- {name: ETCD_METRICS_KEY_NAMES, value: "{{ .Values.monitoring.keyNames | default false }}"}
 {{- range .Values.extraEnv }}
 - {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* The second ConfigMap overrides the first one while it exists. */}}
+{{/* An operator creates the second ConfigMap, to continue from one volume. */}}
 {{- define "holdfast.envFrom" -}}
 - configMapRef: {name: {{ include "holdfast.name" . }}-members}
 - configMapRef: {name: {{ include "holdfast.name" . }}-founding, optional: true}
@@ -92,7 +109,8 @@ securityContext:
 
 {{- define "holdfast.mounts" -}}
 - {name: data, mountPath: /var/lib/etcd}
-- {name: tmp, mountPath: /tmp}
+{{- /* `kubectl drain` refuses a pod with an emptyDir. */}}
+- {name: data, mountPath: /tmp, subPath: tmp}
 {{- if include "holdfast.tlsSecret" . }}
 - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
 - {name: peer-tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}

@@ -14,7 +14,7 @@ spec:
   selector: {{ toJson $selector }}
   template:
     metadata:
-      labels: {{ merge dict $labels (.Values.podLabels | default dict) | toJson }}
+      labels: {{ include "holdfast.labels" (list . $labels .Values.podLabels) }}
       annotations:
         kubectl.kubernetes.io/default-container: holdfast
         {{- /* A member reads the keys only at its start. */}}
@@ -28,24 +28,19 @@ spec:
       {{- include "holdfast.pod" . | nindent 6 }}
       {{- /* An orderly stop takes less than 20 seconds. */}}
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
-      affinity:
-        podAntiAffinity:
-          {{- $node := dict "labelSelector" $selector "topologyKey" "kubernetes.io/hostname" | toJson }}
-          {{- if eq .Values.spread "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {{ $node }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{ $node }}
-          {{- end }}
+      {{- $node := dict "labelSelector" $selector "topologyKey" "kubernetes.io/hostname" }}
+      {{- $term := eq .Values.spread "required" | ternary $node (dict "weight" 100 "podAffinityTerm" $node) }}
+      {{- $rule := print .Values.spread "DuringSchedulingIgnoredDuringExecution" }}
+      {{- $affinity := .Values.affinity | default dict | deepCopy }}
+      {{- $terms := append (dig "podAntiAffinity" $rule list $affinity) $term }}
+      affinity: {{ mergeOverwrite $affinity (dict "podAntiAffinity" (dict $rule $terms)) | toJson }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {{ toJson $selector }}
       {{- with .Values.restore }}
-      {{- if .from }}
+      {{- if or .from .snapshot .upload }}
       initContainers:
         - name: restore
           {{- include "holdfast.container" $ | nindent 10 }}
@@ -54,7 +49,16 @@ spec:
             - pod
             - restore
             - --installing=$(INSTALLING)
+            {{- if .from }}
             - {{ print "--from=" .from | quote }}
+            {{- else if .snapshot }}
+            - {{ print "--snapshot=" .snapshot | quote }}
+            {{- else }}
+            - --upload
+            {{- end }}
+            {{- with .bumpRevision }}
+            - --bump-revision={{ int64 . }}
+            {{- end }}
             {{- with .toRevision }}
             - --to-revision={{ int64 . }}
             {{- end }}
@@ -92,13 +96,19 @@ spec:
             {{- include "holdfast.flags" . | nindent 12 }}
           env:
             {{- include "holdfast.env" . | nindent 12 }}
+            {{- if and (.Values.takeover).peerUrls .Values.auth.rootPasswordSecret }}
+            - name: ROOT_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ quote .Values.auth.rootPasswordSecret }}, key: {{ quote .Values.auth.rootPasswordKey }}}
+            - {name: HOLDFAST_TAKEOVER_USER, value: "root:$(ROOT_PASSWORD)"}
+            {{- end }}
             {{- /* For `kubectl exec POD -- etcdctl`. */}}
-            - name: ETCDCTL_ENDPOINTS
+            - name: HOLDFAST_DEFAULT_ENDPOINTS
               value: {{ include "holdfast.scheme" . }}://$(POD_NAME).{{ include "holdfast.domain" . }}:2379
             {{- if $tls }}
-            - {name: ETCDCTL_CACERT, value: /etc/holdfast/tls/ca.crt}
-            - {name: ETCDCTL_CERT, value: /etc/holdfast/tls/tls.crt}
-            - {name: ETCDCTL_KEY, value: /etc/holdfast/tls/tls.key}
+            - {name: HOLDFAST_DEFAULT_CACERT, value: /etc/holdfast/tls/ca.crt}
+            - {name: HOLDFAST_DEFAULT_CERT, value: /etc/holdfast/tls/tls.crt}
+            - {name: HOLDFAST_DEFAULT_KEY, value: /etc/holdfast/tls/tls.key}
             {{- end }}
           envFrom:
             {{- include "holdfast.envFrom" . | nindent 12 }}
@@ -135,8 +145,9 @@ spec:
           volumeMounts:
             {{- include "holdfast.mounts" . | nindent 12 }}
       volumes:
-        {{- /* For `etcdutl snapshot verify` and for saved snapshots. */}}
-        - {name: tmp, emptyDir: {}}
+        {{- if include "holdfast.isTrial" . }}
+        - {name: data, emptyDir: {}}
+        {{- end }}
         {{- if $tls }}
         - name: tls
           secret: {secretName: {{ quote $tls }}}
@@ -158,6 +169,7 @@ spec:
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
+  {{- if not (include "holdfast.isTrial" .) }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -171,3 +183,4 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+  {{- end }}
