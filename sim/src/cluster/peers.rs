@@ -238,11 +238,16 @@ impl Cluster {
             slot.reads.note(raft, (from, connection, frame));
         }
         // A new member cannot recognise a wiped peer yet. The description of an empty log changes nothing.
+        // The same holds for a learner that replays the log from before that peer's removal.
+        let is_successor = || {
+            cx.model().removed().contains(&member_id(from))
+                && cx.model().members().get(&member_id(to)).is_some_and(|it| it.is_learner)
+        };
         let is_harmless = match &message {
             Message::Repair(Repair::Entries { answer, .. }) => {
                 answer.tail.index.0 == 0 && process.driver.node().durable_last().index.0 == 0
             }
-            Message::Summary(summary) => summary.last.0 == 0 && was_empty,
+            Message::Summary(summary) => summary.last.0 == 0 && (was_empty || is_successor()),
             _ => false,
         };
         if self.members[from].wiped && !is_harmless {
