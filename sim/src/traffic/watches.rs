@@ -298,6 +298,10 @@ impl Traffic {
         }
     }
 
+    pub(crate) fn watched_member(&self, client: usize) -> usize {
+        self.watchers[client].member
+    }
+
     /// The watching clients that read and still wait for something, each with a description.
     pub(crate) fn waiting_watchers(&self, cx: &Context) -> Vec<(usize, String)> {
         let reading =

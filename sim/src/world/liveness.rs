@@ -152,8 +152,14 @@ impl LivenessHandler<'_> {
                 self.cx.broke("V4", format!("member {member} owes {pending} answers"));
             }
         }
-        for (_, what) in self.traffic.waiting_watchers(self.cx) {
-            self.cx.broke("V5", what);
+        for (client, what) in self.traffic.waiting_watchers(self.cx) {
+            // A removed member may run on for minutes to vote, like one that is cut off.
+            let member = self.traffic.watched_member(client);
+            let only_votes = self.cx.model().removed().contains(&member_id(member))
+                && self.cluster[member].status().is_some_and(|status| status.leader.is_none());
+            if !only_votes {
+                self.cx.broke("V5", what);
+            }
         }
     }
 }
