@@ -335,7 +335,10 @@ impl Inspection {
                     // A peer's records may lack history that only an older snapshot can read.
                     let history =
                         |of: &Snapshot| (of.mark().compacted, machine::compaction_cursor(of));
-                    if history(state.snapshot()) != history(&job.snapshot) {
+                    // A file that was replaced may stay unreadable for the snapshots that still have it.
+                    if history(state.snapshot()) != history(&job.snapshot)
+                        || !state.snapshot().has_files_of(&job.snapshot)
+                    {
                         return self.hash_newest(now, state);
                     }
                     return self.jobs.push_back(job);
