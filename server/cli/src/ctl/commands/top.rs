@@ -135,7 +135,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     reports.into_iter().take(required).try_for_each(|(_, report)| report.map(drop))
 }
 
-/// Shows the load again and again, until the output fails.
+/// Redraws the screen once per period. Returns only if writing to the terminal fails.
 async fn follow<'a>(
     clients: &'a [Target],
     mut reports: Vec<Report<'a>>,

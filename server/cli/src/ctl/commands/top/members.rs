@@ -58,7 +58,7 @@ pub async fn advertised(settings: &Settings) -> Result<Vec<Target>, Exit> {
     started.map(|member| Target::new(member.name, member.client_ur_ls, settings)).collect()
 }
 
-/// The endpoints, followed by the members that no endpoint leads to.
+/// The members at `--endpoints`, followed by all other members at their client URLs.
 pub async fn endpoints_and_others(settings: &Settings) -> Result<Vec<Target>, Exit> {
     let mut targets = endpoints(settings)?;
     let list =

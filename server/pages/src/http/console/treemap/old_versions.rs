@@ -2,8 +2,8 @@
 //!
 //! The key index knows only the newest versions, so this reads the records since the last compaction.
 //!
-//! Law: the work is bounded. The revisions are read in runs, in a scattered order. The runs that
-//! were read when the work ends are a sample for all of them.
+//! Law: the work is bounded. The history is divided into *runs* of consecutive revisions, which are
+//! read in a scattered order. If the limit comes first, the result is scaled up from the runs so far.
 //!
 //! Worked example: `a` was put at r5, r9 and r12, and the store is compacted at r7. The records of r5
 //! and r9 count. The one of r5 is found as the predecessor of r9.
