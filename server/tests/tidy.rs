@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
-const EDGES: [(&str, &str); 28] = [
+const EDGES: &[(&str, &str)] = &[
     // Only the tests of `core` use the model.
     ("core", "model"),
     ("storage", "core"),
@@ -49,8 +49,10 @@ const EDGES: [(&str, &str); 28] = [
         "server",
         "archive border cli client core etcdfile host jepsen member net pages settings storage tls",
     ),
-    ("sim", "archive border core etcdfile member model net report storage"),
-    ("sim/madsim", "core host member net settings sim storage tls"),
+    ("sim", "archive border core etcdfile member model net report sim-common storage"),
+    ("sim/common", "core storage"),
+    ("sim/host", "core host member net settings sim-common storage tls"),
+    ("sim/madsim", "core host member net settings sim sim-host storage"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),

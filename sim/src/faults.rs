@@ -32,7 +32,8 @@ mod process_end;
 #[doc(hidden)]
 pub mod rules;
 pub mod schedule;
-pub mod shrink;
+
+pub use holdfast_sim_common::shrink;
 
 /// The faults of a run, and the state of those that have begun.
 pub(crate) struct Faults {

@@ -3,6 +3,7 @@
 //! The head of each module lists the faults that it can have.
 
 pub mod clock;
-pub mod disk;
 pub mod network;
 pub mod pipe;
+
+pub use holdfast_sim_common::disk;

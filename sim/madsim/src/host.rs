@@ -17,7 +17,6 @@ use holdfast_core::node;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
 use holdfast_host::start::control::Failure;
-use holdfast_host::start::run_on;
 use holdfast_settings::config::Config;
 use holdfast_sim::hardware::clock::Clock;
 use holdfast_sim::laws::Seen;
@@ -26,7 +25,7 @@ use madsim::runtime::Handle;
 use crate::world::host_state::{Host, Process};
 use crate::world::settings::address;
 use crate::world::{World, truth, world};
-use machine::SimMachine;
+use machine::MadsimHost;
 
 /// The time after which a process that has ended by itself is started again.
 const RESTART: Duration = Duration::from_millis(300);
@@ -72,7 +71,7 @@ async fn run_process(number: usize) {
         let control = state.process.as_ref().map(|process| process.control.clone());
         (Config { force_new_cluster, ..config }, control.expect("it was just started"))
     };
-    let ended = run_on(SimMachine(number), &config, &control).await;
+    let ended = holdfast_sim_host::run(MadsimHost(number), &config, &control).await;
     let has_lost_power = host.disk().is_cut();
     match ended {
         Ok(()) if host.state.borrow().process.as_ref().is_some_and(|own| own.is_stopping) => {

@@ -14,11 +14,11 @@
 //! Worked example: fault 4 cuts off the leader for 3.2 s. A mask of faults 0 to 3 does not change
 //! it.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
+pub use holdfast_sim_common::shrink::Mask;
 
 use crate::config::{RATE_FASTEST, RngPurpose, SeedConfig};
 use crate::hardware::clock::{Moment, RATE_TRUE};
@@ -249,53 +249,6 @@ pub struct Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "#{} {} {:?} for {:?}", self.ordinal, self.at, self.kind, self.lasts)
-    }
-}
-
-/// No seed has this many faults.
-const FAULTS_MAX: u32 = 10_000;
-
-/// The numbers of the faults that a run leaves out.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mask(pub BTreeSet<u32>);
-
-impl Mask {
-    /// Reads `3,5-9,12`.
-    pub fn parse(text: &str) -> Result<Mask, String> {
-        let mut masked = BTreeSet::new();
-        for part in text.split(',').filter(|part| !part.is_empty()) {
-            let (low, high) = part.split_once('-').unwrap_or((part, part));
-            let number = |text: &str| {
-                text.parse::<u32>().map_err(|_| format!("{text:?} in {part:?} is not a number"))
-            };
-            let (low, high) = (number(low)?, number(high)?);
-            if low > high {
-                return Err(format!("{part:?} must begin with the lower number"));
-            }
-            masked.extend(low..=high.min(FAULTS_MAX));
-        }
-        Ok(Mask(masked))
-    }
-}
-
-impl fmt::Display for Mask {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all: Vec<u32> = self.0.iter().copied().collect();
-        let mut separator = "";
-        let mut start = 0;
-        while start < all.len() {
-            let mut end = start;
-            while end + 1 < all.len() && all[end + 1] == all[end] + 1 {
-                end += 1;
-            }
-            match end - start {
-                0 => write!(f, "{separator}{}", all[start])?,
-                _ => write!(f, "{separator}{}-{}", all[start], all[end])?,
-            }
-            separator = ",";
-            start = end + 1;
-        }
-        Ok(())
     }
 }
 

@@ -6,19 +6,17 @@
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 
-use bytes::Bytes;
 use holdfast_core::store::Fault;
 use holdfast_host::start::serving::FurtherEdges;
 use holdfast_member::edge::Helpers;
 use holdfast_member::further_edge::{Counted, DormantEdge, FurtherEdge};
 use holdfast_member::member::Member;
-use holdfast_member::reception::{Accepted, Gate, Spread};
+use holdfast_member::reception::{Accepted, Spread};
 use holdfast_member::router::least_loaded;
 use holdfast_member::services::EdgeServices;
 use holdfast_net::call::FromClient;
-use holdfast_net::grpc::{Services, Sleep};
+use holdfast_net::grpc::Services;
 use holdfast_net::runtime::Runtime;
-use holdfast_net::tls::MaybeTls;
 use holdfast_sim::laws::Requests;
 use holdfast_sim::shared::Asked;
 
@@ -130,14 +128,5 @@ impl FurtherEdges for Edges {
     /// A panic of a task ends the whole run.
     async fn failed(&self) -> Fault {
         std::future::pending().await
-    }
-}
-
-/// Closes the connections that are not gRPC.
-pub(super) struct GrpcOnly;
-
-impl Gate<Stream> for GrpcOnly {
-    fn serve(&self, _: MaybeTls<Stream>, _: Bytes) -> Sleep {
-        Box::pin(async {})
     }
 }

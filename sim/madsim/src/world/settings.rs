@@ -2,8 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use holdfast_settings::config::{Command, Config};
+use holdfast_settings::config::Config;
 use holdfast_sim::config::{RngPurpose, SeedConfig};
+pub(crate) use holdfast_sim_host::address;
+use holdfast_sim_host::{CLIENT_PORT, PEER_PORT};
 
 use crate::certificates::Certificates;
 
@@ -27,10 +29,6 @@ pub(crate) struct InitialCluster {
 
 pub(crate) const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 
-pub(crate) fn address(host: usize) -> IpAddr {
-    IpAddr::from([10, 0, 0, 1 + host as u8])
-}
-
 impl Settings {
     pub fn draw(config: &SeedConfig) -> Settings {
         let mut rng = RngPurpose::Transport.rng(config.seed).fork(50);
@@ -41,25 +39,18 @@ impl Settings {
     }
 
     pub fn peer_url(&self, host: usize) -> String {
-        format!("{}://{}:2380", scheme(self.peer_tls), address(host))
+        format!("{}://{}:{PEER_PORT}", scheme(self.peer_tls), address(host))
     }
 
     /// The configuration of a member, read from a command line as the server reads it.
     pub fn config(&self, host: usize, initial: &InitialCluster) -> Config {
         let peer_url = self.peer_url(host);
-        let client_url = format!("{}://{}:2379", scheme(self.client_tls), address(host));
+        let client_url = format!("{}://{}:{CLIENT_PORT}", scheme(self.client_tls), address(host));
         let listed = initial.hosts.iter().map(|host| format!("h{host}={}", self.peer_url(*host)));
         let mut flags = vec![
-            format!("--name=h{host}"),
-            format!("--listen-peer-urls={peer_url}"),
-            format!("--initial-advertise-peer-urls={peer_url}"),
-            format!("--listen-client-urls={client_url}"),
-            format!("--advertise-client-urls={client_url}"),
             format!("--initial-cluster={}", Vec::from_iter(listed).join(",")),
             format!("--initial-cluster-state={}", if initial.is_new { "new" } else { "existing" }),
             format!("--experimental-auto-replace={}", self.auto_replace),
-            // The default depends on the real machine.
-            "--experimental-memory-bytes=536870912".to_owned(),
         ];
         if let Some(Certificates { folder, .. }) = &self.certificates {
             let file =
@@ -73,10 +64,7 @@ impl Settings {
                 flags.push(file("peer-trusted-ca-file", "ca.crt"));
             }
         }
-        match Config::parse(&flags, &[]) {
-            Ok(Command::Run(config)) => *config,
-            other => panic!("{flags:?} do not start a member: {other:?}"),
-        }
+        holdfast_sim_host::config(&format!("h{host}"), &peer_url, &client_url, flags)
     }
 }
 

@@ -5,8 +5,54 @@
 //! needed. The search first leaves out halves, then quarters, and so on down to single faults.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
-use crate::faults::schedule::Mask;
+/// No seed has this many faults.
+const FAULTS_MAX: u32 = 10_000;
+
+/// The numbers of the faults that a run leaves out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mask(pub BTreeSet<u32>);
+
+impl Mask {
+    /// Reads `3,5-9,12`.
+    pub fn parse(text: &str) -> Result<Mask, String> {
+        let mut masked = BTreeSet::new();
+        for part in text.split(',').filter(|part| !part.is_empty()) {
+            let (low, high) = part.split_once('-').unwrap_or((part, part));
+            let number = |text: &str| {
+                text.parse::<u32>().map_err(|_| format!("{text:?} in {part:?} is not a number"))
+            };
+            let (low, high) = (number(low)?, number(high)?);
+            if low > high {
+                return Err(format!("{part:?} must begin with the lower number"));
+            }
+            masked.extend(low..=high.min(FAULTS_MAX));
+        }
+        Ok(Mask(masked))
+    }
+}
+
+impl fmt::Display for Mask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all: Vec<u32> = self.0.iter().copied().collect();
+        let mut separator = "";
+        let mut start = 0;
+        while start < all.len() {
+            let mut end = start;
+            while end + 1 < all.len() && all[end + 1] == all[end] + 1 {
+                end += 1;
+            }
+            match end - start {
+                0 => write!(f, "{separator}{}", all[start])?,
+                _ => write!(f, "{separator}{}-{}", all[start], all[end])?,
+            }
+            separator = ",";
+            start = end + 1;
+        }
+        Ok(())
+    }
+}
 
 /// The largest mask found with which the run still fails as it did with `mask`. The schedule has
 /// `faults` faults, and `still_fails` runs it with a mask.

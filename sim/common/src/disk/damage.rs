@@ -65,7 +65,7 @@ pub(super) enum Mark {
 
 impl SimDisk {
     /// Damages a file at a byte that it has. [`Damage::Stale`] brings back zeroes.
-    pub(crate) fn damage(&self, name: &FileName, at: usize, damage: Damage) {
+    pub fn damage(&self, name: &FileName, at: usize, damage: Damage) {
         let mut state = self.lock();
         state.damaged.push(name.clone());
         let mut rng = state.rng.fork(at as u64);
@@ -107,7 +107,7 @@ impl SimDisk {
 
     /// Gives the block with the byte `at` the content that it has in `earlier`, an older content of the
     /// same file.
-    pub(crate) fn bring_back(&self, name: &FileName, at: usize, earlier: &[u8]) {
+    pub fn bring_back(&self, name: &FileName, at: usize, earlier: &[u8]) {
         self.damage(name, at, Damage::Stale);
         let start = at / BLOCK * BLOCK;
         if let (Some(block), Ok(file)) = (earlier.get(start..start + BLOCK), self.lock().file(name))
@@ -117,7 +117,7 @@ impl SimDisk {
     }
 
     /// The bytes of a file, also those that cannot be read.
-    pub(crate) fn content(&self, name: &FileName) -> Vec<u8> {
+    pub fn content(&self, name: &FileName) -> Vec<u8> {
         self.lock().file(name).map(|file| file.bytes.clone()).unwrap_or_default()
     }
 
@@ -128,7 +128,7 @@ impl SimDisk {
     }
 
     /// The files with their lengths. Unlike a member's listing, this one cannot fail.
-    pub(crate) fn files(&self) -> Vec<(FileName, usize)> {
+    pub fn files(&self) -> Vec<(FileName, usize)> {
         let state = self.lock();
         state.names.iter().map(|(name, id)| (name.clone(), state.files[id].bytes.len())).collect()
     }
@@ -160,7 +160,7 @@ impl SimDisk {
     }
 
     /// How often a file with log entries has been damaged.
-    pub(crate) fn log_damages(&self) -> usize {
+    pub fn log_damages(&self) -> usize {
         self.lock().damaged.iter().filter(|name| name.name().ends_with(".seg")).count()
     }
 
@@ -182,7 +182,7 @@ impl SimDisk {
     }
 
     /// Whether a file with log entries has a damaged sector now.
-    pub(crate) fn has_damaged_log(&self) -> bool {
+    pub fn has_damaged_log(&self) -> bool {
         let state = self.lock();
         let mut segments = state.names.iter().filter(|(name, _)| name.name().ends_with(".seg"));
         segments.any(|(_, id)| !state.files[id].marks.is_empty())
@@ -201,12 +201,12 @@ impl SimDisk {
     }
 
     /// Whether a file exists, and has no damage.
-    pub(crate) fn is_whole(&self, name: &FileName) -> bool {
+    pub fn is_whole(&self, name: &FileName) -> bool {
         self.lock().file(name).is_ok_and(|file| file.marks.is_empty())
     }
 
     /// A file that has invented bytes, if `data` has the same bytes at the same offset.
-    pub(crate) fn source_of_damage(&self, offset: u64, data: &[u8]) -> Option<FileName> {
+    pub fn source_of_damage(&self, offset: u64, data: &[u8]) -> Option<FileName> {
         let state = self.lock();
         let has_it = |file: &File| {
             let invented = file.marks.iter().filter(|(_, mark)| **mark == Mark::Invented);

@@ -32,8 +32,8 @@
 //! Worked example: two sectors are written without a sync. After a crash, each of them is old or
 //! new, at random.
 
-pub(crate) mod damage;
-pub(crate) mod failure;
+pub mod damage;
+pub mod failure;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -309,7 +309,7 @@ impl SimDisk {
     }
 
     /// The capacity in bytes.
-    pub(crate) fn capacity(&self) -> u64 {
+    pub fn capacity(&self) -> u64 {
         self.lock().capacity
     }
 

@@ -1,0 +1,110 @@
+//! The simulated machine on which the shipped start of a member runs.
+//!
+//! The madsim world and the test kit share it. Each implements [`SimHost`] with its own scheduler
+//! and network. The machine has no threads, no real files and no HTTP/1.
+//!
+//! Worked example: [`run`] finds an empty disk, so the start asks the member's peers for its
+//! identity. Then the member serves until its process is killed.
+
+mod machine;
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::store::Fault;
+use holdfast_host::start::control::{Control, Failure};
+use holdfast_host::start::run_on;
+use holdfast_host::start::serving::FurtherEdges;
+use holdfast_member::config::MemberConfig;
+use holdfast_member::member::{Disks, Member};
+use holdfast_member::reception::Spread;
+use holdfast_net::runtime::Runtime;
+use holdfast_settings::config::{Command, Config};
+use holdfast_sim_common::disk::SimDisk;
+use holdfast_storage::disk::{DiskOp, Token};
+
+pub const CLIENT_PORT: u16 = 2379;
+pub const PEER_PORT: u16 = 2380;
+
+/// One host of a simulation.
+#[expect(async_fn_in_trait, reason = "a simulation has one thread")]
+pub trait SimHost: Copy + Send + 'static {
+    type Runtime: Runtime;
+    type Edges: FurtherEdges + Spread<<Self::Runtime as Runtime>::Stream> + 'static;
+
+    /// The network, tasks and clock for a new event loop.
+    fn runtime(self) -> Self::Runtime;
+
+    /// Ends all tasks of an event loop.
+    fn end_tasks(self, runtime: &Self::Runtime);
+
+    /// Waits in true time, whatever the clock of the host shows.
+    async fn sleep(self, duration: Duration);
+
+    fn disk(self) -> Arc<SimDisk>;
+
+    /// Puts in an empty disk without a mark.
+    fn give_up_files(self);
+
+    /// The reason with which a member has marked the data directory as unusable.
+    fn mark(self) -> Option<Fault>;
+
+    fn set_mark(self, why: &Fault);
+
+    /// Starts the member. The host must replace the random numbers of `config` by its own.
+    ///
+    /// # Errors
+    /// Those of [`Member::start`].
+    async fn start_member(
+        self,
+        runtime: Self::Runtime,
+        disks: Disks,
+        config: MemberConfig,
+    ) -> Result<(Member<Self::Runtime>, Rc<Self::Edges>), Fault>;
+
+    /// Called when the member has ended by itself, or has stopped in order.
+    fn member_ended(self) {}
+
+    /// Begins a disk operation. The future waits for its end.
+    fn begin(self, token: Token, op: DiskOp) -> impl Future<Output = ()> + 'static {
+        self.sleep(self.disk().begin(token, op))
+    }
+}
+
+/// Runs the process of a member, until an order or a fault ends it.
+///
+/// # Errors
+/// The member cannot start, or a fault has halted it.
+pub async fn run(
+    host: impl SimHost,
+    config: &Config,
+    control: &Arc<Control>,
+) -> Result<(), Failure> {
+    run_on(machine::SimMachine(host), config, control).await
+}
+
+pub fn address(host: usize) -> IpAddr {
+    IpAddr::from([10, 0, 0, 1 + host as u8])
+}
+
+/// The configuration of a member, read from a command line as the server reads it.
+///
+/// # Panics
+/// The flags are invalid.
+pub fn config(name: &str, peer_url: &str, client_url: &str, mut flags: Vec<String>) -> Config {
+    flags.extend([
+        format!("--name={name}"),
+        format!("--listen-peer-urls={peer_url}"),
+        format!("--initial-advertise-peer-urls={peer_url}"),
+        format!("--listen-client-urls={client_url}"),
+        format!("--advertise-client-urls={client_url}"),
+        // The default depends on the real machine.
+        "--experimental-memory-bytes=536870912".to_owned(),
+    ]);
+    match Config::parse(&flags, &[]) {
+        Ok(Command::Run(config)) => *config,
+        other => panic!("{flags:?} do not start a member: {other:?}"),
+    }
+}
