@@ -13,7 +13,7 @@ use holdfast_client::method;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::LeaseId;
 use holdfast_net::proto::etcdserverpb as pb;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -66,18 +66,25 @@ impl Client {
         }
         let left = lease.ttl.saturating_sub(asked.elapsed());
         let mut keeper = Keeper::new(&self.transport, lease.id.0, Some(left));
-        let (keeping, kept) = watch::channel(());
+        let ((kept, keeping), (_wanted, dropped)) = (mpsc::channel(1), oneshot::channel());
         let client = self.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
-                () = keeping.closed() => {}
+                biased;
+                _ = dropped => {}
                 () = async { while let Renewal::Done(_) = keeper.next().await {} } => {}
             }
             drop(keeping);
             // If this fails, the lease expires.
             drop(client.revoke(lease.id).await);
         });
-        Ok(Session { client: self.clone(), lease: lease.id, kept, task: task.abort_handle() })
+        Ok(Session {
+            client: self.clone(),
+            lease: lease.id,
+            kept,
+            _wanted,
+            task: task.abort_handle(),
+        })
     }
 }
 
@@ -98,9 +105,11 @@ pub struct Lease {
 pub struct Session {
     pub(super) client: Client,
     lease: LeaseId,
-    /// Carries no values. The task drops its end when the lease is lost, and revokes the lease when
-    /// this end is dropped.
-    kept: watch::Receiver<()>,
+    /// The task drops the other end when the lease is lost. tokio's `watch` would wake several waiters
+    /// in a random order, which a simulation cannot repeat.
+    kept: mpsc::Sender<()>,
+    /// The task revokes the lease when this end is dropped.
+    _wanted: oneshot::Sender<()>,
     task: AbortHandle,
 }
 
@@ -113,7 +122,7 @@ impl Session {
     /// Waits until the lease has ended, or may have ended because no member has confirmed a renewal
     /// in time. The session does not renew the lease after that.
     pub async fn lost(&self) {
-        drop(self.kept.clone().changed().await);
+        self.kept.closed().await;
     }
 
     /// Revokes the lease, and waits until its keys are deleted. A lease that has ended before is no

@@ -102,6 +102,7 @@ impl Lock {
             }
         };
         tokio::select! {
+            biased;
             () = self.session.lost() => {}
             () = deleted => {}
         }
