@@ -48,6 +48,8 @@ mod outbox;
 mod piece;
 mod police;
 mod slab;
+#[doc(hidden)]
+pub mod tap;
 
 #[doc(hidden)]
 pub use connection::FirstRequest;

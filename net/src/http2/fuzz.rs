@@ -18,6 +18,7 @@ use super::frame::{self, END_HEADERS, END_STREAM, HEAD, Head, Kind};
 use super::gzip;
 use super::piece::PREFIX;
 use super::slab::STREAM_BYTES;
+use super::tap::{Side, Tap};
 use super::{Connection, Http2Options, Names, PageId, PageMode, PagePart, Rate, Reason, Taken};
 use crate::call::{Code, FromClient, GrpcStatus, Reply, StreamId};
 use crate::payload::PayloadBuilder;
@@ -52,6 +53,8 @@ impl Names for Counter {
 }
 
 struct Run {
+    /// Reads along in both directions.
+    tap: Tap,
     connection: Connection,
     names: Counter,
     now: Instant,
@@ -80,6 +83,7 @@ impl Run {
             ..Http2Options::default()
         };
         Run {
+            tap: Tap::default(),
             connection: Connection::new(options, Instant(0)),
             names: Counter::default(),
             now: Instant(0),
@@ -178,7 +182,13 @@ impl Run {
         self.receive(&bytes);
     }
 
+    fn read_along(&mut self, from: Side, bytes: &[u8]) {
+        self.tap.push(from, bytes);
+        while self.tap.next(from).is_some() {}
+    }
+
     fn receive(&mut self, bytes: &[u8]) {
+        self.read_along(Side::Client, bytes);
         // A frame of the program may be a window update, too.
         if bytes.len() == 13 && bytes[3] == 8 && bytes[8] == 0 && self.read_max > 1 {
             self.data_left = i64::MAX / 2;
@@ -260,6 +270,7 @@ impl Run {
     }
 
     fn check_output(&mut self, mut output: &[u8]) {
+        self.read_along(Side::Member, output);
         while let Some(head) = output.first_chunk::<HEAD>().map(Head::read) {
             assert!(output.len() >= HEAD + head.length, "the output is whole frames");
             if head.kind == Kind::Data {

@@ -1,0 +1,266 @@
+//! Follows the calls on a connection between a client and a member, without taking part in it.
+//!
+//! Laws:
+//!  1. The bytes of the returned frames are the pushed bytes, in their order.
+//!  2. No input causes a panic. Bytes that are not understood, such as TLS, belong to no call.
+//!  3. The memory holds one frame, one header block, and the start of one message of each call.
+//!
+//! Worked example: a client sends HEADERS with the path of Put on stream 5. The member's DATA on
+//! stream 5 is then known to be the answer of a put.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+
+use super::frame::{END_HEADERS, END_STREAM, HEAD, Head, Kind, PRIORITY, put_window, unpadded};
+use super::hpack::Decoder;
+use super::piece::PREFIX;
+use crate::call::Method;
+use crate::gateway::Route;
+use crate::sniff::PREFACE;
+
+/// The most bytes that are kept of a message or of a header block.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// Further calls of a connection are not followed.
+const CALLS_MAX: usize = 1 << 16;
+
+/// The sender of bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Client,
+    Member,
+}
+
+/// A frame of HTTP/2, or some bytes of another protocol.
+#[derive(Debug)]
+pub struct Frame {
+    pub bytes: Bytes,
+    /// `None` if the frame neither carries data of a call nor ends one.
+    pub part: Option<CallPart>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct CallPart {
+    pub stream: u32,
+    pub method: Method,
+    pub content: Content,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Content {
+    /// The gRPC messages that the frame completes. Long ones are cut short.
+    Data(Vec<Vec<u8>>),
+    /// The member ends the call. The error is percent-encoded, and empty after a success.
+    End {
+        error: Vec<u8>,
+    },
+    Reset,
+}
+
+#[derive(Default)]
+pub struct Tap {
+    directions: [Direction; 2],
+    calls: BTreeMap<u32, (Method, [Messages; 2])>,
+    /// The method of the last request, on a connection to the JSON gateway over HTTP/1.
+    gateway_method: Option<Method>,
+    /// The bytes of withheld frames that the member has not got back yet.
+    withheld_bytes: usize,
+}
+
+#[derive(Default)]
+struct Direction {
+    unread: BytesMut,
+    is_http2: Option<bool>,
+    decoder: Decoder,
+    header_block: Vec<u8>,
+    block_ends_stream: bool,
+}
+
+/// Cuts the data of one direction of a call into messages.
+#[derive(Default)]
+struct Messages {
+    kept: Vec<u8>,
+    seen_bytes: usize,
+}
+
+impl Tap {
+    pub fn push(&mut self, from: Side, bytes: &[u8]) {
+        self.directions[from as usize].unread.extend_from_slice(bytes);
+    }
+
+    /// Notes that the client will never get this DATA frame of the member.
+    pub fn withhold(&mut self, frame: &Frame) {
+        if self.directions[Side::Member as usize].is_http2 == Some(true) {
+            self.withheld_bytes += frame.bytes.len() - HEAD;
+        }
+    }
+
+    /// Adds a frame for the member that returns the withheld bytes to the window of the connection.
+    /// No frame may interrupt a header block.
+    pub fn refund(&mut self, out: &mut Vec<u8>) {
+        if self.withheld_bytes > 0 && self.directions[Side::Client as usize].header_block.is_empty()
+        {
+            put_window(out, 0, std::mem::take(&mut self.withheld_bytes) as u32);
+        }
+    }
+
+    /// The next frame that has arrived completely.
+    pub fn next(&mut self, from: Side) -> Option<Frame> {
+        let Direction { unread, is_http2, .. } = &mut self.directions[from as usize];
+        let first = *unread.first()?;
+        if is_http2.is_none() && from == Side::Client {
+            if unread.starts_with(PREFACE) {
+                *is_http2 = Some(true);
+                return Some(Frame { bytes: unread.split_to(PREFACE.len()).freeze(), part: None });
+            } else if PREFACE.starts_with(unread) {
+                return None;
+            }
+        }
+        // A member begins HTTP/2 with the length of its short SETTINGS frame.
+        if !*is_http2.get_or_insert(from == Side::Member && first == 0) {
+            let bytes = unread.split().freeze();
+            return Some(Frame { part: self.gateway_part(from, &bytes), bytes });
+        }
+        let head = Head::read(unread.first_chunk()?);
+        let length = Some(HEAD + head.length).filter(|length| *length <= unread.len())?;
+        let bytes = unread.split_to(length).freeze();
+        Some(Frame { part: self.part(from, head, &bytes[HEAD..]), bytes })
+    }
+
+    /// Relies on a client that writes each request line at once, after the previous answer.
+    fn gateway_part(&mut self, from: Side, bytes: &[u8]) -> Option<CallPart> {
+        let mut words = bytes.split(|byte| b" ?".contains(byte));
+        if from == Side::Client && matches!(words.next(), Some(b"POST" | b"GET")) {
+            let path = words.next().and_then(|path| str::from_utf8(path).ok());
+            let path = path.map(|path| path.replacen("/v3beta/", "/v3/", 1));
+            self.gateway_method = path.as_deref().and_then(Route::find).map(|route| route.method);
+        }
+        Some(CallPart {
+            stream: 0,
+            method: self.gateway_method?,
+            content: Content::Data(Vec::new()),
+        })
+    }
+
+    fn part(&mut self, from: Side, head: Head, payload: &[u8]) -> Option<CallPart> {
+        let stream = head.stream;
+        let content = match head.kind {
+            Kind::Data => {
+                let (method, messages) = self.calls.get_mut(&stream)?;
+                let content = Content::Data(messages[from as usize].cut(unpadded(&head, payload)?));
+                return Some(CallPart { stream, method: *method, content });
+            }
+            Kind::Headers | Kind::Continuation => self.headers(from, head, payload)?,
+            Kind::RstStream => Content::Reset,
+            _ => return None,
+        };
+        Some(CallPart { stream, method: self.calls.remove(&stream)?.0, content })
+    }
+
+    /// Notes a new call, or returns the end of one.
+    fn headers(&mut self, from: Side, head: Head, mut payload: &[u8]) -> Option<Content> {
+        let direction = &mut self.directions[from as usize];
+        if head.kind == Kind::Headers {
+            payload = unpadded(&head, payload)?.get(if head.has(PRIORITY) { 5 } else { 0 }..)?;
+            direction.block_ends_stream = head.has(END_STREAM);
+        }
+        keep(&mut direction.header_block, payload);
+        let block = head.has(END_HEADERS).then(|| std::mem::take(&mut direction.header_block))?;
+        let (mut method, mut error) = (None, Vec::new());
+        let decoded = direction.decoder.decode(&block, KEPT_BYTES_MAX, |field| match field.name {
+            b":path" => method = str::from_utf8(field.value).ok().and_then(Method::from_path),
+            b"grpc-message" => error = field.value.to_vec(),
+            _ => {}
+        });
+        decoded.ok()?;
+        if let Some(method) = method.filter(|_| self.calls.len() < CALLS_MAX) {
+            self.calls.insert(head.stream, (method, Default::default()));
+        }
+        (from == Side::Member && direction.block_ends_stream).then_some(Content::End { error })
+    }
+}
+
+impl Messages {
+    fn cut(&mut self, mut data: &[u8]) -> Vec<Vec<u8>> {
+        let mut complete = Vec::new();
+        while !data.is_empty() {
+            let (taken, rest) = data.split_at(self.missing_bytes().min(data.len()));
+            keep(&mut self.kept, taken);
+            (self.seen_bytes, data) = (self.seen_bytes + taken.len(), rest);
+            if self.missing_bytes() == 0 {
+                complete.push(std::mem::take(self).kept.split_off(PREFIX));
+            }
+        }
+        complete
+    }
+
+    /// The bytes until the end of the prefix, and from then on until the end of the message.
+    fn missing_bytes(&self) -> usize {
+        let length = self.kept.first_chunk::<PREFIX>().map(|[_, length @ ..]| *length);
+        PREFIX + length.map_or(0, u32::from_be_bytes) as usize - self.seen_bytes
+    }
+}
+
+fn keep(kept: &mut Vec<u8>, more: &[u8]) {
+    kept.extend_from_slice(&more[..more.len().min(KEPT_BYTES_MAX - kept.len())]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http2::frame::put_head;
+
+    fn frame(kind: Kind, flags: u8, payload: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_head(&mut bytes, kind, flags, (5, payload.len()));
+        [&bytes, payload].concat()
+    }
+
+    /// Pushes the bytes in reads of this size.
+    fn parts(tap: &mut Tap, from: Side, bytes: &[u8], size: usize) -> Vec<(Method, Content)> {
+        let (mut passed, mut parts) = (Vec::new(), Vec::new());
+        for read in bytes.chunks(size) {
+            tap.push(from, read);
+            while let Some(frame) = tap.next(from) {
+                passed.extend(frame.bytes);
+                parts.extend(frame.part.map(|part| (part.method, part.content)));
+            }
+        }
+        assert_eq!(passed, bytes);
+        parts
+    }
+
+    #[test]
+    fn a_call_is_followed_however_it_is_cut() {
+        let request = [
+            PREFACE.to_vec(),
+            frame(Kind::Headers, 0, b"\x04\x14/etcdserverpb"),
+            frame(Kind::Continuation, END_HEADERS, b".KV/Put"),
+            frame(Kind::Data, 0, b"\0\0\0"),
+            frame(Kind::Data, END_STREAM, b"\0\x02ab\0\0\0\0\0"),
+        ];
+        let end = frame(Kind::Headers, END_HEADERS | END_STREAM, b"\0\x0cgrpc-message\x02no");
+        for size in [1, 7, 1000] {
+            let mut tap = Tap::default();
+            let data =
+                [vec![], vec![b"ab".to_vec(), vec![]]].map(|it| (Method::Put, Content::Data(it)));
+            assert_eq!(parts(&mut tap, Side::Client, &request.concat(), size), data);
+            let ended = (Method::Put, Content::End { error: b"no".to_vec() });
+            assert_eq!(parts(&mut tap, Side::Member, &end, size), [ended]);
+            assert!(tap.calls.is_empty());
+        }
+    }
+
+    #[test]
+    fn an_answer_over_http_1_belongs_to_the_last_request() {
+        let mut tap = Tap::default();
+        for (line, method) in
+            [("POST /v3beta/kv/txn?a HTTP/1.1", Some(Method::Txn)), ("GET /health ", None)]
+        {
+            parts(&mut tap, Side::Client, line.as_bytes(), 100);
+            let answer = parts(&mut tap, Side::Member, b"HTTP/1.1 200 OK", 100);
+            assert_eq!(answer.first().map(|(method, _)| *method), method);
+        }
+    }
+}
