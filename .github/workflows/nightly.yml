@@ -99,6 +99,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
+      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: server/tests/outside/check
 
   chart:

@@ -19,9 +19,12 @@ use std::time::Duration;
 use holdfast_client::client::Client as Transport;
 use holdfast_client::local::LocalMember;
 use holdfast_client::options::Caller;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
 use holdfast_net::proto::etcdserverpb as pb;
 use tokio::time::Instant;
+
+use crate::error::Error;
 
 /// Longer than a member tries a request with the default election timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,7 +49,8 @@ pub struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
+    #[doc(hidden)]
+    pub fn new(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
         Client { transport: Transport::local(members), timeout: TIMEOUT }
     }
 
@@ -62,6 +66,15 @@ impl Client {
     pub fn with_user(&self, name: &str, password: &str) -> Client {
         let transport = self.transport.with_caller(Caller::User(name.into(), password.into()));
         Client { transport, ..*self }
+    }
+
+    /// Compacts at the newest revision, unless that has been done.
+    #[doc(hidden)]
+    pub async fn compact_all(&self) -> Result<(), Error> {
+        match self.compact(self.range("\0").await?.revision).await {
+            Err(Error::Rejected(Rejection::Compacted)) => Ok(()),
+            ended => ended,
+        }
     }
 
     /// The transport for a call that begins now.

@@ -1,8 +1,10 @@
 //! The binary `holdfast`: the server, etcd's two command-line tools as `holdfast ctl` and `holdfast
-//! util`, and its proxies.
+//! util`, its proxies, and a cluster for tests.
 //!
 //! The server is a [`Member`] of the library. This file adds what belongs to a whole process: the
 //! allocator, the log, signals, limits, the service manager and the exit code.
+
+mod test_cluster;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -40,6 +42,7 @@ fn main() -> ExitCode {
         Program::Ctl(args) => std::process::exit(ctl::main(args, std::env::vars_os().collect())),
         Program::Util(args) => std::process::exit(etcdutl::main(&args)),
         Program::Proxy(proxy, args) => run_proxy(proxy, &args),
+        Program::TestCluster(args) => test_cluster::main(args),
     }
 }
 

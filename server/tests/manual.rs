@@ -58,7 +58,7 @@ fn http() {
 
 #[test]
 fn monitoring() {
-    run("monitoring", steps("docs/MONITORING.md"));
+    run("monitoring", steps("docs/monitoring/README.md"));
 }
 
 #[test]

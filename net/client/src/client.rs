@@ -534,9 +534,8 @@ async fn open(target: &Destination, options: &Options) -> io::Result<Link> {
     match target {
         Destination::Network(route) => open_route(route, options).await,
         Destination::Local(member) => {
-            let endpoint = Endpoint::from_static("http://localhost");
             let stream = member.connect().ok_or(ErrorKind::ConnectionRefused)?;
-            Link::open(stream, &endpoint, options.receive_max).await
+            Link::open(stream, &member.endpoint(), options.receive_max).await
         }
     }
 }

@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use tokio::io::DuplexStream;
+use tonic::transport::Endpoint;
 
 use crate::options::{Caller, Options, RECEIVE_MAX};
 use crate::secure::{ClientTls, Secure};
@@ -25,6 +26,11 @@ pub trait LocalMember: Debug + Send + Sync {
 
     /// Whether the member will never serve again.
     fn is_gone(&self) -> bool;
+
+    /// The settings of HTTP/2 for a connection.
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::from_static("http://localhost")
+    }
 }
 
 /// The settings of a client of local members. It needs no pings and no TLS, and the members check

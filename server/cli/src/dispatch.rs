@@ -25,6 +25,8 @@ pub enum Program {
     Util(Vec<OsString>),
     /// A proxy, such as `gateway`.
     Proxy(Proxy, Vec<OsString>),
+    /// A temporary cluster for tests.
+    TestCluster(Vec<OsString>),
 }
 
 /// Selects the program by the name of the file that was called, and by the arguments.
@@ -45,6 +47,7 @@ pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
     let first = args.first().and_then(|word| word.to_str());
     match first.and_then(Proxy::of) {
         Some(proxy) => Program::Proxy(proxy, args[1..].to_vec()),
+        None if first == Some("test-cluster") => Program::TestCluster(args[1..].to_vec()),
         None => Program::Server,
     }
 }
@@ -58,7 +61,7 @@ pub fn advice(args: &[OsString]) -> Option<String> {
         _ => ("", args.first()?),
     };
     let word = word.to_string_lossy();
-    let commands = ["ctl", "util", "gateway", "grpc-proxy", "help", "--version"];
+    let commands = ["ctl", "util", "gateway", "grpc-proxy", "test-cluster", "help", "--version"];
     let meant = match nearest(word.trim_start_matches("etcd"), commands.into_iter()) {
         _ if word.starts_with('-') => return None,
         Some(command) => command.to_owned(),

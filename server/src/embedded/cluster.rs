@@ -6,14 +6,17 @@
 //! Worked example: a test kills member 0. The cluster's client calls member 1 from then on. After
 //! `restart(0)`, member 0 catches up from its old data.
 
-use std::net::Ipv4Addr;
+mod faults;
+mod relay_thread;
+
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use holdfast_client::local::LocalMember;
 use tempfile::TempDir;
 use tokio::io::DuplexStream;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::config::{Config, temporary_folder};
@@ -21,6 +24,7 @@ use super::ports::Reservation;
 use super::{Member, Shared};
 use crate::client::Client;
 use crate::error::{ConfigError, Error};
+use relay_thread::{RelayHandle, RelayThread};
 
 /// The longest wait for a leader, or for members to become ready.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -31,11 +35,17 @@ const CHECK_EVERY: Duration = Duration::from_millis(2);
 /// A cluster for tests. Its members run in this process, in temporary folders, on free ports of
 /// 127.0.0.1. They have the indexes 0, 1, 2 and so on, and a method panics at any other index.
 ///
+/// [`Cluster::client`] and [`Cluster::client_urls`] lead through a relay, in which methods such as
+/// [`Cluster::lose_answer`] disturb the connections. [`Member::client`] and
+/// [`Member::client_address`] bypass it, and so does an address of [`Config::advertise_clients`]. The
+/// relay takes two more open files for each connection over the network.
+///
 /// Dropping the cluster stops its members and removes their data.
 #[derive(Debug)]
 #[must_use = "dropping the cluster stops its members"]
 pub struct Cluster {
     seats: Vec<Seat>,
+    relay: RelayThread,
     /// The last field, because the members must stop before their data is removed.
     folder: TempDir,
 }
@@ -48,12 +58,15 @@ struct Seat {
     client_urls: Vec<String>,
     /// The member's latest run, for the cluster's clients.
     latest: Arc<Mutex<Arc<Shared>>>,
-    _ports: [Reservation; 2],
+    relay_address: SocketAddr,
+    /// The task that accepts clients at that address. It ends with the member.
+    listener: Option<JoinHandle<()>>,
+    _ports: [Reservation; 3],
 }
 
-/// The way of a client to the latest run of a member.
+/// The way of a client to the latest run of a member, through the relay or past it.
 #[derive(Debug)]
-struct LatestRun(Weak<Mutex<Arc<Shared>>>);
+struct LatestRun(Weak<Mutex<Arc<Shared>>>, Option<RelayHandle>);
 
 impl Cluster {
     /// Starts three members with [`Config::temporary`], and waits until all are ready.
@@ -81,15 +94,19 @@ impl Cluster {
         for index in 0..size {
             let (clients, peers) = (reserve()?, reserve()?);
             template = template.initial_member(name(index), peers.address);
-            all_ports.push([clients, peers]);
+            all_ports.push([clients, peers, reserve()?]);
         }
-        let mut cluster = Cluster { seats: Vec::new(), folder };
+        let mut cluster = Cluster { seats: Vec::new(), relay: RelayThread::start()?, folder };
         for (index, ports) in all_ports.into_iter().enumerate() {
             let data_dir = cluster.folder.path().join(name(index));
             let config = template.clone().name(name(index)).data_dir(data_dir);
             let config = config.listen_clients(ports[0].address).listen_peers(ports[1].address);
+            let relay_address = ports[2].address;
+            let config = config.advertise_clients_by_default(relay_address);
             let member = Member::spawn(config.clone())?;
             cluster.seats.push(Seat {
+                relay_address,
+                listener: Some(cluster.relay.handle.listen(relay_address, &member)?),
                 config,
                 client_urls: member.client_urls().to_vec(),
                 latest: Arc::new(Mutex::new(member.shared.clone())),
@@ -104,7 +121,12 @@ impl Cluster {
     /// A new client that calls one member, and the next one when that member stops. It also finds
     /// members that were restarted.
     pub fn client(&self) -> Client {
-        let latest = self.seats.iter().map(|seat| LatestRun(Arc::downgrade(&seat.latest)));
+        self.client_through(Some(&self.relay.handle))
+    }
+
+    fn client_through(&self, relay: Option<&RelayHandle>) -> Client {
+        let latest =
+            self.seats.iter().map(|seat| LatestRun(Arc::downgrade(&seat.latest), relay.cloned()));
         Client::new(latest.map(|run| Arc::new(run) as Arc<dyn LocalMember>))
     }
 
@@ -149,7 +171,7 @@ impl Cluster {
     /// # Errors
     /// The member has failed before.
     pub async fn stop(&mut self, index: usize) -> Result<(), Error> {
-        let Some(member) = self.seats[index].member.take() else { return Ok(()) };
+        let Some(member) = self.seats[index].take_member().await else { return Ok(()) };
         member.stop().await
     }
 
@@ -158,7 +180,7 @@ impl Cluster {
     /// # Errors
     /// The member has failed before.
     pub async fn kill(&mut self, index: usize) -> Result<(), Error> {
-        let Some(member) = self.seats[index].member.take() else { return Ok(()) };
+        let Some(member) = self.seats[index].take_member().await else { return Ok(()) };
         member.kill().await
     }
 
@@ -169,11 +191,17 @@ impl Cluster {
     /// As for [`Cluster::start`].
     pub async fn restart(&mut self, index: usize) -> Result<(), Error> {
         self.stop(index).await?;
+        self.spawn(index)?;
+        if self.is_majority(self.running()) { self.ready().await } else { Ok(()) }
+    }
+
+    fn spawn(&mut self, index: usize) -> Result<(), Error> {
         let seat = &mut self.seats[index];
         let member = Member::spawn(seat.config.clone())?;
+        seat.listener = Some(self.relay.handle.listen(seat.relay_address, &member)?);
         *seat.latest.lock().unwrap_or_else(PoisonError::into_inner) = member.shared.clone();
         seat.member = Some(member);
-        if self.is_majority(self.running()) { self.ready().await } else { Ok(()) }
+        Ok(())
     }
 
     /// Waits for all members at once, because one that fails can keep the others from a quorum.
@@ -219,6 +247,19 @@ impl Cluster {
     }
 }
 
+impl Seat {
+    /// Refuses new connections from now on, and returns the member if it runs.
+    async fn take_member(&mut self) -> Option<Member> {
+        let member = self.member.take();
+        if let Some(listener) = &mut self.listener {
+            listener.abort();
+            drop(listener.await);
+        }
+        self.listener = None;
+        member
+    }
+}
+
 impl LatestRun {
     fn get(&self) -> Option<Arc<Shared>> {
         let latest = self.0.upgrade()?;
@@ -228,7 +269,11 @@ impl LatestRun {
 
 impl LocalMember for LatestRun {
     fn connect(&self) -> Option<DuplexStream> {
-        self.get()?.connect()
+        let stream = self.get()?.connect()?;
+        Some(match &self.1 {
+            Some(relay) => relay.connect(stream),
+            None => stream,
+        })
     }
 
     fn is_serving(&self) -> bool {

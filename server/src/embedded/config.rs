@@ -169,6 +169,11 @@ impl Config {
         Config { advertise_clients: Some(address.into()), ..self }
     }
 
+    pub(super) fn advertise_clients_by_default(mut self, address: SocketAddr) -> Config {
+        self.advertise_clients.get_or_insert(address.into());
+        self
+    }
+
     /// Accepts the other members at this address. Port 0 means a free port. The cluster remembers
     /// the port of the first start, so a member with peers needs a fixed one.
     pub fn listen_peers(self, address: impl Into<SocketAddr>) -> Config {

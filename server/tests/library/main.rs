@@ -4,6 +4,7 @@
 mod calls;
 mod cluster;
 mod descriptors;
+mod faults;
 mod locks;
 mod member;
 mod process;

@@ -3,3 +3,4 @@
 mod commands;
 mod grpc_proxy;
 pub mod proxies;
+mod test_cluster;

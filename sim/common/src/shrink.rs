@@ -1,7 +1,7 @@
-//! Finds the faults that a failure needs, by leaving out faults while the same law is still broken.
+//! Finds the faults that a failure needs, by leaving out faults while the run fails in the same way.
 //!
 //! Each fault has its own random generator, so leaving one out does not change the others. The
-//! cluster may still behave differently. If the law is then not broken any more, the fault is
+//! cluster may still behave differently. If the run then passes, the fault is
 //! needed. The search first leaves out halves, then quarters, and so on down to single faults.
 
 use std::collections::BTreeSet;

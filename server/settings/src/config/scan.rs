@@ -89,7 +89,7 @@ fn help(topic: Option<&String>) -> Result<Scanned, ConfigError> {
     match topic.filter(|topic| !topic.starts_with('-') && *topic != "help") {
         None => Ok(Scanned::Help),
         Some(topic) => Err(ConfigError::unfit(format!(
-            "unknown help topic {:?}: the topics are ctl, util, gateway and grpc-proxy",
+            "unknown help topic {:?}: the topics are ctl, util, gateway, grpc-proxy and test-cluster",
             secrets::argument(topic)
         ))),
     }
@@ -205,7 +205,7 @@ fn stray_argument(stray: &str, before: &[String]) -> ConfigError {
             ))
         }
         _ if before.is_empty() => ConfigError::unfit(format!(
-            "{stray:?} is not a valid flag: the first word may be ctl, util, gateway or grpc-proxy, and --help lists the flags"
+            "{stray:?} is not a valid flag: the first word may be ctl, util, gateway, grpc-proxy or test-cluster, and --help lists the flags"
         )),
         _ => ConfigError::unfit(format!("{stray:?} is not a valid flag")),
     }

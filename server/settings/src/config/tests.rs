@@ -564,7 +564,7 @@ const BAD_VALUES: &[(Args, &str)] = &[
     ),
     (
         &["start"],
-        "\"start\" is not a valid flag: the first word may be ctl, util, gateway or grpc-proxy, and --help lists the flags",
+        "\"start\" is not a valid flag: the first word may be ctl, util, gateway, grpc-proxy or test-cluster, and --help lists the flags",
     ),
     (&["--name=x", "--", "--name=y"], "\"--name=y\" is not a valid flag"),
     (&["--name=x", "-"], "\"-\" is not a valid flag"),

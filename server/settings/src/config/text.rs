@@ -72,6 +72,9 @@ const HEAD: &str = "Usage:
   holdfast grpc-proxy start [flags]
     Serve a cluster's API to many clients over few connections.
 
+  holdfast test-cluster [--faults] [--seed N] [-- COMMAND]
+    Run a command against three temporary members.
+
   holdfast --version
     Show the version.
 

@@ -1,0 +1,106 @@
+//! The faults that a test can order from a cluster.
+//!
+//! Worked example: `tokio::join!(cluster.cut_off(ttl * 2), lock.lost())` shows that the holder of a
+//! lock notices its loss.
+
+use std::time::Duration;
+
+use holdfast_faults::relay::Relay;
+use holdfast_host::start::control::Stop;
+use tokio::time::sleep;
+
+use super::Cluster;
+use crate::error::Error;
+
+/// Faults. Each future ends with its fault, so run the code under test beside it. The relay cannot
+/// read TLS: `lose_answer` and `compact_during_reconnect` leave such connections alone.
+///
+/// Dropping a future ends a fault of connections at once. Killed members then stay down until
+/// [`Cluster::restart`].
+impl Cluster {
+    /// Loses the answer to the next put, delete, transaction, grant or revocation of a lease, or
+    /// change of a lock or an election. The cluster carries out the call. Then its connection breaks.
+    pub fn lose_answer(&self) {
+        self.relay().lose_answer();
+    }
+
+    /// Lets no byte pass between clients and members for this time. Then the connections break.
+    pub async fn cut_off(&self, lasts: Duration) {
+        self.relay().cut_off(u64::MAX, lasts).await;
+    }
+
+    /// Delays all bytes between clients and members until this time has passed. The members see a
+    /// paused client, and the client gets answers that are out of date. Its own code goes on.
+    pub async fn pause(&self, lasts: Duration) {
+        self.relay().pause(lasts).await;
+    }
+
+    /// Withholds the events of all watches for this time, compacts at the newest revision, and breaks
+    /// the connections of the watches.
+    ///
+    /// # Errors
+    /// The compaction has failed: no majority runs, or authentication is on.
+    pub async fn compact_during_reconnect(&self, lasts: Duration) -> Result<(), Error> {
+        let compact = async {
+            sleep(lasts).await;
+            self.client_through(None).compact_all().await
+        };
+        self.relay().starve_watches(compact).await
+    }
+
+    /// Kills the leader, and restarts it after this time.
+    ///
+    /// # Errors
+    /// Those of [`Cluster::leader`] and [`Cluster::restart`].
+    pub async fn kill_leader(&mut self, lasts: Duration) -> Result<(), Error> {
+        let leader = self.leader().await?;
+        self.kill(leader).await?;
+        sleep(lasts).await;
+        self.spawn(leader)?;
+        self.ready_unless_removed().await
+    }
+
+    /// Kills all running members at once, and restarts them after this time.
+    ///
+    /// # Errors
+    /// Those of [`Cluster::restart`].
+    pub async fn restart_all(&mut self, lasts: Duration) -> Result<(), Error> {
+        self.forget_removed();
+        let running =
+            Vec::from_iter((0..self.size()).filter(|index| self.member(*index).is_some()));
+        let mut members = Vec::new();
+        for seat in &mut self.seats {
+            members.extend(seat.take_member().await);
+        }
+        members.iter().for_each(|member| member.shared.control.stop(Stop::Abrupt));
+        for member in members {
+            member.kill().await?;
+        }
+        sleep(lasts).await;
+        running.into_iter().try_for_each(|index| self.spawn(index))?;
+        self.ready_unless_removed().await
+    }
+
+    /// The code under test may remove a member at any time.
+    async fn ready_unless_removed(&mut self) -> Result<(), Error> {
+        while self.is_majority(self.running()) {
+            match self.ready().await {
+                Err(Error::Removed(_)) => self.forget_removed(),
+                ended => return ended,
+            }
+        }
+        Ok(())
+    }
+
+    fn forget_removed(&mut self) {
+        for seat in &mut self.seats {
+            seat.member
+                .take_if(|it| matches!(it.shared.outcome.get(), Some(Err(Error::Removed(_)))));
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn relay(&self) -> &Relay {
+        &self.relay.handle.relay
+    }
+}

@@ -1,0 +1,180 @@
+//! `holdfast test-cluster`: runs a command against a temporary cluster, with or without faults.
+//!
+//! Laws:
+//!  1. The standard input and output belong to the command.
+//!  2. The cluster serves until the command has ended, also after a signal. So the command can clean up.
+//!  3. A run whose cluster has failed does not end with success.
+//!
+//! Worked example: `holdfast test-cluster --faults -- go test ./...` ends with the code 1 of `go`. Its
+//! last line names the seed.
+
+mod child;
+mod faults;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::future::pending;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{ErrorKind, Write};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitCode, ExitStatus};
+use std::time::Duration;
+
+use clap::Parser;
+use holdfast_host::start::{self, supervisor};
+use holdfast_server::{Cluster, Config, Error};
+use signal_hook::consts::SIGINT;
+
+use child::{Child, Signals};
+use faults::Player;
+
+/// The variables with the endpoints. `etcdctl` and `holdfast ctl` read the second one.
+const VARIABLES: [&str; 2] = ["ETCD_ENDPOINTS", "ETCDCTL_ENDPOINTS"];
+
+// The exit codes of `env` and `timeout`.
+const OWN_FAILURE: u8 = 125;
+const NOT_EXECUTABLE: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// Runs a command against three members on free ports, and then removes their data.
+///
+/// The command finds the members' URLs, separated by commas, in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS.
+/// The exit code is that of the command, or 125 if the cluster has failed.
+#[derive(Parser)]
+#[command(name = "holdfast test-cluster", no_binary_name = true)]
+struct Arguments {
+    /// Lose answers, kill the leader, cut clients off, pause the command, compact, and restart all
+    /// members
+    #[arg(long)]
+    faults: bool,
+    /// The seed that chooses the faults [default: a random one]
+    #[arg(long, value_name = "N", requires = "faults")]
+    seed: Option<u64>,
+    /// The command and its arguments. Without one, the cluster runs until ctrl-c
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+pub fn main(mut args: Vec<OsString>) -> ExitCode {
+    if args == ["help"] {
+        args = vec!["--help".into()];
+    }
+    let arguments = Arguments::parse_from(args);
+    // It raises the limit of open files. The relay needs two more for each connection.
+    start::connections_max();
+    let ended =
+        supervisor::event_loop().map_err(Error::from).and_then(|it| it.block_on(run(&arguments)));
+    match ended {
+        Ok(status) => {
+            let code = status.code().or(status.signal().map(|signal| 128 + signal));
+            // A shell ends its loop after ctrl-c only if the process has died by that signal.
+            status.signal().filter(|signal| *signal == SIGINT).map(super::die_by);
+            ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(OWN_FAILURE))
+        }
+        Err(error) => {
+            say(format_args!("the cluster has failed: {error}"));
+            ExitCode::from(OWN_FAILURE)
+        }
+    }
+}
+
+async fn run(arguments: &Arguments) -> Result<ExitStatus, Error> {
+    let mut signals = Signals::listen()?;
+    // With etcd's timing, a busy machine causes no elections, and short leases last as in production.
+    let config = Config::temporary().heartbeat_interval(Duration::from_millis(100));
+    let mut cluster = tokio::select! {
+        biased;
+        signal = signals.next() => return Ok(ExitStatus::from_raw(signal.as_raw())),
+        started = Cluster::start_with(3, config.election_timeout(Duration::from_secs(1))) => started?,
+    };
+    let child = match start_command(&arguments.command, &cluster.client_urls().join(",")) {
+        Ok(child) => child,
+        Err(code) => return Ok(ExitStatus::from_raw(i32::from(code) << 8)),
+    };
+    let seed = arguments.seed.unwrap_or_else(|| RandomState::new().hash_one(()) % 1_000_000);
+    let mut player = arguments.faults.then(|| Player::new(seed, child.as_ref()));
+    let faults = async {
+        let Some(player) = &mut player else { return pending().await };
+        player.play(&mut cluster).await
+    };
+    let command = async {
+        let Some(child) = &child else { return pending().await };
+        child.ended().await
+    };
+    let mut outcome = Ok(());
+    tokio::select! {
+        biased;
+        _ = command => {}
+        signal = signals.next() => if let Some(child) = &child {
+            say("after this signal, the cluster serves without faults until the command ends");
+            child.pass_on(signal);
+        },
+        error = faults => outcome = Err(error),
+    }
+    let mut status = ExitStatus::default();
+    if let Some(child) = &child {
+        status = serve_until_end(&mut cluster, child, &mut signals).await?;
+        if !cluster.relay().was_used() {
+            say(format_args!("the command has not connected: let it read {}", VARIABLES[0]));
+        }
+    }
+    player.inspect(Player::summarise);
+    for index in 0..cluster.size() {
+        // The command may remove a member on purpose.
+        let killed = cluster.kill(index).await;
+        outcome = outcome.and(if let Err(Error::Removed(_)) = killed { Ok(()) } else { killed });
+    }
+    outcome.map(|()| status)
+}
+
+/// Starts the command, or tells the user the endpoints if there is none. The error is an exit code.
+fn start_command(command: &[OsString], endpoints: &str) -> Result<Option<Child>, u8> {
+    let Some((program, args)) = command.split_first() else {
+        for variable in VARIABLES {
+            // A closed output is no error: its reader has read enough.
+            let _ = writeln!(std::io::stdout(), "export {variable}={endpoints}");
+        }
+        say("three members serve; ctrl-c stops them and removes their data");
+        return Ok(None);
+    };
+    say(format_args!("three members serve at {endpoints}"));
+    let mut command = std::process::Command::new(program);
+    let started = command.args(args).envs(VARIABLES.map(|name| (name, endpoints))).spawn();
+    started.map(|child| Some(Child::new(child))).map_err(|error| {
+        say(format_args!("cannot run {program:?}: {error}"));
+        if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
+    })
+}
+
+/// Ends what an interrupted fault has left, and waits for the command.
+async fn serve_until_end(
+    cluster: &mut Cluster,
+    child: &Child,
+    signals: &mut Signals,
+) -> Result<ExitStatus, Error> {
+    let heal = async {
+        cluster.relay().keep_answers();
+        for index in 0..cluster.size() {
+            if cluster.member(index).is_none()
+                && let Err(error) = cluster.restart(index).await
+            {
+                say(format_args!("member {index} does not start again: {error}"));
+            }
+        }
+    };
+    let pass_on = async {
+        loop {
+            child.pass_on(signals.next().await);
+        }
+    };
+    tokio::select! {
+        biased;
+        status = child.ended() => Ok(status?),
+        (_, never) = async { tokio::join!(heal, pass_on) } => never,
+    }
+}
+
+fn say(text: impl Display) {
+    // One write keeps the line whole between those of the command. A failure cannot be reported.
+    let _ = std::io::stderr().write_all(format!("test-cluster: {text}\n").as_bytes());
+}

@@ -1,0 +1,131 @@
+//! The command of `holdfast test-cluster`: its end, its signals and its pauses.
+//!
+//! The command stays in the process group of its caller, so that it can use the terminal. A pause
+//! therefore finds the command's descendants in `/proc`.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::future::poll_fn;
+use std::process::ExitStatus;
+use std::task::Poll;
+use std::time::Duration;
+
+use holdfast_core::store::Fault;
+use rustix::process::{Pid, Signal, getpgrp, kill_process};
+use tokio::signal::unix::{self, SignalKind};
+
+const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// Deeper processes go on during a pause.
+const GENERATIONS_MAX: usize = 32;
+
+pub(super) struct Child(RefCell<std::process::Child>);
+
+/// Stopped processes, parents first. They continue when this value is dropped.
+pub(super) struct Paused(Vec<Pid>);
+
+/// The signals that end a run.
+pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+
+impl Child {
+    pub fn new(process: std::process::Child) -> Child {
+        Child(RefCell::new(process))
+    }
+
+    pub async fn ended(&self) -> Result<ExitStatus, Fault> {
+        let failed = |error| Fault::new("waiting for the command", "the process", error);
+        loop {
+            if let Some(status) = self.0.borrow_mut().try_wait().map_err(failed)? {
+                return Ok(status);
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// `None` after the end, when another process may have the number.
+    fn pid(&self) -> Option<Pid> {
+        let process = &mut *self.0.borrow_mut();
+        matches!(process.try_wait(), Ok(None)).then(|| Pid::from_child(process))
+    }
+
+    /// Sends the signal to the command, unless the terminal has done so. Many programs give up their
+    /// cleaning at a second ctrl-c.
+    pub fn pass_on(&self, signal: Signal) {
+        let foreground =
+            File::open("/dev/tty").ok().and_then(|it| rustix::termios::tcgetpgrp(it).ok());
+        if ![Signal::INT, Signal::QUIT].contains(&signal) || foreground != Some(getpgrp()) {
+            send(self.pid(), signal);
+        }
+    }
+
+    /// Parents stop first and continue last. So none sees a stopped child, or frees a child's number.
+    pub fn pause(&self) -> Paused {
+        let (mut paused, mut generation) = (Paused(Vec::new()), Vec::from_iter(self.pid()));
+        for _ in 0..GENERATIONS_MAX {
+            generation.retain(|pid| kill_process(*pid, Signal::STOP).is_ok());
+            if generation.is_empty() {
+                break;
+            }
+            paused.0.extend(&generation);
+            generation = running_children(&generation);
+        }
+        paused
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        send(self.0.drain(..).rev(), Signal::CONT);
+    }
+}
+
+fn send(processes: impl IntoIterator<Item = Pid>, signal: Signal) {
+    // A process may have ended meanwhile.
+    processes.into_iter().for_each(|pid| _ = kill_process(pid, signal));
+}
+
+/// Leaves out processes that somebody else has stopped, because the pause must not continue them.
+fn running_children(parents: &[Pid]) -> Vec<Pid> {
+    let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
+    let child = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        let (own, parent) = (pid(&name)?, pid(&status_field(&name, "PPid:")?)?);
+        (parents.contains(&parent) && !status_field(&name, "State:")?.starts_with('T'))
+            .then_some(own)
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
+}
+
+fn status_field(process: &str, name: &str) -> Option<String> {
+    let status = fs::read(format!("/proc/{process}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+}
+
+impl Signals {
+    const ALL: [Signal; 4] = [Signal::INT, Signal::QUIT, Signal::TERM, Signal::HUP];
+
+    pub fn listen() -> Result<Signals, Fault> {
+        let ignored =
+            status_field("self", "SigIgn:").and_then(|it| u64::from_str_radix(&it, 16).ok());
+        // The lowest bit stands for SIGHUP.
+        let is_under_nohup = ignored.is_some_and(|bits| bits & 1 == 1);
+        let wanted =
+            Signals::ALL.into_iter().filter(|signal| *signal != Signal::HUP || !is_under_nohup);
+        let streams = wanted.map(|it| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?)));
+        let streams: std::io::Result<_> = streams.collect();
+        streams
+            .map(Signals)
+            .map_err(|error| Fault::new("listening for signals", "the process", error))
+    }
+
+    pub async fn next(&mut self) -> Signal {
+        poll_fn(|context| {
+            let mut streams = self.0.iter_mut();
+            let arrived = streams
+                .find_map(|(it, stream)| stream.poll_recv(context).is_ready().then_some(*it));
+            arrived.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}

@@ -1,0 +1,104 @@
+//! Plays the faults of a seed on a real cluster, one after the other, and prints each.
+
+use std::time::{Duration, Instant};
+
+use holdfast_faults::schedule::{Kind, Planned, schedule};
+use holdfast_server::{Cluster, Error};
+use tokio::time::sleep;
+
+use super::child::Child;
+use super::say;
+
+/// The longest lease that a fault outlasts. It is the default of a session in etcd's Go client.
+const TTL_MAX: Duration = Duration::from_secs(60);
+
+pub(super) struct Player<'a> {
+    seed: u64,
+    child: Option<&'a Child>,
+    began: Instant,
+    played: usize,
+}
+
+impl<'a> Player<'a> {
+    pub fn new(seed: u64, child: Option<&'a Child>) -> Player<'a> {
+        say(format_args!("the faults of seed {seed} begin after the first connection"));
+        Player { seed, child, began: Instant::now(), played: 0 }
+    }
+
+    /// Returns only if the cluster fails.
+    pub async fn play(&mut self, cluster: &mut Cluster) -> Error {
+        // The command may compile first, which takes another time in each run.
+        while !cluster.relay().was_used() {
+            sleep(Duration::from_millis(10)).await;
+        }
+        self.began = Instant::now();
+        let (mut faults, mut lasts) = (schedule(self.seed), Duration::ZERO);
+        loop {
+            let mut fault = faults.next().expect("a schedule has no end");
+            // The command can work for at least half of the time.
+            sleep(lasts.max(Duration::from_millis(fault.rng.between(500, 4_000)))).await;
+            lasts = fault.lasts(cluster.relay().longest_ttl(TTL_MAX));
+            self.played += 1;
+            if let Err(error) = self.inject(cluster, fault, lasts).await {
+                say(format_args!("the faults end here: {error}"));
+                return error;
+            }
+        }
+    }
+
+    async fn inject(
+        &self,
+        cluster: &mut Cluster,
+        mut fault: Planned,
+        lasts: Duration,
+    ) -> Result<(), Error> {
+        let (at, name) = (self.began.elapsed().as_secs_f64(), fault.kind.name());
+        let tell = |what: &str| say(format_args!("{at:6.1} s  {name}: {what}"));
+        let time = format!("{:.1} s", lasts.as_secs_f64());
+        match fault.kind {
+            Kind::LoseAnswer => {
+                tell("the next write is committed, and its connection breaks");
+                cluster.lose_answer();
+            }
+            Kind::KillLeader => {
+                tell(&format!("the leader is down for {time}"));
+                cluster.kill_leader(lasts).await?;
+            }
+            // Two holders of a lock meet only if one of them still reaches the cluster.
+            Kind::CutOff if fault.rng.chance(50) => {
+                tell(&format!(
+                    "about half of the connections are silent for {time}, and then break"
+                ));
+                cluster.relay().cut_off(fault.rng.next(), lasts).await;
+            }
+            Kind::CutOff => {
+                tell(&format!("all connections are silent for {time}, and then break"));
+                cluster.cut_off(lasts).await;
+            }
+            Kind::Pause => {
+                let who = if self.child.is_some() { "the command" } else { "each connection" };
+                tell(&format!("{who} stands still for {time}"));
+                let _paused = self.child.map(Child::pause);
+                cluster.pause(lasts).await;
+            }
+            Kind::CompactDuringReconnect => {
+                tell(&format!("watches get nothing for {time}, and break after a compaction"));
+                if let Err(error) = cluster.compact_during_reconnect(lasts).await {
+                    tell(&format!("skipped the compaction: {error}"));
+                }
+            }
+            Kind::RestartAll => {
+                tell(&format!("all members are down for {time}"));
+                cluster.restart_all(lasts).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn summarise(&self) {
+        match self.played {
+            0 => say("skipped all faults: the run has ended before the first one"),
+            count => say(format_args!("faults played: {count}; --seed {} repeats them", self.seed)),
+        }
+    }
+}

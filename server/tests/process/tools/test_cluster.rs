@@ -1,0 +1,103 @@
+//! Tests of `holdfast test-cluster`.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use holdfast_faults::schedule::{Kind, schedule};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::rig::binary;
+
+struct Run {
+    child: Child,
+    temporary: TempDir,
+}
+
+impl Run {
+    /// A script finds the program in `$holdfast`.
+    fn start(args: &[&str]) -> Run {
+        let temporary = TempDir::new().expect("a temporary folder");
+        let mut command = Command::new(binary());
+        command.arg("test-cluster").args(args).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.env("TMPDIR", temporary.path()).env("holdfast", binary());
+        Run { child: command.spawn().expect("the binary runs"), temporary }
+    }
+
+    fn with_first_fault(kind: Kind, script: &str) -> Run {
+        let seed = (0..100).find(|seed| schedule(*seed).next().is_some_and(|it| it.kind == kind));
+        let seed = seed.expect("some seed begins with it").to_string();
+        Run::start(&["--faults", "--seed", &seed, "--", "sh", "-c", script])
+    }
+
+    fn first_line(&mut self) -> String {
+        let mut lines = BufReader::new(self.child.stdout.as_mut().expect("it is piped")).lines();
+        lines.next().expect("a line").expect("it is text")
+    }
+
+    fn terminate(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it runs");
+    }
+
+    /// The exit code, the output and the errors. No data may be left.
+    fn end(self) -> (Option<i32>, String, String) {
+        let Output { status, stdout, stderr } = self.child.wait_with_output().expect("it ends");
+        assert_eq!(self.temporary.path().read_dir().expect("it is there").count(), 0);
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        (status.code(), text(&stdout), text(&stderr))
+    }
+}
+
+#[test]
+fn the_command_has_the_endpoints_the_output_and_the_exit_code() {
+    let script = r#""$holdfast" ctl member list | grep -c "${ETCD_ENDPOINTS##*,}"; exit 7"#;
+    let (code, output, errors) = Run::start(&["--", "sh", "-c", script]).end();
+    assert_eq!((code, &*output), (Some(7), "1\n"), "{errors}");
+}
+
+#[test]
+fn mistakes_are_named() {
+    let mistakes: [(&[&str], i32, &str); 3] = [
+        (&["--", "no-such-program"], 127, "cannot run \"no-such-program\""),
+        (&["--seed", "1"], 2, "--faults"),
+        (&["--faults", "--", "true"], 0, "the command has not connected"),
+    ];
+    for (run, wanted, text) in mistakes.map(|(args, code, text)| (Run::start(args), code, text)) {
+        let (code, _, errors) = run.end();
+        assert!(code == Some(wanted) && errors.contains(text), "{code:?} {errors}");
+    }
+}
+
+#[test]
+fn without_a_command_the_cluster_serves_until_a_signal() {
+    let mut run = Run::start(&[]);
+    let line = run.first_line();
+    let (_, endpoints) = line.split_once('=').expect("a variable");
+    let put =
+        Command::new(binary()).args(["ctl", "--endpoints", endpoints, "put", "a", "1"]).output();
+    run.terminate();
+    assert_eq!((run.end().0, &*put.expect("it runs").stdout), (Some(0), &b"OK\n"[..]));
+}
+
+#[test]
+fn a_fault_is_printed_and_reaches_the_command() {
+    let script = r#"while "$holdfast" ctl put a 1; do sleep 0.1; done; exit 3"#;
+    let (code, _, errors) = Run::with_first_fault(Kind::LoseAnswer, script).end();
+    assert!(code == Some(3) && errors.contains(" s  lose_answer: "), "{errors}");
+}
+
+#[test]
+fn a_signal_ends_a_pause_and_the_command_can_clean_up() {
+    let script = r#"trap 'kill $!; "$holdfast" ctl put a 1; exit 4' TERM
+        sleep 100 & echo $!; "$holdfast" ctl lease grant 60 >&2; wait"#;
+    let mut run = Run::with_first_fault(Kind::Pause, script);
+    let grandchild = format!("/proc/{}/status", run.first_line());
+    while !std::fs::read_to_string(&grandchild).expect("it is paused in time").contains("(stopped)")
+    {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    run.terminate();
+    let (code, output, errors) = run.end();
+    assert_eq!((code, &*output), (Some(4), "OK\n"), "{errors}");
+}

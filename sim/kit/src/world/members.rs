@@ -1,0 +1,169 @@
+//! Starts and kills the members. They have the default flags of the program, and small log files.
+
+mod machine;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::status::{Role, Status};
+use holdfast_core::node;
+use holdfast_core::store::Fault;
+use holdfast_core::support::rng::Rng;
+use holdfast_host::start::control::{Control, Failure};
+use holdfast_sim_common::disk::{Latency, SimDisk};
+use holdfast_sim_host::{CLIENT_PORT, PEER_PORT, address};
+use tokio::task::{AbortHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+
+use super::world;
+
+pub(crate) const MEMBERS: usize = 3;
+
+const DISK_BYTES: u64 = 8 << 30;
+
+/// The longest wait for a leader or for a start. The test may keep other members down meanwhile.
+const PATIENCE: Duration = Duration::from_secs(30);
+const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// The machine of the member with this index.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Host(pub usize);
+
+pub(super) struct HostState {
+    rng: Rng,
+    disk: Arc<SimDisk>,
+    mark: Option<Fault>,
+    /// Counts the times that the machine has got its power.
+    boot_id: u128,
+    /// The number of faults that keep the member down.
+    holds: usize,
+    process: Option<(AbortHandle, Arc<Control>)>,
+    tasks: Vec<AbortHandle>,
+    status: Option<Status>,
+}
+
+impl HostState {
+    pub fn new(mut rng: Rng) -> HostState {
+        let (disk, tasks) = (empty_disk(&mut rng), Vec::new());
+        HostState {
+            rng,
+            disk,
+            mark: None,
+            boot_id: 1,
+            holds: 0,
+            process: None,
+            tasks,
+            status: None,
+        }
+    }
+}
+
+fn empty_disk(rng: &mut Rng) -> Arc<SimDisk> {
+    Arc::new(SimDisk::new(Rng::new(rng.next()), Latency::default(), DISK_BYTES))
+}
+
+pub(super) fn hosts() -> impl Iterator<Item = Host> {
+    (0..MEMBERS).map(Host)
+}
+
+/// Starts the cluster, and waits until it serves.
+pub(crate) async fn start() {
+    hosts().for_each(Host::start);
+    assert!(ready().await, "the simulated cluster does not start: this is a bug of Holdfast");
+}
+
+/// Waits until each running member serves and knows a leader.
+pub(super) async fn ready() -> bool {
+    let is_ready = |state: &mut HostState| {
+        let has_leader = state.status.is_some_and(|status| status.leader.is_some());
+        state.process.as_ref().is_none_or(|(_, control)| control.is_serving() && has_leader)
+    };
+    eventually(|| hosts().all(|host| host.with(is_ready)).then_some(())).await.is_some()
+}
+
+/// Waits for a leader, and returns the one with the highest term.
+pub(super) async fn leader() -> Option<Host> {
+    eventually(|| {
+        let statuses = hosts().filter_map(|host| Some((host.with(|state| state.status)?, host)));
+        let leaders = statuses.filter(|(status, _)| status.role == Role::Leader);
+        leaders.max_by_key(|(status, _)| status.term).map(|(_, host)| host)
+    })
+    .await
+}
+
+async fn eventually<T>(find: impl Fn() -> Option<T>) -> Option<T> {
+    let search = async {
+        loop {
+            match find() {
+                Some(found) => return found,
+                None => sleep(CHECK_EVERY).await,
+            }
+        }
+    };
+    timeout(PATIENCE, search).await.ok()
+}
+
+/// Kills the members, and starts them again after this time.
+pub(super) async fn take_down(victims: &[Host], lasts: Duration, cuts_power: bool) {
+    for host in victims {
+        host.end_process();
+        host.with(|state| {
+            state.holds += 1;
+            state.boot_id += u128::from(cuts_power);
+            if cuts_power { state.disk.crash() } else { state.disk.kill() }
+        });
+        if cuts_power {
+            world().network.cut_power(address(host.0), lasts);
+        }
+    }
+    // The killed tasks are dropped meanwhile.
+    sleep(lasts.max(Duration::from_millis(1))).await;
+    for host in victims {
+        host.with(|state| state.holds -= 1);
+        if host.with(|state| state.holds == 0) {
+            host.start();
+        }
+    }
+    ready().await;
+}
+
+impl Host {
+    fn with<T>(self, work: impl FnOnce(&mut HostState) -> T) -> T {
+        work(&mut world().hosts[self.0].borrow_mut())
+    }
+
+    fn start(self) {
+        let control = Arc::new(Control::default());
+        let process = spawn_local(self.run_process(control.clone())).abort_handle();
+        self.with(|state| state.process = Some((process, control)));
+    }
+
+    async fn run_process(self, control: Arc<Control>) {
+        let url = |host: Host, port| format!("http://{}:{port}", address(host.0));
+        let peers =
+            Vec::from_iter(hosts().map(|host| format!("m{}={}", host.0, url(host, PEER_PORT))));
+        let (name, flags) =
+            (format!("m{}", self.0), vec![format!("--initial-cluster={}", peers.join(","))]);
+        let config =
+            holdfast_sim_host::config(&name, &url(self, PEER_PORT), &url(self, CLIENT_PORT), flags);
+        let ended = holdfast_sim_host::run(self, &config, &control).await;
+        if let Err(Failure::InUse(fault) | Failure::Refused(fault) | Failure::Halted(fault)) = ended
+        {
+            assert!(node::is_removal(&fault), "the member {name} has failed: {fault}");
+        }
+        self.end_process();
+    }
+
+    fn end_process(self) {
+        self.abort_tasks();
+        self.with(|state| {
+            state.status = None;
+            state.process.take().inspect(|(process, _)| process.abort());
+        });
+        world().record().role(self.0, None);
+    }
+
+    fn abort_tasks(self) {
+        self.with(|state| std::mem::take(&mut state.tasks)).iter().for_each(AbortHandle::abort);
+    }
+}

@@ -1,0 +1,124 @@
+//! What the kit says about a test that fails, hangs or does not repeat.
+
+use std::process::Command;
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_testkit::{Cluster, simulate};
+use tokio::time::sleep;
+
+#[test]
+#[should_panic = "The fewest faults that cause it"]
+fn a_late_put_fails() {
+    simulate(0..200, |cluster| async move {
+        let client = cluster.client();
+        sleep(Duration::from_secs(30)).await;
+        client.put("<key>", "1").await.unwrap();
+    });
+}
+
+/// The output of the test above, with these variables.
+fn output(variables: &str) -> String {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command
+        .args(["--exact", "reports::a_late_put_fails", "--nocapture"])
+        .env("RUST_BACKTRACE", "0");
+    command.envs(variables.split(' ').filter_map(|word| word.split_once('=')));
+    String::from_utf8(command.output().unwrap().stderr).unwrap()
+}
+
+#[test]
+fn a_failure_is_shrunk_and_its_command_repeats_it() {
+    let first = output("HOLDFAST_TEST_SEEDS=100..200");
+    let after =
+        |start: &str| first.lines().find_map(|line| line.strip_prefix(start)).expect(&first);
+    assert_eq!(first.matches(" s  ").count(), 1, "one fault is enough: {first}");
+    let (page, _) = after("See the run: ").split_once(" (all").unwrap();
+    assert!(std::fs::read_to_string(page).unwrap().contains("Put &lt;key&gt;=1"));
+
+    let command = after("Repeat it: ");
+    assert!(command.ends_with("--exact reports::a_late_put_fails"), "{command}");
+    assert!(output(command).ends_with(&first[first.find("\nseed ").unwrap()..]));
+    assert!(!output(&format!("{command} HOLDFAST_TEST_FAULTS=none")).contains("fails after"));
+    assert!(output("HOLDFAST_TEST_SEEDS=1-5").contains("write it like 17 or 0..5000"));
+}
+
+#[test]
+#[should_panic = "It fails without any fault"]
+fn the_panic_of_a_forgotten_task_counts() {
+    simulate([0], |_| async {
+        tokio::spawn(async { panic!("nobody waits for this task") });
+        sleep(Duration::from_secs(1)).await;
+    });
+}
+
+#[test]
+fn a_panic_after_the_end_does_not_count() {
+    simulate([0], |_| async {
+        let (_sender, receiver) = tokio::sync::oneshot::channel::<()>();
+        tokio::spawn(async { receiver.await.unwrap() });
+        sleep(Duration::from_secs(1)).await;
+    });
+}
+
+#[test]
+fn the_waiters_of_one_session_wake_in_the_same_order() {
+    simulate([0], |cluster| async move {
+        cluster.stop_faults().await;
+        let process = cluster.process();
+        let session = Rc::new(process.client().session(Duration::from_secs(2)).await.unwrap());
+        for (number, session) in std::iter::repeat_n(session, 20).enumerate() {
+            process.spawn(async move {
+                session.lost().await;
+                cluster.note(number);
+            });
+        }
+        process.cut_off(Duration::from_secs(3)).await;
+    });
+}
+
+#[test]
+#[should_panic = "has not ended after 20s"]
+fn a_hang_is_a_failure() {
+    simulate([0], |cluster| {
+        cluster.set_time_limit(Duration::from_secs(20));
+        std::future::pending()
+    });
+}
+
+#[test]
+#[should_panic = "range of seeds is empty"]
+fn no_seed_is_no_success() {
+    simulate([], |_| async {});
+}
+
+async fn toss_coins(cluster: Cluster) {
+    for _ in 0..64 {
+        tokio::select! {
+            () = async {} => cluster.note("heads"),
+            () = async {} => cluster.note("tails"),
+        }
+    }
+}
+
+#[test]
+#[should_panic = "select! without `biased;`"]
+fn code_that_does_not_repeat_is_noticed() {
+    simulate([0], toss_coins);
+}
+
+#[test]
+#[should_panic = "seed 1 fails"]
+fn such_code_can_be_allowed_and_still_fails() {
+    simulate(0..2, |cluster| async move {
+        cluster.allow_nondeterminism();
+        toss_coins(cluster).await;
+        assert_eq!(cluster.seed(), 0);
+    });
+}
+
+#[test]
+fn readme_shows_a_test_that_runs() {
+    let (_, code) = include_str!("examples/leader.rs").split_once("\nasync fn").unwrap();
+    assert!(include_str!("../../../../README.md").contains(code));
+}
