@@ -68,10 +68,10 @@ pub struct Limits {
     pub catchup_bytes: Option<u64>,
     /// Most bytes on the disk that a leader's log keeps for a follower that gets a snapshot.
     pub snapshot_log_bytes: u64,
-    /// Time between the beginnings of two passes of the scrubber over all files (`--experimental-scrub-interval`).
+    /// Time between the beginnings of two passes of the scrubber over all files (`--scrub-interval`).
     /// `None` if there are no passes.
     pub scrub_interval: Option<Duration>,
-    /// Most bytes that the scrubber reads in a second (`--experimental-scrub-bytes-per-second`).
+    /// Most bytes that the scrubber reads in a second (`--scrub-bytes-per-second`).
     pub scrub_bytes_per_second: u64,
     /// Bytes of log entries kept in memory for other members. Older entries are read from the disk.
     pub log_cache_bytes: usize,
@@ -98,7 +98,7 @@ pub struct Limits {
     /// Bytes that may be stored before puts are refused (`--quota-backend-bytes`); `None` without a
     /// limit.
     pub quota_bytes: Option<u64>,
-    /// A NOSPACE alarm stays until an operator clears it (`--experimental-sticky-nospace-alarm`).
+    /// A NOSPACE alarm stays until an operator clears it (`--sticky-nospace-alarm`).
     pub sticky_no_space: bool,
     /// Number of entries whose digests a member remembers, to compare them with other members'.
     pub audit_trail: usize,
@@ -107,7 +107,7 @@ pub struct Limits {
     /// The same in bytes. Both together are about a millisecond. More would delay heartbeats.
     pub edge_slice_bytes: usize,
     /// Bytes that all answers of a member may hold in memory, from reading their values to writing
-    /// them to the socket (`--experimental-answer-memory-bytes`). A single larger answer is served
+    /// them to the socket (`--answer-memory-bytes`). A single larger answer is served
     /// while no other is in progress.
     pub answer_bytes_max: usize,
     /// Bytes of lists that each edge keeps for clients that ask for the same list again.
@@ -119,7 +119,7 @@ pub struct Limits {
     pub strict_reconfig_check: bool,
     /// Learners at the same time (`--max-learners`).
     pub learners_max: u64,
-    /// Whether a member that has lost its data returns by itself (`--experimental-auto-replace`).
+    /// Whether a member that has lost its data returns by itself (`--auto-replace`).
     pub auto_replace: bool,
     /// The difference between the ids of such a member and of its successor. All members must use
     /// the same one. Only the simulator changes it, because it numbers its members.
@@ -249,7 +249,7 @@ impl Limits {
             ("remembered digests", self.audit_trail),
             ("keys read in a turn", self.edge_slice_keys),
             ("bytes read in a turn", self.edge_slice_bytes),
-            ("--experimental-answer-memory-bytes", self.answer_bytes_max),
+            ("--answer-memory-bytes", self.answer_bytes_max),
             ("bytes in a piece of a list", self.list_piece_bytes),
         ];
         match positive.iter().find(|(_, value)| *value == 0) {
@@ -261,7 +261,7 @@ impl Limits {
                 Err("bytes between checkpoints must be at least 1".into())
             }
             None if self.scrub_bytes_per_second == 0 => {
-                Err("--experimental-scrub-bytes-per-second must be at least 1".into())
+                Err("--scrub-bytes-per-second must be at least 1".into())
             }
             None if self.unsaved_bytes_max == 0 => Err("unsaved bytes must be at least 1".into()),
             None if self.checkpoint_entries == 0 => {

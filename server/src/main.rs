@@ -49,10 +49,9 @@ fn main() -> ExitCode {
 fn serve(args: &[OsString]) -> ExitCode {
     match config::from_process() {
         Ok(Command::Run(config)) => run(*config),
-        Ok(Command::Help(text) | Command::Version(text)) => {
-            // A closed output is no error: its reader has read enough.
-            let _ = std::io::stdout().write_all(text.as_bytes());
-            ExitCode::SUCCESS
+        Ok(Command::Help(text)) => print(&text),
+        Ok(Command::Version(text)) => {
+            print(&option_env!("HOLDFAST_GIT_SHA").map_or(text, config::version_of_commit))
         }
         // A mistyped command starts no member, so no collector of logs reads the answer.
         Err(error) if let Some(advice) = advice(args) => {
@@ -64,6 +63,12 @@ fn serve(args: &[OsString]) -> ExitCode {
             ExitCode::from(error.exit_code)
         }
     }
+}
+
+fn print(text: &str) -> ExitCode {
+    // A closed output is no error: its reader has read enough.
+    let _ = std::io::stdout().write_all(text.as_bytes());
+    ExitCode::SUCCESS
 }
 
 fn run(config: Config) -> ExitCode {
@@ -102,11 +107,7 @@ async fn operate(member: Member, config: &Config) -> Result<Ended, Error> {
 /// Runs a proxy. It logs as etcd's proxies do: JSON lines on the standard error.
 fn run_proxy(proxy: Proxy, args: &[OsString]) -> ExitCode {
     match command::parse(proxy, args) {
-        Ok(Parsed::Help(text)) => {
-            // A closed output is no error: its reader has read enough.
-            let _ = std::io::stdout().write_all(text.as_bytes());
-            ExitCode::SUCCESS
-        }
+        Ok(Parsed::Help(text)) => print(&text),
         Ok(Parsed::Run(order)) => match open_log(&order.log()) {
             Ok(log) => end(proxy::run(&order), &log),
             Err(code) => code,

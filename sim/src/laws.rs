@@ -27,7 +27,7 @@
 //! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. | `world/two_histories.rs` |
 //! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
 //! | R23 | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
-//! | R24 | With `--experimental-auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
+//! | R24 | With `--auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
 //! | O0 | No member is fenced unless an operator has made a mistake. | `world/committed_log.rs` |
 //! | O1 | No entry is committed with the help of a member whose history contradicts the leader's. | `world/clumsy/clients.rs` |
 //! | O2 | Once all members have met, no linearizable read lacks a write that their cluster has acknowledged since. | `world/clumsy/clients.rs` |

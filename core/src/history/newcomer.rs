@@ -1,4 +1,4 @@
-//! Decides what a process without data does, if it runs with `--experimental-auto-replace`. The
+//! Decides what a process without data does, if it runs with `--auto-replace`. The
 //! server and the simulator both ask this code.
 //!
 //! The process asks all peers that it knows, again and again. Meanwhile it listens at its peer URLs,

@@ -16,7 +16,7 @@
 //!     at its deadline.
 //!  2. A member clears the alarm that it has raised itself, when an eighth of the quota is free
 //!     again and its disk is not full. It never clears one that an operator has raised, and none
-//!     with `--experimental-sticky-nospace-alarm`. The leader clears those of members that are
+//!     with `--sticky-nospace-alarm`. The leader clears those of members that are
 //!     gone.
 //!  3. While the disk has no room, a failed checkpoint is tried again, even if one that does less
 //!     has succeeded. Room that an operator frees may suffice for a checkpoint, but not for the

@@ -230,6 +230,7 @@ impl<'a> Testbed<'a> {
         let flags = [
             // A member that was away for a few seconds needs a snapshot.
             ("--snapshot-catchup-entries", Some("100".to_owned())),
+            // Earlier releases know only these names.
             ("--experimental-edge-threads", Some(plan.edge_threads.to_string())),
             ("--experimental-disk-driver", plan.has_disk_filter().then(|| "pool".to_owned())),
             ("--experimental-auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),

@@ -151,7 +151,7 @@ impl EdgeThreads {
                 Err(error) => warn!(
                     %error,
                     "cannot start another thread for clients: raise this process's limits of \
-                     threads and open files, or lower --experimental-edge-threads"
+                     threads and open files, or lower --edge-threads"
                 ),
             }
         }

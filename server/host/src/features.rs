@@ -12,12 +12,7 @@ pub fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
     // The level `debug` switches profiles on, too, but is useful without them.
     let profiles = config.http.profiles && owns_process && config.log.level != Level::Debug;
     let needs = [
-        (
-            "--experimental-archive-url",
-            config.archive.is_some(),
-            "archive",
-            cfg!(feature = "archive"),
-        ),
+        ("--archive-url", config.archive.is_some(), "archive", cfg!(feature = "archive")),
         ("--discovery-srv", asks_dns, "dns", cfg!(feature = "dns")),
         ("--enable-pprof", profiles, "profiler", cfg!(feature = "profiler")),
     ];
@@ -73,7 +68,7 @@ mod tests {
     #[test]
     fn only_a_setting_without_its_feature_is_refused() {
         for (flag, feature, is_accepted) in [
-            ("--experimental-archive-url=archive", "archive", cfg!(feature = "archive")),
+            ("--archive-url=archive", "archive", cfg!(feature = "archive")),
             ("--discovery-srv=a.test", "dns", cfg!(feature = "dns")),
             ("--enable-pprof", "profiler", cfg!(feature = "profiler")),
             ("--log-level=debug", "profiler", true),

@@ -60,7 +60,7 @@ pub use sections::http::HttpFlags;
 pub use sections::tls::TlsFlags;
 pub use sections::tracing::TracingFlags;
 use sections::{archive, auth, checks, cluster, discovery, http, logs, places, tls, tracing};
-pub use text::{GIT_SHA, version};
+pub use text::{GIT_SHA, version, version_of_commit};
 pub use url::{MemberUrl, are_same_places};
 
 /// Access to the machine, which tests replace.
@@ -192,13 +192,13 @@ pub struct Config {
     pub reuse_port: bool,
     /// `--memory-mlock`
     pub lock_memory: bool,
-    /// `--experimental-disk-driver`.
+    /// `--disk-driver`.
     pub disk_driver: DiskBackend,
-    /// `--experimental-edge-threads`; `None` if it depends on the number of cores.
+    /// `--edge-threads`; `None` if it depends on the number of cores.
     pub edge_threads: Option<usize>,
-    /// `--experimental-memory-bytes`; `None` if it depends on the size of the memory.
+    /// `--memory-bytes`; `None` if it depends on the size of the memory.
     pub memory_bytes: Option<usize>,
-    /// `--experimental-answer-memory-bytes`; `None` if it depends on `memory_bytes`.
+    /// `--answer-memory-bytes`; `None` if it depends on `memory_bytes`.
     pub answer_memory_bytes: Option<usize>,
     /// `--auth-token`, `--auth-token-ttl`, `--bcrypt-cost`.
     pub auth: AuthFlags,
@@ -208,7 +208,7 @@ pub struct Config {
     pub slow: SlowOptions,
     /// `--log-level`, `--log-format`, `--log-outputs`, and the rotation of log files.
     pub log: LogOptions,
-    /// `--experimental-archive-url` and its settings; `None` without it.
+    /// `--archive-url` and its settings; `None` without it.
     pub archive: Option<ArchiveFlags>,
     /// `--config-file`, if the settings are from a file.
     pub config_file: Option<String>,
@@ -347,8 +347,8 @@ fn build(values: Values, machine: &Machine<'_>) -> Result<Config, ConfigError> {
         lock_memory: values.switch("memory-mlock"),
         disk_driver: disk_driver(&values)?,
         edge_threads: edge_threads(&values)?,
-        memory_bytes: memory_bytes(&values, "experimental-memory-bytes")?,
-        answer_memory_bytes: memory_bytes(&values, "experimental-answer-memory-bytes")?,
+        memory_bytes: memory_bytes(&values, "memory-bytes")?,
+        answer_memory_bytes: memory_bytes(&values, "answer-memory-bytes")?,
         auth,
         tls,
         slow: slow(&values),
@@ -395,21 +395,19 @@ fn auto_compaction(
 }
 
 fn disk_driver(values: &Values) -> Result<DiskBackend, ConfigError> {
-    let name = values.text("experimental-disk-driver");
+    let name = values.text("disk-driver");
     DiskBackend::parse(name).ok_or_else(|| {
-        ConfigError::unfit(format!(
-            "--experimental-disk-driver {name:?} is none of auto, io_uring, pool"
-        ))
+        ConfigError::unfit(format!("--disk-driver {name:?} is none of auto, io_uring, pool"))
     })
 }
 
 fn edge_threads(values: &Values) -> Result<Option<usize>, ConfigError> {
-    match values.text("experimental-edge-threads") {
+    match values.text("edge-threads") {
         "auto" => Ok(None),
         given => match given.parse() {
             Ok(threads) if threads <= EDGE_THREADS_MAX => Ok(Some(threads)),
             _ => Err(ConfigError::unfit(format!(
-                "--experimental-edge-threads {given:?} is neither auto nor a number up to \
+                "--edge-threads {given:?} is neither auto nor a number up to \
                  {EDGE_THREADS_MAX}"
             ))),
         },
@@ -453,13 +451,13 @@ fn limits(values: &Values) -> Result<Limits, ConfigError> {
         checkpoint_entries: values.count_above_zero("snapshot-count"),
         catchup_entries: values.count_above_zero("snapshot-catchup-entries"),
         compaction_batch,
-        sticky_no_space: values.switch("experimental-sticky-nospace-alarm"),
+        sticky_no_space: values.switch("sticky-nospace-alarm"),
         strict_reconfig_check: values.switch("strict-reconfig-check"),
         learners_max: values.count("max-learners"),
-        auto_replace: values.switch("experimental-auto-replace"),
-        scrub_interval: Some(period(values, "experimental-scrub-interval")?)
+        auto_replace: values.switch("auto-replace"),
+        scrub_interval: Some(period(values, "scrub-interval")?)
             .filter(|interval| !interval.is_zero()),
-        scrub_bytes_per_second: values.count("experimental-scrub-bytes-per-second"),
+        scrub_bytes_per_second: values.count("scrub-bytes-per-second"),
         ..Limits::default()
     };
     limits.validate().map_err(ConfigError::unfit)?;
@@ -555,7 +553,7 @@ fn warn_of_values(values: &Values, limits: &Limits, warnings: &mut Vec<String>) 
     }
 }
 
-/// The highest value of `--experimental-edge-threads`.
+/// The highest value of `--edge-threads`.
 const EDGE_THREADS_MAX: usize = EDGES_MAX - 1;
 
 /// etcd warns above this size.

@@ -14,7 +14,7 @@ use holdfast_storage::disk::{DiskQueue, FileDisk, Pool};
 use tokio::sync::Notify;
 use tracing::info;
 
-/// `--experimental-disk-driver`
+/// `--disk-driver`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskBackend {
     /// io_uring if it works, otherwise the pool.
@@ -47,7 +47,7 @@ impl DiskBackend {
         wake: &Arc<Notify>,
     ) -> Result<Rc<dyn DiskQueue>, Fault> {
         let reason = match self {
-            DiskBackend::Pool => "chosen by --experimental-disk-driver".to_owned(),
+            DiskBackend::Pool => "chosen by --disk-driver".to_owned(),
             DiskBackend::Auto | DiskBackend::IoUring => match ring(disk.clone(), wake) {
                 Ok(queue) => {
                     info!(driver = "io_uring", reason = "a test write succeeded", "disk driver");
@@ -56,7 +56,7 @@ impl DiskBackend {
                 Err(error) if self == DiskBackend::IoUring => {
                     return Err(Fault::new(
                         "starting the disk driver",
-                        "--experimental-disk-driver=io_uring",
+                        "--disk-driver=io_uring",
                         format!("{error}; choose auto or pool"),
                     ));
                 }

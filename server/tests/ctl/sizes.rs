@@ -43,9 +43,9 @@ fn random_sizes_are_exact_and_numbers_are_unchanged() {
 
 /// The configuration with one setting as a flag, as a variable, and as a key of the file.
 fn configured(flag: &str, value: &str) -> [Result<Box<Config>, String>; 3] {
-    let file = format!("experimental-archive-url: /archive\n{flag}: {value}\n");
+    let file = format!("archive-url: /archive\n{flag}: {value}\n");
     let machine = Machine { read: &|_| Ok(file.clone().into()), host: &|| Err("none".into()) };
-    let archive = || "--experimental-archive-url=/archive".to_owned();
+    let archive = || "--archive-url=/archive".to_owned();
     let variable = format!("ETCD_{}", flag.to_uppercase().replace('-', "_"));
     let ways = [
         (vec![archive(), format!("--{flag}={value}")], vec![]),
@@ -64,10 +64,10 @@ fn a_member_takes_sizes_as_flags_variables_and_keys() {
     for flag in [
         "max-request-bytes",
         "quota-backend-bytes",
-        "experimental-memory-bytes",
-        "experimental-answer-memory-bytes",
-        "experimental-scrub-bytes-per-second",
-        "experimental-archive-bytes",
+        "memory-bytes",
+        "answer-memory-bytes",
+        "scrub-bytes-per-second",
+        "archive-bytes",
     ] {
         let plain = configured(flag, "2621440");
         assert!(plain.iter().all(Result::is_ok), "{plain:?}");

@@ -35,8 +35,7 @@ impl Cluster {
     pub fn start_with(name: &str, size: usize, flags: &[String]) -> Cluster {
         let members = harness::Cluster::in_folder(CLIENT[0].as_ref(), folder(name), size);
         let mut members = members.expect("ports are free");
-        members.layout.flags =
-            ["--bcrypt-cost=4", "--experimental-edge-threads=1"].map(String::from).to_vec();
+        members.layout.flags = ["--bcrypt-cost=4", "--edge-threads=1"].map(String::from).to_vec();
         members.layout.flags.extend_from_slice(flags);
         members.start_missing().expect("the binary runs");
         let mut cluster = Cluster { members };

@@ -123,11 +123,11 @@ async fn with_every_thread(driver: &str, end: &str) -> Outcome {
     fs::write(folder.path().join("file"), "").expect("it is written");
     let archive = folder.path().join(if end == "kill" { "file/archive" } else { "archive" });
     let config = flags(&[
-        &format!("--experimental-disk-driver={driver}"),
-        &format!("--experimental-archive-url={}", archive.display()),
+        &format!("--disk-driver={driver}"),
+        &format!("--archive-url={}", archive.display()),
         &format!("--distributed-tracing-address={}", collector.local_addr().expect("it is bound")),
         "--enable-distributed-tracing",
-        "--experimental-edge-threads=2",
+        "--edge-threads=2",
         "--heartbeat-interval=10",
         "--peer-auto-tls",
         "--bcrypt-cost=4",

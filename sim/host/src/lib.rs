@@ -101,7 +101,7 @@ pub fn config(name: &str, peer_url: &str, client_url: &str, mut flags: Vec<Strin
         format!("--listen-client-urls={client_url}"),
         format!("--advertise-client-urls={client_url}"),
         // The default depends on the real machine.
-        "--experimental-memory-bytes=536870912".to_owned(),
+        "--memory-bytes=536870912".to_owned(),
     ]);
     match Config::parse(&flags, &[]) {
         Ok(Command::Run(config)) => *config,

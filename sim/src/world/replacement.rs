@@ -1,4 +1,4 @@
-//! Short runs with `--experimental-auto-replace`, for the laws R23 and R24.
+//! Short runs with `--auto-replace`, for the laws R23 and R24.
 //!
 //! | law | what must hold |
 //! |---|---|

@@ -18,7 +18,7 @@
 //!  5. The only voter stops at once if a peer has a later configuration of its own history. That
 //!     cannot happen without the only voter, so its disk is an old copy.
 //!  6. Empty members never outvote a member with data that they reach. A member with an empty log elects no
-//!     empty log once a peer has shown committed entries. With `--experimental-auto-replace` it first hears all
+//!     empty log once a peer has shown committed entries. With `--auto-replace` it first hears all
 //!     voters. A peer without keys does not count for law 2 against a member with keys, but is fenced itself.
 //!
 //! Laws 4 and 5 also hold for a member that leads alone.

@@ -1,4 +1,4 @@
-//! Lets the leader replace a member that has lost its data (`--experimental-auto-replace`).
+//! Lets the leader replace a member that has lost its data (`--auto-replace`).
 //!
 //! A process without data sends a [`Claim`] for the member whose name and peer URLs it has
 //! ([`crate::history::newcomer`]). The leader then proposes four ordinary membership changes:
@@ -329,7 +329,7 @@ const ONE_AT_A_TIME: &str = "the learner of an earlier replacement has no vote y
                              member, or remove it";
 const CLAIMS_ENDED: &str = "the process without data has stopped asking";
 const URLS_TAKEN: &str = "another member has the peer URLs now";
-const NOT_ALLOWED: &str = "the leader runs without --experimental-auto-replace: set the flag on \
+const NOT_ALLOWED: &str = "the leader runs without --auto-replace: set the flag on \
                            all members, or run `ctl member replace NAME`";
 const NO_CERTIFICATE: &str = "the request came without a peer certificate: set \
                               --peer-trusted-ca-file on all members, or run `ctl member replace NAME`";

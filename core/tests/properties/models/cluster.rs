@@ -27,7 +27,7 @@ pub enum Rules {
     LostEntries,
     /// Members record their births, and an operator replaces them.
     ManualReplacement,
-    /// Members record their births, and run with `--experimental-auto-replace`.
+    /// Members record their births, and run with `--auto-replace`.
     AutomaticReplacement,
 }
 

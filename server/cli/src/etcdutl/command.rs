@@ -111,7 +111,7 @@ pub enum Snapshot {
 /// Where an archive is.
 #[derive(Debug, Args)]
 pub struct Archive {
-    /// The archive: the URL of the members' --experimental-archive-url
+    /// The archive: the URL of the members' --archive-url
     #[arg(long, value_name = "URL")]
     pub from: String,
     /// The file with the secret key, if the archive is encrypted
@@ -137,7 +137,7 @@ pub struct Verify {
 pub struct Restore {
     /// The snapshot, or the data directory of a stopped etcd or Holdfast
     pub filename: Vec<OsString>,
-    /// Restores from an archive instead: the URL of the members' --experimental-archive-url
+    /// Restores from an archive instead: the URL of the members' --archive-url
     #[arg(long, value_name = "URL", conflicts_with = "filename")]
     pub from: Option<String>,
     /// The file with the secret key, if the archive is encrypted

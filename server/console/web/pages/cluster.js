@@ -214,7 +214,7 @@ function archive(signal) {
     const answer = await ask("archive", {}, signal).catch((error) => ({ listing: { error: String(error.message) } }));
     const listing = answer?.listing;
     stretches.root.hidden = !listing || "error" in listing;
-    if (!answer) return update(state, empty("This member keeps no archive. --experimental-archive-url turns it on."));
+    if (!answer) return update(state, empty("This member keeps no archive. --archive-url turns it on."));
     if (!listing || "error" in listing) return update(state, listing ? failure(listing.error) : loading());
     update(state);
     update(

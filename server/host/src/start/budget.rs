@@ -1,4 +1,4 @@
-//! One budget for the resident memory of a member (`--experimental-memory-bytes`).
+//! One budget for the resident memory of a member (`--memory-bytes`).
 //!
 //! The key index, answers, the log, kept lists and connections take what they need, up to limits
 //! that follow from the budget. The cache of values gets the rest: a thread compares the resident
@@ -122,7 +122,7 @@ impl Budget {
                 resident,
                 budget = self.0,
                 "the member needs more memory than its budget, and caches few values; raise \
-                 --experimental-memory-bytes"
+                 --memory-bytes"
             );
         }
         if self.is_far_above(resident) { SLOW_PERIOD } else { PERIOD }

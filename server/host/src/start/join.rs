@@ -6,7 +6,7 @@
 //! vote again. If the cluster has a learner for it that has not started, as after `ctl member
 //! replace`, it joins as that learner.
 //!
-//! Leaves out the start with `--experimental-auto-replace` (`start/newcomer.rs`).
+//! Leaves out the start with `--auto-replace` (`start/newcomer.rs`).
 //!
 //! Later starts do not ask, because the data then contain the member's identity.
 //!

@@ -1,4 +1,4 @@
-//! Finds the identity of a member without usable data, with `--experimental-auto-replace`.
+//! Finds the identity of a member without usable data, with `--auto-replace`.
 //!
 //! The process asks its peers four times a second, and listens at its own peer URLs meanwhile.
 //! [`Newcomer`] decides from the answers and the calls whether it founds a cluster, joins one, or

@@ -51,14 +51,14 @@ pub enum Ended {
 
 pub struct ProcessConfig {
     pub member: MemberConfig,
-    /// `--experimental-disk-driver`.
+    /// `--disk-driver`.
     pub disk_driver: DiskBackend,
     pub reuse_port: bool,
     /// `--listen-metrics-urls`, as `host:port`, with `https://` before it for TLS.
     pub listen_metrics: Vec<String>,
     pub http: HttpFlags,
     pub metrics: Rc<Metrics>,
-    /// `--experimental-archive-url` and the flags that belong to it.
+    /// `--archive-url` and the flags that belong to it.
     pub archive: Option<ArchiveFlags>,
 }
 

@@ -14,7 +14,7 @@ use super::{StoreFacts, resident_bytes};
 /// The budget, and those of its users that count for themselves.
 #[derive(Clone, Debug)]
 pub struct MemorySources {
-    /// `--experimental-memory-bytes`, as configured or chosen.
+    /// `--memory-bytes`, as configured or chosen.
     pub budget_bytes: usize,
     pub cache: Arc<ValueCache>,
     pub answers: AnswerMemory,

@@ -37,7 +37,7 @@ mod survey;
 
 type Listed = futures_util::stream::BoxStream<'static, object_store::Result<ObjectMeta>>;
 
-/// The directory or bucket of `--experimental-archive-url`.
+/// The directory or bucket of `--archive-url`.
 #[derive(Clone)]
 pub struct ArchiveLocation {
     store: Arc<dyn ObjectStore>,

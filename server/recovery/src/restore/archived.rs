@@ -58,9 +58,7 @@ impl Archived {
         let (runtime, place) = (event_loop()?, ArchiveLocation::open(url)?);
         let mut clusters = runtime.block_on(place.clusters())?;
         let Some((cluster, folder)) = clusters.pop() else {
-            return Err(format!(
-                "no archive found at {url}: use the value of --experimental-archive-url"
-            ));
+            return Err(format!("no archive found at {url}: use the value of --archive-url"));
         };
         if !clusters.is_empty() {
             clusters.push((cluster, folder));

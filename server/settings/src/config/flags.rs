@@ -43,7 +43,26 @@ pub struct Flag {
     pub help: &'static str,
 }
 
+/// Holdfast's own flags that were released with the prefix `experimental-`. Both names work.
+pub const ONCE_EXPERIMENTAL: [&str; 12] = [
+    "answer-memory-bytes",
+    "archive-bytes",
+    "archive-keys",
+    "archive-retention",
+    "archive-url",
+    "auto-replace",
+    "disk-driver",
+    "edge-threads",
+    "memory-bytes",
+    "scrub-bytes-per-second",
+    "scrub-interval",
+    "sticky-nospace-alarm",
+];
+
 pub fn find(name: &str) -> Option<&'static Flag> {
+    let plain =
+        name.strip_prefix("experimental-").filter(|plain| ONCE_EXPERIMENTAL.contains(plain));
+    let name = plain.unwrap_or(name);
     FLAGS.iter().find(|flag| flag.name == name)
 }
 
@@ -61,10 +80,9 @@ pub fn of_variable(variable: &str) -> Option<String> {
 
 /// The flag with the most similar name, if any is similar.
 pub fn nearest_flag(name: &str) -> Option<&'static str> {
-    nearest(
-        name,
-        FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name),
-    )
+    let names = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
+    nearest(name, names)
+        .or_else(|| nearest(name.strip_prefix("experimental-")?, ONCE_EXPERIMENTAL.into_iter()))
 }
 
 /// The most similar name. At most a third of its letters may differ, and at most three.
@@ -158,7 +176,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     flag("max-learners", Count, Served, "1", "Learners at the same time."),
     flag(
-        "experimental-auto-replace",
+        "auto-replace",
         Switch,
         Served,
         "false",
@@ -248,7 +266,7 @@ pub const FLAGS: &[Flag] = &[
          less than 0 no limit.",
     ),
     flag(
-        "experimental-sticky-nospace-alarm",
+        "sticky-nospace-alarm",
         Switch,
         Served,
         "false",
@@ -307,7 +325,7 @@ pub const FLAGS: &[Flag] = &[
     flag("feature-gates", Text, Served, "", "etcd's feature gates: Name=bool,Name=bool."),
     flag("unsafe-no-fsync", Switch, Served, "false", "Never sync. Loses data with the power."),
     flag(
-        "experimental-disk-driver",
+        "disk-driver",
         Text,
         Served,
         "auto",
@@ -315,7 +333,7 @@ pub const FLAGS: &[Flag] = &[
          Holdfast's own.",
     ),
     flag(
-        "experimental-edge-threads",
+        "edge-threads",
         Text,
         Served,
         "auto",
@@ -323,7 +341,7 @@ pub const FLAGS: &[Flag] = &[
          cores, else half of the cores, from 2 to 8. Holdfast's own.",
     ),
     flag(
-        "experimental-memory-bytes",
+        "memory-bytes",
         Text,
         Served,
         "auto",
@@ -331,50 +349,50 @@ pub const FLAGS: &[Flag] = &[
          a quarter of the memory, more on small machines. Holdfast's own.",
     ),
     flag(
-        "experimental-answer-memory-bytes",
+        "answer-memory-bytes",
         Text,
         Served,
         "auto",
         "Bytes that large answers may hold until clients have taken them; reads beyond wait, then are refused. \
-         A number, or auto: half of --experimental-memory-bytes. Holdfast's own.",
+         A number, or auto: half of --memory-bytes. Holdfast's own.",
     ),
     flag(
-        "experimental-scrub-interval",
+        "scrub-interval",
         Duration,
         Served,
         "24h0m0s",
         "How often the member reads all its files to find and repair damage; 0 means never. Holdfast's own.",
     ),
     flag(
-        "experimental-scrub-bytes-per-second",
+        "scrub-bytes-per-second",
         Count,
         Served,
         "8388608",
         "Most bytes that the member reads in a second to find damage. Holdfast's own.",
     ),
     flag(
-        "experimental-archive-url",
+        "archive-url",
         Text,
         Served,
         "",
         "Directory or s3://bucket/folder for a continuous archive of all changes. Holdfast's own.",
     ),
     flag(
-        "experimental-archive-keys",
+        "archive-keys",
         Text,
         Served,
         "",
         "File with age public keys. The archive is encrypted for them. Holdfast's own.",
     ),
     flag(
-        "experimental-archive-retention",
+        "archive-retention",
         Duration,
         Served,
         "720h0m0s",
         "How far back the archive can restore. Older data is deleted; 0s keeps everything. Holdfast's own.",
     ),
     flag(
-        "experimental-archive-bytes",
+        "archive-bytes",
         Count,
         Served,
         "0",

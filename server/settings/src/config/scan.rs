@@ -295,7 +295,14 @@ impl Values {
                 Some(flag) => used.push((flag, variable, value)),
             }
         }
-        for (flag, variable, value) in used {
+        for &(flag, variable, value) in &used {
+            let mut twins =
+                used.iter().filter(|other| other.0.name == flag.name && other.1 != variable);
+            if let Some((_, other, _)) = twins.find(|twin| twin.2 != value) {
+                let message =
+                    format!("{variable} and {other} are one setting, and differ: unset one");
+                return Err(ConfigError::unfit(message));
+            }
             let value = unsigned(flag, value);
             check(flag, value).map_err(|error| invalid(variable, value, &error))?;
             self.set(flag, value);

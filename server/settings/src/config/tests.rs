@@ -1,6 +1,7 @@
 //! Tests with tables of command lines, and the configuration or the error that each gives.
 
 mod odd_values;
+mod own_names;
 pub(super) mod systems;
 
 use super::flags::{FLAGS, Flag, Kind, NEVER_EMPTY, Support, ZERO_IS_DEFAULT};
@@ -106,8 +107,8 @@ fn every_served_flag_has_its_effect() {
         "--grpc-keepalive-timeout=3s",
         "--compaction-batch-limit=11",
         "--listen-metrics-urls=http://127.0.0.1:4",
-        "--experimental-disk-driver=pool",
-        "--experimental-edge-threads=3",
+        "--disk-driver=pool",
+        "--edge-threads=3",
         "--log-level=debug",
         "--log-outputs=stdout,/tmp/x.log,stderr",
         "--logger=zap",
@@ -159,8 +160,8 @@ fn memory_is_a_number_or_chosen() {
         let config = run(flags);
         (config.memory_bytes, config.answer_memory_bytes)
     };
-    assert_eq!(memory(&["--experimental-memory-bytes=8192"]), (Some(8192), None));
-    assert_eq!(memory(&["--experimental-answer-memory-bytes=4096"]), (None, Some(4096)));
+    assert_eq!(memory(&["--memory-bytes=8192"]), (Some(8192), None));
+    assert_eq!(memory(&["--answer-memory-bytes=4096"]), (None, Some(4096)));
 }
 
 #[test]
@@ -546,21 +547,12 @@ const BAD_VALUES: &[(Args, &str)] = &[
          InitialCorruptCheck is true",
     ),
     (&["--unsafe-no-fsync", "false"], "\"false\" is not a valid flag"),
+    (&["--disk-driver=uring"], "--disk-driver \"uring\" is none of auto, io_uring, pool"),
+    (&["--edge-threads=128"], "--edge-threads \"128\" is neither auto nor a number up to 127"),
+    (&["--edge-threads=-1"], "--edge-threads \"-1\" is neither auto nor a number up to 127"),
     (
-        &["--experimental-disk-driver=uring"],
-        "--experimental-disk-driver \"uring\" is none of auto, io_uring, pool",
-    ),
-    (
-        &["--experimental-edge-threads=128"],
-        "--experimental-edge-threads \"128\" is neither auto nor a number up to 127",
-    ),
-    (
-        &["--experimental-edge-threads=-1"],
-        "--experimental-edge-threads \"-1\" is neither auto nor a number up to 127",
-    ),
-    (
-        &["--experimental-answer-memory-bytes=0"],
-        "--experimental-answer-memory-bytes \"0\" is neither auto nor a number of at least 1: use a number of bytes, or a size such as 512MiB or 2GB, below 16EiB",
+        &["--answer-memory-bytes=0"],
+        "--answer-memory-bytes \"0\" is neither auto nor a number of at least 1: use a number of bytes, or a size such as 512MiB or 2GB, below 16EiB",
     ),
     (
         &["start"],

@@ -15,7 +15,7 @@ use crate::proto::{etcdserverpb as pb, v3lockpb as lpb};
 use crate::rig::{Server, delete, get, http_get, put, refused};
 use crate::security::users::{log_in, populate, with};
 
-const TWO_MORE: &str = "--experimental-edge-threads=2";
+const TWO_MORE: &str = "--edge-threads=2";
 
 /// The longest wait for something that should happen soon.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -103,7 +103,7 @@ async fn connections_are_spread_and_what_one_was_told_another_reads() {
 
 #[tokio::test]
 async fn an_edge_starts_with_its_first_connection_and_knows_what_came_before() {
-    let flags = ["--experimental-edge-threads=8", "--bcrypt-cost=4"];
+    let flags = ["--edge-threads=8", "--bcrypt-cost=4"];
     let server = Server::start("edges-late", &flags).await;
     let mut open = channels(&server, 1).await;
     populate(&open[0]).await;
@@ -139,7 +139,7 @@ async fn revision_at(channel: &Channel) -> i64 {
 /// certainty. This test runs the real threads, and a member with one edge for comparison.
 #[tokio::test]
 async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
-    for edges in [TWO_MORE, "--experimental-edge-threads=0"] {
+    for edges in [TWO_MORE, "--edge-threads=0"] {
         let server = Server::start("edges-order", &[edges]).await;
         let channels = channels(&server, 3).await;
         let (mut watching, _) = Watching::open(channels[0].clone(), watch("a", 0)).await;
@@ -213,9 +213,7 @@ fn value_bytes(folder: &std::path::Path) -> u64 {
 
 #[tokio::test]
 async fn edges_without_clients_keep_no_reclaimed_files() {
-    let server =
-        Server::start("edges-idle", &["--experimental-edge-threads=4", "--snapshot-count=50"])
-            .await;
+    let server = Server::start("edges-idle", &["--edge-threads=4", "--snapshot-count=50"]).await;
     // One further edge starts and loses its client. Another one stays dormant.
     let first = channels(&server, 2).await.remove(0);
     let (mut kv, folder) = (KvClient::new(first), server.layout.data_dir(0));

@@ -67,7 +67,7 @@ async fn ask(url: String) -> http::Response<Body> {
 
 #[tokio::test]
 async fn lists_that_nobody_takes_wait_and_are_refused_and_others_pass() {
-    let budget = format!("--experimental-answer-memory-bytes={BUDGET_BYTES}");
+    let budget = format!("--answer-memory-bytes={BUDGET_BYTES}");
     let flags = [&budget, "--heartbeat-interval=50", "--election-timeout=500"];
     let server = Server::start("memory", &flags).await;
     let mut kv = server.kv().await;
@@ -115,7 +115,7 @@ async fn lists_that_nobody_takes_wait_and_are_refused_and_others_pass() {
 async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
     const BUDGET: u64 = 128 << 20;
     const PAGES: usize = 256;
-    let budget = format!("--experimental-memory-bytes={BUDGET}");
+    let budget = format!("--memory-bytes={BUDGET}");
     let mut server = Server::start("memory-budget", &[&budget]).await;
     let (mut kv, value) = (server.kv().await, "v".repeat(32 << 10));
     for number in 0..PAGES * 32 {
@@ -170,7 +170,7 @@ async fn load(
 async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
     const BUDGET: u64 = 192 << 20;
     // A request may wait for twice the election timeout, and the machine may be busy.
-    let flags = [&format!("--experimental-memory-bytes={BUDGET}"), "--election-timeout=20000"];
+    let flags = [&format!("--memory-bytes={BUDGET}"), "--election-timeout=20000"];
     let mut server = Server::start("memory-writes", &flags).await;
     let value = "v".repeat(1 << 20);
     load(&server, 1, 1, |_| put("kept", &value)).await;
@@ -190,7 +190,7 @@ async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
 #[tokio::test]
 async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
     const BUDGET: u64 = 16 << 20;
-    let flags = [&format!("--experimental-memory-bytes={BUDGET}"), "--election-timeout=20000"];
+    let flags = [&format!("--memory-bytes={BUDGET}"), "--election-timeout=20000"];
     let server = Server::start("memory-index", &flags).await;
     let key = |number: usize| format!("{number:05}{}", "k".repeat(16 << 10));
     load(&server, 32, 2000, |number| put(&key(number), "v")).await;
@@ -202,7 +202,7 @@ async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
 #[tokio::test]
 async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     const BUDGET: u64 = 128 << 20;
-    let budget = format!("--experimental-memory-bytes={BUDGET}");
+    let budget = format!("--memory-bytes={BUDGET}");
     let server = Server::start("flood", &[&budget]).await;
     let (mut flood, value) = (JoinSet::new(), "v".repeat(1_000_000));
     // The usual channel gives each call 6 s, and the last put of the flood may wait longer.
@@ -234,7 +234,7 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
 
 /// A member that has lost its quorum, and keeps calls waiting for longer than a test takes.
 async fn without_quorum(name: &str) -> (Server, Channel) {
-    let flags = ["--experimental-memory-bytes=67108864", "--election-timeout=50000"];
+    let flags = ["--memory-bytes=67108864", "--election-timeout=50000"];
     let server = Server::start(name, &flags).await;
     let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
     let endpoint = endpoint.initial_connection_window_size(8 << 20);
@@ -286,8 +286,7 @@ async fn long_reads_that_wait_are_bounded_by_their_bytes() {
 /// only the client's window updates free that memory.
 #[tokio::test]
 async fn many_transactions_with_large_answers_on_one_connection_are_all_served() {
-    let flags =
-        ["--experimental-memory-bytes=67108864", "--experimental-answer-memory-bytes=1048576"];
+    let flags = ["--memory-bytes=67108864", "--answer-memory-bytes=1048576"];
     let server = Server::start("backlog-and-answers", &flags).await;
     let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
     let endpoint = endpoint.initial_connection_window_size(64 << 10);

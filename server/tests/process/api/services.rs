@@ -81,7 +81,7 @@ async fn a_full_member_refuses_what_adds_and_clears_its_alarm_when_there_is_room
 
 #[tokio::test]
 async fn a_sticky_alarm_waits_for_its_operator() {
-    let flags = ["--quota-backend-bytes=20000", "--experimental-sticky-nospace-alarm"];
+    let flags = ["--quota-backend-bytes=20000", "--sticky-nospace-alarm"];
     let server = Server::start("sticky", &flags).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
     fill(&mut kv).await;

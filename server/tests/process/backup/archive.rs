@@ -48,7 +48,7 @@ async fn restored(name: &str, from: &[&str], moment: &[&str]) -> Server {
 async fn every_revision_can_be_restored() {
     let place = scratch("archive");
     let url = place.path().join("objects").to_string_lossy().into_owned();
-    let mut server = Server::start("archive-source", &["--experimental-archive-url", &url]).await;
+    let mut server = Server::start("archive-source", &["--archive-url", &url]).await;
     ctl(&server, &["lease", "grant", "5000"]);
     let leases = ctl(&server, &["lease", "list"]);
     let lease = leases.lines().last().expect("there is one").to_owned();
@@ -112,7 +112,7 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
     let place = scratch("archive-times");
     let (url, away) = (place.path().join("objects"), place.path().join("away"));
     let from = ["--from", &url.to_string_lossy()];
-    let mut server = Server::start("archive-dated", &["--experimental-archive-url", from[1]]).await;
+    let mut server = Server::start("archive-dated", &["--archive-url", from[1]]).await;
     ctl(&server, &["put", "a", "1"]);
     await_revision(&from, 2);
     fs::rename(&url, &away).expect("it is ours");
@@ -149,7 +149,7 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
 async fn a_restored_cluster_goes_on_with_its_archive() {
     let place = scratch("archive-again");
     let url = place.path().join("objects").to_string_lossy().into_owned();
-    let mut server = Server::start("archive-restored", &["--experimental-archive-url", &url]).await;
+    let mut server = Server::start("archive-restored", &["--archive-url", &url]).await;
     // An archive begins with the revision at which the member has written its first snapshot.
     await_revision(&["--from", &url], 1);
     for value in ["1", "2", "3"] {
@@ -200,7 +200,7 @@ async fn an_encrypted_archive_needs_its_key() {
     let path = |name: &str| place.path().join(name).to_string_lossy().into_owned();
     let (url, key) = (path("objects"), path("key"));
     fs::write(&key, SECRET).expect("is written");
-    let flags = ["--experimental-archive-url", &url, "--experimental-archive-keys", &key];
+    let flags = ["--archive-url", &url, "--archive-keys", &key];
     let server = Server::start("archive-secret", &flags).await;
     ctl(&server, &["put", "a", "confidential"]);
     await_revision(&["--from", &url], 2);
@@ -232,7 +232,7 @@ async fn an_encrypted_archive_needs_its_key() {
 async fn a_member_serves_while_its_archive_fails() {
     let place = scratch("archive-failing");
     let url = place.path().join("objects");
-    let flags = ["--experimental-archive-url", &url.to_string_lossy()];
+    let flags = ["--archive-url", &url.to_string_lossy()];
     let mut server = Server::start("archive-no-place", &flags).await;
     await_revision(&["--from", flags[1]], 1);
     server.kill();

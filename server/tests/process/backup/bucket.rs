@@ -88,7 +88,7 @@ fn a_slip_in_a_variable_is_mended_or_named() {
 
 #[tokio::test]
 async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
-    let mut server = Server::prepare("bucket", &["--experimental-archive-url=s3://bucket/a"]);
+    let mut server = Server::prepare("bucket", &["--archive-url=s3://bucket/a"]);
     let mut command = Command::new(binary());
     let variables = mock_s3::variables(&empty_bucket(), &[("AWS_REGION", "one\ntwo")]);
     command.args(server.layout.arguments(0)).env_clear().envs(variables);

@@ -331,7 +331,7 @@ async fn end<T: prost::Message + Default>(mut stream: Streaming<T>) -> (Code, St
 #[tokio::test]
 async fn streams_that_require_a_leader_end_when_there_is_none() {
     let mut cluster = Cluster::begin("leaderless", 2, 0);
-    let flags = ["--experimental-edge-threads=1"];
+    let flags = ["--edge-threads=1"];
     (0..2).for_each(|at| cluster.start_in(at, &[0, 1], "new", &flags));
     cluster.put(0, "door/1").await;
     let mut streams = Vec::new();

@@ -8,7 +8,7 @@ use crate::rig::{binary, scratch};
 
 async fn survive(name: &str, members: usize, rounds: u64, edges: usize) -> Report {
     let scratch = scratch(name);
-    let edges = format!("--experimental-edge-threads={edges}");
+    let edges = format!("--edge-threads={edges}");
     let options = Options {
         rounds,
         writes: rounds * 50,

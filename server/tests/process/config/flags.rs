@@ -423,3 +423,22 @@ async fn entries_are_kept_for_members_that_were_away() {
     assert!(!entries.contains("applied snapshot"), "{entries}");
     assert!(snapshot.contains("applied snapshot"), "{snapshot}");
 }
+
+#[test]
+fn the_version_names_a_commit_of_the_checkout() {
+    let git = |object: &str| {
+        let found = std::process::Command::new("git")
+            .args(["--git-dir=../.git", "cat-file", "-t", object])
+            .output();
+        found.is_ok_and(|found| found.stdout == b"commit\n")
+    };
+    if !git("HEAD") {
+        return holdfast_storage::disk::skipped("the commit in --version needs a checkout of git");
+    }
+    let output = std::process::Command::new(crate::rig::binary())
+        .arg("--version")
+        .output()
+        .expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.lines().filter_map(|line| line.strip_prefix("Git SHA: ")).any(git), "{text}");
+}

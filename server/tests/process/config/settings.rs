@@ -117,7 +117,7 @@ async fn by_socket(file: &Path) -> Channel {
 
 #[tokio::test]
 async fn clients_may_come_by_a_unix_socket() {
-    let mut server = Server::prepare("unix", &["--experimental-edge-threads=1"]);
+    let mut server = Server::prepare("unix", &["--edge-threads=1"]);
     let urls = format!("--listen-client-urls={},unix://client.sock", server.layout.client_url(0));
     server.layout.flags.push(urls);
     server.restart().await;

@@ -177,7 +177,7 @@ fn watch(port: u16, key: &str) -> web::Response {
 /// needs half of it, but only until it is created.
 #[tokio::test]
 async fn an_open_watch_holds_no_memory_for_its_request() {
-    let server = Server::start("room", &["--experimental-answer-memory-bytes=4194304"]).await;
+    let server = Server::start("room", &["--answer-memory-bytes=4194304"]).await;
     let port = server.layout.ports[0].0;
     let key = "QUFB".repeat(100_000);
     let _watches = [(); 4].map(|()| watch(port, &key));

@@ -16,7 +16,7 @@ pub struct Cluster(harness::Cluster);
 impl Cluster {
     /// A cluster whose members have two further edges. No member runs yet.
     pub fn prepare(name: &str, size: usize) -> Cluster {
-        Cluster::with_flags(name, size, &["--experimental-edge-threads=2"])
+        Cluster::with_flags(name, size, &["--edge-threads=2"])
     }
 
     /// A cluster whose members have only these further flags. No member runs yet.

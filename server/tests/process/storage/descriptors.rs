@@ -26,7 +26,7 @@ fn flood(port: u16) -> Vec<TcpStream> {
 
 #[tokio::test]
 async fn a_limit_that_is_too_low_is_refused_with_the_number_that_suffices() {
-    let mut cluster = Cluster::with_flags("limit-low", 1, &["--experimental-edge-threads=0"]);
+    let mut cluster = Cluster::with_flags("limit-low", 1, &["--edge-threads=0"]);
     start_limited(&mut cluster, 0, 40, &[]);
     has_all(&cluster.ends(0, 1), &["may have 40 open files", "needs at least 55", "ulimit -n"]);
     assert!(!cluster.layout.data_dir(0).exists());
@@ -36,7 +36,7 @@ async fn a_limit_that_is_too_low_is_refused_with_the_number_that_suffices() {
 
 #[tokio::test]
 async fn floods_of_connections_stop_neither_the_disk_nor_a_peer() {
-    let flags = ["--experimental-edge-threads=1", "--snapshot-count=5"];
+    let flags = ["--edge-threads=1", "--snapshot-count=5"];
     let mut cluster = Cluster::with_flags("limit-floods", 2, &flags);
     let [metrics, http] = [(); 2].map(|()| free_port().expect("a port is free"));
     let metrics_flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");

@@ -6,7 +6,7 @@ use holdfast_storage::disk::skipped;
 use crate::rig::{Server, get, put};
 
 fn choose(server: &mut Server, driver: &str) {
-    server.layout.flags = vec![format!("--experimental-disk-driver={driver}")];
+    server.layout.flags = vec![format!("--disk-driver={driver}")];
 }
 
 fn line(said: &str) -> String {

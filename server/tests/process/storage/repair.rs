@@ -36,8 +36,8 @@ impl Damaged {
     async fn start(name: &str) -> Damaged {
         let flags = [
             "--snapshot-count=40",
-            "--experimental-scrub-interval=500ms",
-            "--experimental-scrub-bytes-per-second=1000000000",
+            "--scrub-interval=500ms",
+            "--scrub-bytes-per-second=1000000000",
         ];
         let mut cluster = Cluster::with_flags(name, 3, &flags);
         cluster.start_missing();

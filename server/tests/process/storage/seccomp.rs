@@ -13,7 +13,7 @@ async fn serves(name: &str, fatal: &[i64]) -> Option<(bool, bool)> {
     let mut server = Server::prepare(name, &[]);
     let place = |end| server.layout.data_dir(0).with_extension(end).display().to_string();
     let [archive, backup, restored] = ["archive", "db", "restored"].map(place);
-    server.layout.flags.push(format!("--experimental-archive-url={archive}"));
+    server.layout.flags.push(format!("--archive-url={archive}"));
     under_filter(fatal, || server.launch()).ok()?;
     server.answers().await;
     let tools = || {

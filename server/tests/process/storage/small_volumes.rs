@@ -151,7 +151,7 @@ async fn a_small_store_takes_large_puts_on_a_nearly_full_volume() {
 
 #[tokio::test]
 async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_every_key() {
-    let mut cluster = Cluster::with_flags("small-successor", 3, &["--experimental-auto-replace"]);
+    let mut cluster = Cluster::with_flags("small-successor", 3, &["--auto-replace"]);
     let (volume, member) = (cluster.layout.data_dir(2), cluster.layout.member_dir(2));
     let Some(_small) = Small::mount(&volume, 160) else { return skipped(MAY_NOT_MOUNT) };
     cluster.start_missing();

@@ -3,7 +3,7 @@
 //!
 //! Worked example: h2 loses its disk, and its process starts with the flags that it always had. Its
 //! peers say that its member has run before, so the start is refused until the operator has replaced
-//! the member. With `--experimental-auto-replace` the cluster does that itself.
+//! the member. With `--auto-replace` the cluster does that itself.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,7 +13,7 @@ pub(crate) struct Settings {
     /// Whether peers use TLS, with certificates on both ends.
     pub peer_tls: bool,
     pub client_tls: bool,
-    /// `--experimental-auto-replace`
+    /// `--auto-replace`
     pub auto_replace: bool,
     /// The certificates, if anybody uses TLS.
     pub certificates: Option<Certificates>,
@@ -50,7 +50,7 @@ impl Settings {
         let mut flags = vec![
             format!("--initial-cluster={}", Vec::from_iter(listed).join(",")),
             format!("--initial-cluster-state={}", if initial.is_new { "new" } else { "existing" }),
-            format!("--experimental-auto-replace={}", self.auto_replace),
+            format!("--auto-replace={}", self.auto_replace),
         ];
         if let Some(Certificates { folder, .. }) = &self.certificates {
             let file =

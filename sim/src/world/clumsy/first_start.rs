@@ -1,6 +1,6 @@
 //! The start of a process on an empty disk.
 //!
-//! With `--experimental-auto-replace`, the shipped [`Newcomer`] decides. Without the flag, this file follows
+//! With `--auto-replace`, the shipped [`Newcomer`] decides. Without the flag, this file follows
 //! `server/host/src/start/join.rs`, which needs real connections.
 
 use holdfast_core::api::response::Member;

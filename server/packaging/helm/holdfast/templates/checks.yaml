@@ -35,7 +35,7 @@
 {{- end }}
 {{- range $flags }}
   {{- $flag := splitList "=" . | first }}
-  {{- if regexMatch "^--(name|(data|wal)-dir|config-file|initial-(cluster|advertise).*|discovery.*|force-new-cluster|experimental-auto-replace|await-takeover)$" $flag }}
+  {{- if regexMatch "^--(name|(data|wal)-dir|config-file|initial-(cluster|advertise).*|discovery.*|force-new-cluster|(experimental-)?auto-replace|await-takeover)$" $flag }}
     {{- fail (print "extraArgs and extraEnv must not set " $flag ": the chart decides how a member finds its cluster") }}
   {{- else if eq $flag "--metrics-key-names" }}
     {{- fail "set monitoring.keyNames instead of --metrics-key-names" }}

@@ -1,7 +1,7 @@
 //! Reads the flags of the archive.
 //!
 //! Worked example:
-//! `--experimental-archive-url=s3://backups/prod --experimental-archive-keys=archive.pub` keeps an
+//! `--archive-url=s3://backups/prod --archive-keys=archive.pub` keeps an
 //! archive of 30 days that only the owner of the secret key can restore.
 
 use std::path::PathBuf;
@@ -14,21 +14,21 @@ use crate::config::scan::Values;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveFlags {
-    /// `--experimental-archive-url`
+    /// `--archive-url`
     pub url: String,
-    /// `--experimental-archive-keys`
+    /// `--archive-keys`
     pub keys: Option<PathBuf>,
-    /// `--experimental-archive-retention`, `--experimental-archive-bytes`
+    /// `--archive-retention`, `--archive-bytes`
     pub retention: Retention,
 }
 
-/// `None` without `--experimental-archive-url`.
+/// `None` without `--archive-url`.
 pub(in crate::config) fn read(
     values: &Values,
     warnings: &mut Vec<String>,
 ) -> Result<Option<ArchiveFlags>, ConfigError> {
     let [url, keys, retention, bytes] =
-        ["url", "keys", "retention", "bytes"].map(|name| format!("experimental-archive-{name}"));
+        ["url", "keys", "retention", "bytes"].map(|name| format!("archive-{name}"));
     if values.text(&url).is_empty() {
         let given = [&keys, &retention, &bytes];
         let given = given.into_iter().filter(|name| !values.is_default(name));
@@ -60,15 +60,15 @@ mod tests {
     #[test]
     fn an_archive_keeps_thirty_days() {
         assert_eq!(parse(&[]), Ok((None, Vec::new())));
-        let (flags, _) = parse(&["--experimental-archive-url=/var/archive"]).expect("is valid");
+        let (flags, _) = parse(&["--archive-url=/var/archive"]).expect("is valid");
         let age = Some(30 * 24 * 60 * 60 * 1000);
         let (url, retention) = ("/var/archive".to_owned(), Retention { age, bytes: None });
         assert_eq!(flags, Some(ArchiveFlags { url, keys: None, retention }));
-        let (none, warnings) = parse(&["--experimental-archive-bytes=1"]).expect("is valid");
+        let (none, warnings) = parse(&["--archive-bytes=1"]).expect("is valid");
         assert!(none.is_none() && warnings[0].contains("has no effect without"), "{warnings:?}");
         for (args, why) in [
-            (["--experimental-archive-url=gs://a", "--name=a"], "s3://bucket/folder"),
-            (["--experimental-archive-url=/a", "--experimental-archive-retention=-1s"], "negative"),
+            (["--archive-url=gs://a", "--name=a"], "s3://bucket/folder"),
+            (["--archive-url=/a", "--archive-retention=-1s"], "negative"),
         ] {
             let error = parse(&args).expect_err(why);
             assert!(error.contains(why), "{error}");

@@ -149,7 +149,9 @@ fn every_flag_of_etcd_is_recorded() {
     let recorded: Vec<Value> = lines().map(|line| line["flag"].clone()).collect();
     let flags = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
     let missing = flags.filter(|name| {
-        !name.starts_with("experimental-") && !recorded.iter().any(|flag| flag == name)
+        !name.starts_with("experimental-")
+            && !crate::config::flags::ONCE_EXPERIMENTAL.contains(name)
+            && !recorded.iter().any(|flag| flag == name)
     });
     assert_eq!(
         missing.collect::<Vec<_>>(),

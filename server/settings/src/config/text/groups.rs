@@ -3,8 +3,7 @@
 //! Law: a flag belongs to the group that lists the longest prefix of its name, or else to the last
 //! group.
 //!
-//! Worked example: `--experimental-archive-url` has the prefix `archive-`, because `experimental-`
-//! does not count.
+//! Worked example: `--archive-url` has the prefix `archive-`. A leading `experimental-` does not count.
 
 /// The title of each group, and the prefixes of its flags.
 pub const GROUPS: &[(&str, &str)] = &[

@@ -27,7 +27,7 @@ impl Place {
 
     /// Starts a member, and waits for its first snapshot.
     pub async fn member(&self, name: &str) -> Server {
-        let flags = ["--experimental-archive-url", &self.url, "--snapshot-count", "10"];
+        let flags = ["--archive-url", &self.url, "--snapshot-count", "10"];
         let server = Server::start(name, &flags).await;
         self.awaits(1);
         server
@@ -121,7 +121,7 @@ async fn stop_under_load(cluster: &mut Cluster) -> i64 {
 async fn members_that_stop_together_leave_no_gap() {
     for is_away in [false, true] {
         let place = Place::new("archive-all-stop");
-        let flags = ["--experimental-archive-url", &place.url];
+        let flags = ["--archive-url", &place.url];
         let mut cluster = Cluster::with_flags("archive-all-stop-members", 3, &flags);
         cluster.patience = Duration::from_secs(60);
         cluster.start_missing();

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use crate::rig::{Cluster, binary, has_all, run};
 
-const AUTO: &str = "--experimental-auto-replace";
+const AUTO: &str = "--auto-replace";
 
 impl Cluster {
     fn scale(&self, wanted: &[usize], more: &[&str]) -> Command {
@@ -110,7 +110,7 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
     let mut source = Cluster::begin("pod-source", 1, 1);
     source.put(0, "archived").await;
     let archive = source.layout.data_dir(0).with_file_name("archive").display().to_string();
-    source.start_in(0, &[0], "new", &["--experimental-archive-url", &archive]);
+    source.start_in(0, &[0], "new", &["--archive-url", &archive]);
     let has_snapshot = || run("util", &["snapshot", "list", "--from", &archive]).0.then_some(());
     source.blocking_wait_until(0, has_snapshot).expect("the archive begins");
 

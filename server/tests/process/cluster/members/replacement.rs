@@ -1,4 +1,4 @@
-//! Tests with real processes of `--experimental-auto-replace` and of `ctl member replace`.
+//! Tests with real processes of `--auto-replace` and of `ctl member replace`.
 //!
 //! The simulator tries crashes and partitions in the middle of a replacement (R23, R24). These tests
 //! cover the start, the files, TLS, the command, the log and the metrics.
@@ -12,7 +12,7 @@ use holdfast_jepsen::harness::{Authority, Tls};
 use super::{PATIENCE, pb};
 use crate::rig::{Cluster, binary, has_all, http_get};
 
-pub(super) const AUTO: &str = "--experimental-auto-replace";
+pub(super) const AUTO: &str = "--auto-replace";
 pub(super) const READY: &str = "ready to serve client requests";
 pub(super) const WAITS: &str = "this member has no data, and waits for its cluster";
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Damage, Lone, files, keys, run_util, served, text};
 use crate::rig::{ctl, has_all, http_get, scratch};
 
-const FLAG: &str = "--experimental-archive-url";
+const FLAG: &str = "--archive-url";
 
 /// Waits until the archive's listing has this text.
 async fn archived(url: &str, wanted: &str) {

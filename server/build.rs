@@ -1,0 +1,31 @@
+//! Finds the commit for `holdfast --version`, unless the variable `HOLDFAST_GIT_SHA` names it.
+//!
+//! Each commit builds this package again. The script belongs here, because no inner crate depends on
+//! this one.
+
+use std::path::Path;
+use std::process::Command;
+
+const VARIABLE: &str = "HOLDFAST_GIT_SHA";
+
+fn main() {
+    println!("cargo::rerun-if-env-changed={VARIABLE}");
+    // A copy of the source may lie in the repository of another project.
+    if std::env::var_os(VARIABLE).is_some() || !Path::new("../.git").exists() {
+        return;
+    }
+    // cargo would take a missing file for a changed one.
+    let heads =
+        ["HEAD", "logs/HEAD"].into_iter().filter_map(|file| rev_parse(["--git-path", file]));
+    for file in heads.filter(|file| Path::new(file).exists()) {
+        println!("cargo::rerun-if-changed={file}");
+    }
+    if let Some(commit) = rev_parse(["--short=8", "HEAD"]) {
+        println!("cargo::rustc-env={VARIABLE}={commit}");
+    }
+}
+
+fn rev_parse(args: [&str; 2]) -> Option<String> {
+    let output = Command::new("git").arg("rev-parse").args(args).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

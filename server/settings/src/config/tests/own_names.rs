@@ -1,0 +1,55 @@
+//! Holdfast's own flags work with and without the prefix `experimental-`.
+
+use crate::config::flags::variable;
+use crate::config::{Command, Config, Machine};
+
+const SETTINGS: [(&str, &str); 12] = [
+    ("answer-memory-bytes", "64MiB"),
+    ("archive-bytes", "5000000000"),
+    ("archive-keys", "/etc/archive.pub"),
+    ("archive-retention", "72h"),
+    ("archive-url", "/var/archive"),
+    ("auto-replace", "true"),
+    ("disk-driver", "pool"),
+    ("edge-threads", "3"),
+    ("memory-bytes", "1GiB"),
+    ("scrub-bytes-per-second", "1000000"),
+    ("scrub-interval", "5h"),
+    ("sticky-nospace-alarm", "true"),
+];
+
+/// The configurations from flags, from variables and from a file.
+fn configurations(prefix: &str) -> [String; 3] {
+    let flags = SETTINGS.map(|(name, value)| format!("--{prefix}{name}={value}"));
+    let variables =
+        SETTINGS.map(|(name, value)| (variable(&format!("{prefix}{name}")), value.to_owned()));
+    let file = SETTINGS.map(|(name, value)| format!("{prefix}{name}: {value}\n")).concat();
+    let machine = Machine { read: &|_| Ok(file.clone().into()), host: &|| Err(String::new()) };
+    let sources =
+        [(&flags[..], &[][..]), (&[], &variables), (&["--config-file=a".to_owned()], &[])];
+    sources.map(|(args, env)| match Config::parse_on(args, env, &machine) {
+        Ok(Command::Run(config)) => {
+            assert_eq!((config.edge_threads, config.limits.auto_replace), (Some(3), true));
+            assert!(
+                config.warnings.iter().all(|line| !line.to_lowercase().contains("experimental"))
+            );
+            format!("{config:?}")
+        }
+        other => panic!("{other:?}"),
+    })
+}
+
+#[test]
+fn both_names_give_the_same_settings_and_warnings() {
+    assert_eq!(configurations(""), configurations("experimental-"));
+}
+
+#[test]
+fn two_variables_of_one_flag_must_agree() {
+    let parse = |second: &str| {
+        let env = [("ETCD_ARCHIVE_URL", "/a"), ("ETCD_EXPERIMENTAL_ARCHIVE_URL", second)];
+        Config::parse(&[], &env.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    };
+    assert!(parse("/a").is_ok());
+    assert!(parse("/b").expect_err("they differ").message.contains("are one setting"));
+}
