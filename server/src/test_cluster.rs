@@ -39,6 +39,7 @@ const NOT_FOUND: u8 = 127;
 /// Runs a command against three members on free ports, and then removes their data.
 ///
 /// The command finds the members' URLs, separated by commas, in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS.
+/// Give etcdctl no --endpoints there: it refuses a flag whose variable is set.
 /// The exit code is that of the command, or 125 if the cluster has failed.
 #[derive(Parser)]
 #[command(name = "holdfast test-cluster", no_binary_name = true)]
@@ -51,7 +52,7 @@ struct Arguments {
     #[arg(long, value_name = "N", requires = "faults")]
     seed: Option<u64>,
     /// The command and its arguments. Without one, the cluster runs until ctrl-c
-    #[arg(last = true)]
+    #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }
 

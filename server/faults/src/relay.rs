@@ -148,9 +148,7 @@ impl Relay {
                     _ if is_write(*method) && std::mem::take(&mut state.loses_answer) => {
                         return None;
                     }
-                    Method::LeaseGrant => {
-                        state.ttls.extend(messages.iter().filter_map(|it| ttl(it)))
-                    }
+                    Method::LeaseGrant => state.ttls.extend(ttl(messages, &frame.bytes)),
                     _ => {}
                 }
             }
@@ -294,7 +292,31 @@ fn is_write(method: Method) -> bool {
         .contains(&method)
 }
 
-fn ttl(grant: &[u8]) -> Option<Duration> {
-    let seconds = LeaseGrantResponse::decode(grant).ok()?.ttl;
+/// The time to live in the answer to a grant. An answer of the JSON gateway has no gRPC message.
+fn ttl(messages: &[Vec<u8>], bytes: &[u8]) -> Option<Duration> {
+    let seconds = match messages.first() {
+        Some(message) => LeaseGrantResponse::decode(&message[..]).ok()?.ttl,
+        None => str::from_utf8(bytes)
+            .ok()?
+            .split_once(r#""TTL":""#)?
+            .1
+            .split_once('"')?
+            .0
+            .parse()
+            .ok()?,
+    };
     (0..=TTL_SECONDS_MAX).contains(&seconds).then(|| Duration::from_secs(seconds.unsigned_abs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grants_are_read_from_grpc_and_from_json() {
+        let grant = |ttl| [LeaseGrantResponse { ttl, ..Default::default() }.encode_to_vec()];
+        assert_eq!(ttl(&grant(6), b""), Some(Duration::from_secs(6)));
+        assert_eq!(ttl(&[], br#"{"ID":"7","TTL":"6"}"#), Some(Duration::from_secs(6)));
+        assert_eq!(ttl(&grant(TTL_SECONDS_MAX + 1), b""), None);
+    }
 }

@@ -2,6 +2,9 @@
 //!
 //! The command stays in the process group of its caller, so that it can use the terminal. A pause
 //! therefore finds the command's descendants in `/proc`.
+//!
+//! The price of SIGSTOP: the command stays stopped if this process gets SIGKILL during a pause. And
+//! Linux sends SIGHUP to a paused group whose launching script ends, so start such a run with `nohup`.
 
 use std::cell::RefCell;
 use std::fs::{self, File};

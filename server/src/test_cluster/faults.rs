@@ -84,7 +84,9 @@ impl<'a> Player<'a> {
             Kind::CompactDuringReconnect => {
                 tell(&format!("watches get nothing for {time}, and break after a compaction"));
                 if let Err(error) = cluster.compact_during_reconnect(lasts).await {
-                    tell(&format!("skipped the compaction: {error}"));
+                    tell(&format!(
+                        "skipped the compaction, which needs a majority and no authentication: {error}"
+                    ));
                 }
             }
             Kind::RestartAll => {

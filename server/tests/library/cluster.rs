@@ -85,5 +85,7 @@ async fn a_removed_member_tells_its_owner() -> Outcome {
     assert!(matches!(removed.failed().await, Error::Removed(_)));
     assert_eq!(removed.client().get("a").await, Err(Error::Stopped));
     assert!(matches!(cluster.stop(index).await, Err(Error::Removed(_))));
+    drop(cluster.restart(index).await);
+    cluster.restart_all(BRIEF).await?;
     cluster.client().put("a", "1").await.map(drop)
 }
