@@ -3,19 +3,21 @@
 # A member continues in the background, as if it had a terminal of its own. It replaces the member of the same name. So
 # does a gateway or a proxy. A watch ends after its first events. Commands that change the machine or take long do
 # nothing here.
+# shellcheck shell=bash
 set -Eeuo pipefail
 shopt -s expand_aliases
 exec </dev/null 2>&1
 trap 'echo "failed: $BASH_COMMAND"' ERR
-trap 'for file in "$LOGS"/*.pid; do kill -KILL "$(cat "$file")" || true; done 2>/dev/null' EXIT
+kill_members() { for file in "$LOGS"/*.pid; do kill -KILL "$(cat "$file")" || true; done 2>/dev/null; }
+trap kill_members EXIT
 
-cargo() { if [[ $* = 'run --release' ]]; then holdfast && cat "$LOGS/default.log"; fi; }
+cargo() { if [[ $* = 'run --release' ]]; then serve && cat "$LOGS/default.log"; fi; }
 apt() { :; }
 server/packaging/build() { :; }
 podman() { :; }
 go() { :; }
 sudo() { "$@"; }
-systemctl() { holdfast; }
+systemctl() { serve; }
 
 holdfast() {
     case ${1:-} in
