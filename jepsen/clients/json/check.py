@@ -120,19 +120,26 @@ def members(client):
 
 
 CHECKS = {
-    "put": put, "range": ranges, "txn": txn, "watch": watch, "delete": delete, "lease": lease,
-    "compaction": compaction, "lock": lock, "status": status, "members": members,
+    "put": put,
+    "range": ranges,
+    "txn": txn,
+    "watch": watch,
+    "delete": delete,
+    "lease": lease,
+    "compaction": compaction,
+    "lock": lock,
+    "status": status,
+    "members": members,
 }
 
 
 def connect(endpoint):
     protocol, _, place = endpoint.rpartition("://")
     host, _, port = place.rpartition(":")
-    files = {}
+    ca = cert = key = None
     if protocol == "https":
-        names = {"ca_cert": "ETCDCTL_CACERT", "cert_cert": "ETCDCTL_CERT", "cert_key": "ETCDCTL_KEY"}
-        files = {name: os.environ.get(variable) for name, variable in names.items()}
-    client = Etcd3Client(host, int(port), protocol or "http", timeout=30, **files)
+        ca, cert, key = (os.environ.get(f"ETCDCTL_{name}") for name in ("CACERT", "CERT", "KEY"))
+    client = Etcd3Client(host, int(port), protocol or "http", timeout=30, ca_cert=ca, cert_cert=cert, cert_key=key)
     # REQUESTS_CA_BUNDLE would take the place of the file above.
     client.session.trust_env = False
     return client

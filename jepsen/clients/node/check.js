@@ -13,8 +13,23 @@ import { users } from './users.js';
 import { watch } from './watch.js';
 
 const checks = {
-  put, range, txn, watch, delete: del, lease, compaction, lock, election,
-  status, hash, snapshot, defragment, 'move-leader': moveLeader, alarms, members, users,
+  put,
+  range,
+  txn,
+  watch,
+  delete: del,
+  lease,
+  compaction,
+  lock,
+  election,
+  status,
+  hash,
+  snapshot,
+  defragment,
+  'move-leader': moveLeader,
+  alarms,
+  members,
+  users,
 };
 
 const endpoint = process.argv[2];

@@ -10,7 +10,11 @@ export function connect(endpoint, auth) {
   const seconds = (call) => (call.isStream ? {} : { deadline: Date.now() + 20_000 });
   const credentials = endpoint.startsWith('https://') ? files() : undefined;
   return new Etcd3({
-    hosts: endpoint, credentials, auth, dialTimeout: 5_000, defaultCallOptions: seconds,
+    hosts: endpoint,
+    credentials,
+    auth,
+    dialTimeout: 5_000,
+    defaultCallOptions: seconds,
   });
 }
 

@@ -19,7 +19,9 @@ export async function range(client) {
   }
   const two = await client.getAll().prefix(PREFIX).sort('Key', 'Descend').limit(2).exec();
   assert.deepEqual([two.kvs[0].key.toString(), two.kvs.length, two.count, two.more], [`${PREFIX}c`, 2, '3', true]);
-  const { kvs: [now] } = await client.get(A).exec();
+  const {
+    kvs: [now],
+  } = await client.get(A).exec();
   assert.equal(await client.get(A).revision(now.create_revision).string(), '1');
 }
 
@@ -40,6 +42,9 @@ export async function del(client) {
 export async function compaction(client) {
   const { header } = await client.put(A).value('last');
   await client.kv.compact({ revision: header.revision, physical: true });
-  const old = client.get(A).revision(Number(header.revision) - 1).string();
+  const old = client
+    .get(A)
+    .revision(Number(header.revision) - 1)
+    .string();
   await assert.rejects(old, /required revision has been compacted/);
 }

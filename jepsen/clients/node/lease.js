@@ -17,7 +17,10 @@ export async function lease(client) {
   assert.ok(Number(left.TTL) > 0, `a lease alive after its time: ${left.TTL}`);
   assert.deepEqual(left.keys.map(String), [LEASED]);
   const { leases } = await client.leaseClient.leaseLeases();
-  assert.ok(leases.some((one) => one.ID === ID), 'the lease among all');
+  assert.ok(
+    leases.some((one) => one.ID === ID),
+    'the lease among all',
+  );
   await lease.revoke();
   assert.equal(await client.get(LEASED), null);
 }

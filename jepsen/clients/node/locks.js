@@ -9,9 +9,12 @@ import { PREFIX } from './client.js';
 
 export async function lock(client) {
   const name = `${PREFIX}lock`;
-  await client.lock(name).ttl(10).do(async () => {
-    await assert.rejects(client.lock(name).acquire(), EtcdLockFailedError);
-  });
+  await client
+    .lock(name)
+    .ttl(10)
+    .do(async () => {
+      await assert.rejects(client.lock(name).acquire(), EtcdLockFailedError);
+    });
   await client.lock(name).do(() => {});
 }
 

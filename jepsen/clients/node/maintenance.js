@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 
-import { PREFIX, connect } from './client.js';
+import { connect, PREFIX } from './client.js';
 
 export async function status(client) {
   const { version, leader, dbSize } = await client.maintenance.status();
@@ -25,7 +25,10 @@ export async function snapshot(client) {
   const pieces = [];
   const stream = await client.maintenance.snapshot();
   await new Promise((done, failed) => {
-    stream.on('data', ({ blob }) => pieces.push(blob)).on('error', failed).on('end', done);
+    stream
+      .on('data', ({ blob }) => pieces.push(blob))
+      .on('error', failed)
+      .on('end', done);
   });
   const whole = Buffer.concat(pieces);
   const sum = createHash('sha256').update(whole.subarray(0, -32)).digest();
@@ -55,7 +58,9 @@ export async function moveLeader(client) {
 /** While there is no space, nothing is written. The writer is a client of its own: it keeps away after refusals. */
 export async function alarms(client, endpoint) {
   const writer = connect(endpoint);
-  const { header: { member_id: memberID } } = await client.maintenance.status();
+  const {
+    header: { member_id: memberID },
+  } = await client.maintenance.status();
   const alarm = { memberID, alarm: 'Nospace' };
   await client.maintenance.alarm({ action: 'Activate', ...alarm });
   try {

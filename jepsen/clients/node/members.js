@@ -10,7 +10,9 @@ import { sleep } from './client.js';
 export async function members(client) {
   const spare = process.env.SPARE_MEMBER;
   const peerURLs = [spare ?? 'http://127.0.0.1:1'];
-  const { member: { ID } } = await client.cluster.memberAdd({ peerURLs, isLearner: true });
+  const {
+    member: { ID },
+  } = await client.cluster.memberAdd({ peerURLs, isLearner: true });
   try {
     assert.deepEqual(await find(client, ID), { peerURLs, isLearner: true });
     if (spare) {

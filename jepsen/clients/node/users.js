@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 
 import { EtcdPermissionDeniedError } from 'etcd3';
 
-import { PREFIX, connect } from './client.js';
+import { connect, PREFIX } from './client.js';
 
 const ROOT = { username: 'root', password: 'root of the test' };
 const USER = { username: 'clients-node', password: 'secret' };

@@ -19,9 +19,21 @@ from members import members
 from watch import watch
 
 CHECKS = {
-    "put": put, "range": ranges, "txn": txn, "gzip": gzip, "watch": watch, "delete": delete, "lease": lease,
-    "compaction": compaction, "lock": lock, "status": status, "hash": hash, "snapshot": snapshot,
-    "defragment": defragment, "alarms": alarms, "members": members,
+    "put": put,
+    "range": ranges,
+    "txn": txn,
+    "gzip": gzip,
+    "watch": watch,
+    "delete": delete,
+    "lease": lease,
+    "compaction": compaction,
+    "lock": lock,
+    "status": status,
+    "hash": hash,
+    "snapshot": snapshot,
+    "defragment": defragment,
+    "alarms": alarms,
+    "members": members,
 }
 
 
