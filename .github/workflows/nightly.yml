@@ -53,16 +53,17 @@ jobs:
       # The fuzzers continue from the inputs that earlier nights have found.
       - uses: actions/cache@v4
         with:
-          path: target/fuzz/found
+          path: fuzz/corpus/*/????????????????????????????????????????
           key: fuzz-inputs-${{ github.run_id }}
           restore-keys: fuzz-inputs-
+      - run: rustup toolchain install nightly --profile minimal && cargo install cargo-fuzz --locked
       - run: cargo run -p holdfast-fuzzer -- --seconds 600 --jobs "$(nproc)"
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
           name: fuzz
           path: |
-            target/fuzz/failures
+            fuzz/artifacts
             target/fuzz/logs
 
   # The gate runs only the long form of the tests.
@@ -83,7 +84,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
       # The kubelet of the part `chart` needs control groups of version 1, which these machines lack.
-      - run: .ci/outside twin imports logs guests clients kubernetes archive damage models takeovers controls
+      - run: .ci/outside twin imports logs guests clients faults kubernetes archive damage models takeovers controls
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
@@ -93,6 +94,14 @@ jobs:
             target/twin
             target/takeover/**/*.log
             target/takeover/**/*.txt
+
+  dependencies-and-documentation:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/outside dependencies documentation
 
   dependent-projects:
     runs-on: ubuntu-latest

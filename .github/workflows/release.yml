@@ -34,6 +34,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: .ci/run
 
   programs:
@@ -48,6 +50,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: sudo apt-get update && sudo apt-get install --yes musl-tools podman
+      - run: cargo install --locked cargo-auditable@0.7.7
       - run: for what in binary deb image; do server/packaging/build "$what"; done
       - run: server/packaging/check
       - run: |
