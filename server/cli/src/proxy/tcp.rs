@@ -22,14 +22,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
-use holdfast_core::support::rng::Rng;
 use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
-use holdfast_member::identity;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_pages::http::member_pages::bind;
+use rand::RngExt;
+use rand::rngs::StdRng;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::lookup_host;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -80,7 +80,7 @@ struct Member {
 struct Gateway {
     runtime: TokioRuntime,
     members: Vec<Member>,
-    rng: RefCell<Rng>,
+    rng: RefCell<StdRng>,
     turn: Cell<usize>,
 }
 
@@ -130,8 +130,7 @@ async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
     refuse_itself(address, &members).await?;
     let runtime = TokioRuntime::new();
     let listener = bind(runtime, address, "--listen-addr").await?;
-    let seed = identity::random().map_err(|error| fault("drawing random numbers", "", error))?;
-    let rng = RefCell::new(Rng::new(seed));
+    let rng = RefCell::new(rand::make_rng());
     let gateway = Rc::new(Gateway { runtime, members, rng, turn: Cell::new(0) });
     let addresses = gateway.members.iter().map(|member| member.address.as_str());
     let addresses: Vec<&str> = addresses.collect();
@@ -248,7 +247,7 @@ impl Gateway {
         }
         // Members without a weight come first, so that they get a small share, too (RFC 2782).
         equal.sort_by_key(|member| member.weight);
-        let mut drawn = self.rng.borrow_mut().below(total + 1);
+        let mut drawn = self.rng.borrow_mut().random_range(0..=total);
         equal.into_iter().find(|member| {
             let weight = u64::from(member.weight);
             let is_reached = drawn <= weight;
@@ -295,7 +294,7 @@ mod tests {
         Gateway {
             runtime: TokioRuntime::new(),
             members: members.collect(),
-            rng: RefCell::new(Rng::new(3)),
+            rng: RefCell::new(rand::SeedableRng::seed_from_u64(3)),
             turn: Cell::new(0),
         }
     }

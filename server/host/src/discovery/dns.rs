@@ -24,8 +24,8 @@ use domain::resolv::StubResolver;
 use domain::resolv::stub::Answer;
 use domain::resolv::stub::conf::{ResolvConf, ServerConf, Transport};
 use futures_util::future::BoxFuture;
-use holdfast_core::support::rng::Rng;
-use holdfast_member::identity;
+use rand::RngExt;
+use rand::rngs::StdRng;
 
 /// The environment variable with the address of a name server, such as `127.0.0.1:5353`, that
 /// replaces the system's.
@@ -101,8 +101,7 @@ impl Resolver {
             match self.ask(&candidate).await.and_then(|answer| records(&answer)) {
                 Ok(found) if found.is_empty() => {}
                 Ok(mut found) => {
-                    let seed = identity::random().map_err(|error| failed(error.to_string()))?;
-                    order(&mut found, &mut Rng::new(seed));
+                    order(&mut found, &mut rand::make_rng());
                     return Ok(found);
                 }
                 Err(why) => last = why,
@@ -173,13 +172,13 @@ fn records(answer: &Answer) -> Result<Vec<SrvRecord>, String> {
 }
 
 /// Sorts hosts by law 2, with the rules of RFC 2782.
-fn order(services: &mut [SrvRecord], rng: &mut Rng) {
+fn order(services: &mut [SrvRecord], rng: &mut StdRng) {
     services.sort_by_key(|service| (service.priority, service.weight));
     for at in 0..services.len() {
         let class = services[at].priority;
         let equal = services[at..].iter().take_while(|service| service.priority == class);
         let weights: Vec<u64> = equal.map(|service| u64::from(service.weight)).collect();
-        let mut drawn = rng.below(weights.iter().sum::<u64>() + 1);
+        let mut drawn = rng.random_range(0..=weights.iter().sum::<u64>());
         let chosen = weights.iter().position(|weight| {
             let is_reached = drawn <= *weight;
             drawn = drawn.saturating_sub(*weight);
@@ -208,7 +207,7 @@ mod tests {
 
     #[test]
     fn priority_comes_first_and_weight_is_a_share() {
-        let (mut rng, mut first) = (Rng::new(7), [0; 4]);
+        let (mut rng, mut first) = (rand::SeedableRng::seed_from_u64(7), [0; 4]);
         for _ in 0..4000 {
             let mut found =
                 vec![service(2, 9, 0), service(1, 30, 1), service(1, 10, 2), service(1, 0, 3)];

@@ -13,12 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use holdfast_client::client::{DEADLINE, Failure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_client::secure::Secure;
-use holdfast_core::support::rng::Rng;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_settings::go_notation;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -222,7 +220,6 @@ struct Pace {
     interval: Duration,
     end: Option<Instant>,
     left: u64,
-    rng: Rng,
 }
 
 impl Pace {
@@ -233,12 +230,8 @@ impl Pace {
     }
 
     fn all(count: u64) -> Pace {
-        let mut seed = [0; 8];
-        // Without random bytes, two runs have the same keys. This does no harm, because the prefix
-        // is unused.
-        let _ = SystemRandom::new().fill(&mut seed);
         let (next, interval) = (Instant::now(), Duration::ZERO);
-        Pace { next, interval, end: None, left: count, rng: Rng::new(u64::from_be_bytes(seed)) }
+        Pace { next, interval, end: None, left: count }
     }
 
     /// The time of the next put, and a number for its key; `None` after the last put.
@@ -250,7 +243,7 @@ impl Pace {
         }
         self.left -= 1;
         self.next = due + self.interval;
-        Some((due, self.rng.next() >> 1))
+        Some((due, rand::random::<u64>() >> 1))
     }
 }
 
