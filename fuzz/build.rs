@@ -1,4 +1,4 @@
-//! Tells the compiler that `cfg(fuzzing)`, which `holdfast-fuzzer` sets, is not a misspelling.
+//! Tells the compiler that `cfg(fuzzing)`, which `cargo fuzz` sets, is not a misspelling.
 
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(fuzzing)");

@@ -1,35 +1,16 @@
-//! Opens damaged files of a member: its log and its data folder.
+//! Opens a damaged data folder.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
-use holdfast_core::id::{Incarnation, Index, RevSub};
+use holdfast_core::id::RevSub;
 use holdfast_core::store::View;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineOptions, Inspection, ValueCache};
-use holdfast_storage::wal::{LogInspection, WalIdentity, fuzz_recover};
 
 use crate::patch::patched;
 use crate::seeds;
-
-/// Recovers a valid log after damaging its segments, or a segment that consists of the input's
-/// bytes. A log that is accepted must be accepted again with the same content.
-pub fn wal_replay(data: &[u8]) {
-    let Some((base, rest)) = data.split_first() else { return };
-    if *base == seeds::RAW {
-        return fuzz_recover(&[rest.to_vec()]);
-    }
-    let mut files: Vec<Vec<u8>> = seeds::log(*base).values().cloned().collect();
-    patched(&mut files, rest);
-    fuzz_recover(&files);
-    let disk = MemoryDisk::from_image(seeds::log(*base).keys().cloned().zip(files).collect());
-    if let Some((cluster, member)) = LogInspection::owner(&disk) {
-        let identity = WalIdentity { cluster, member, incarnation: Incarnation(1), boot: 1 };
-        // An error is allowed here, a panic is not.
-        let _ = LogInspection::new(&disk, &identity, Index(1)..=Index(u64::MAX));
-    }
-}
 
 /// Opens a valid checkpoint after damaging its files, including the superblock. An accepted
 /// checkpoint must be readable to its end, or return errors.

@@ -24,6 +24,7 @@ pub mod seeds;
 mod takeover;
 mod transfers;
 mod txn;
+mod wal;
 
 use bytes::Bytes;
 use holdfast_core::entry::codec;
@@ -31,7 +32,7 @@ use holdfast_storage::tree::{PageRef, Tree};
 
 pub use archive::archive;
 pub use bolt::bolt;
-pub use disk::{checkpoint, wal_replay};
+pub use disk::checkpoint;
 pub use etcd::etcd_log;
 pub use kubernetes::kubernetes;
 pub use node::node_inputs;
@@ -39,6 +40,7 @@ use patch::patched;
 pub use takeover::etcd_peer;
 pub use transfers::transfer;
 pub use txn::txn_vs_model;
+pub use wal::wal_replay;
 
 /// The size of a tree page in bytes.
 const PAGE: usize = 4096;

@@ -17,9 +17,9 @@ use holdfast_core::api::request::{
 };
 use holdfast_core::api::response::{AlarmKind, Member};
 use holdfast_core::entry::command::Command;
-use holdfast_core::entry::{Append, Entry, EntryKind, HardState, codec};
+use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{
-    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, RevSub, Term, WalSeq,
+    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, RevSub, Term,
 };
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine, genesis};
@@ -33,11 +33,10 @@ use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_storage::disk::{Disk, DiskOp, Image, MemoryDisk, Token};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Formats, Sizes};
 use holdfast_storage::tree::Tree;
-use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use prost::Message as _;
 
-/// The first byte of an input that contains a whole segment instead of patches.
-pub(crate) const RAW: u8 = 255;
+use crate::wal::RAW;
+pub use crate::wal::log;
 
 /// The cluster and the member whose data the checkpoints contain.
 pub const IDENTITY: EngineIdentity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
@@ -52,10 +51,12 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
             ("whole", vec![0]),
             ("whole_two_segments", vec![1]),
             ("flipped_header", vec![0, 0, 0, 0x10, 0, 0, 1]),
-            ("flipped_tail", vec![1, 1, 0, 0x40, 0, 0, 0x80]),
-            ("lost_block", vec![1, 0, 0, 0x20, 0, 2, 0]),
-            ("cut_file", vec![1, 1, 0, 0x30, 0, 3, 0]),
-            ("stale_block", vec![1, 0, 0, 0x30, 0, 4, 5]),
+            ("flipped_tail", vec![1, 1, 0, 0x70, 0, 0, 0x80]),
+            ("lost_block", vec![1, 0, 0, 0x70, 0, 2, 0]),
+            ("cut_file", vec![1, 1, 0, 0x70, 0, 3, 0]),
+            ("stale_block", vec![1, 0, 0, 0x60, 0, 4, 7]),
+            ("forged_flags", vec![2, 2, 18, 0, 0, 1, 1]),
+            ("inspected", vec![5, 0, 0xa0, 0x70, 0, 0, 1]),
             ("raw", vec![RAW, b'H', b'F', 0, 1, 2, 3]),
         ],
         "checkpoint" => vec![
@@ -285,45 +286,6 @@ fn connections() -> Vec<(&'static str, Vec<u8>)> {
         ("table", vec![2, 1, 5, 1, 8, 0x20, 0x40, 1, 97, 1, 98, 0xbe, 0x83]),
         ("ping_goaway", vec![2, 6, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8, 2, 7, 0, 0, 8, 0, 0, 0, 0, 0]),
     ]
-}
-
-/// The files of a log: one segment, or several.
-pub fn log(variant: u8) -> &'static Image {
-    static LOGS: [OnceLock<Image>; VARIANTS as usize] = [OnceLock::new(), OnceLock::new()];
-    let variant = usize::from(variant % VARIANTS);
-    LOGS[variant].get_or_init(|| make_log([5, 14][variant]))
-}
-
-fn make_log(batches: u64) -> Image {
-    let disk = MemoryDisk::new();
-    let identity = WalIdentity {
-        cluster: ClusterId(1),
-        member: MemberId(1),
-        incarnation: Incarnation(7),
-        boot: 1,
-    };
-    let options =
-        WalOptions { segment_bytes: 64 << 10, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
-    let mut wal = Wal::create(&disk, identity, options).expect("an empty disk takes a log");
-    let mut ops = Vec::new();
-    for seq in 1..=batches {
-        let entry = |index| Entry {
-            at: Position::new(index, 1 + seq / 4),
-            kind: EntryKind::Normal,
-            data: Bytes::from(vec![seq as u8; 2000]),
-        };
-        let entries = (2 * seq - 1..=2 * seq).map(entry).collect();
-        let hard_state = HardState {
-            term: Term(1 + seq / 4),
-            vote: Some(MemberId(1)),
-            commit: Index(2 * seq - 2),
-        };
-        wal.append(Append { seq: WalSeq(seq), hard_state, entries }, &mut ops);
-        while let Some((token, op)) = (!ops.is_empty()).then(|| ops.remove(0)) {
-            wal.completed(token.number, disk.perform(op), &mut ops).expect("a memory disk works");
-        }
-    }
-    disk.image()
 }
 
 /// The files of a data folder after a checkpoint, with a few keys or with some hundred.

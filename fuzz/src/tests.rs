@@ -17,6 +17,9 @@ const MUTATIONS: usize = 200;
 /// The same for targets that are cheap to run and hard to get right.
 const MUTATIONS_MANY: usize = 5000;
 
+/// libFuzzer names its inputs by their SHA-1. Git and these tests leave them out.
+const SHA1_DIGITS: usize = 40;
+
 fn folder(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target)
 }
@@ -129,6 +132,7 @@ fn mutate(name: &str, mutations: usize) {
     let mut inputs: Vec<PathBuf> = fs::read_dir(folder(name))
         .expect("the corpus is committed")
         .map(|entry| entry.expect("a readable folder").path())
+        .filter(|path| path.file_name().is_some_and(|name| name.len() != SHA1_DIGITS))
         .collect();
     inputs.sort();
     assert!(inputs.len() >= 3, "the corpus is where it belongs");

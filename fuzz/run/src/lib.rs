@@ -1,21 +1,15 @@
-//! Builds the fuzz targets with libFuzzer on the stable compiler, and runs each for a given time.
+//! Calls `cargo fuzz`, which takes one target at a time, for all targets.
 //!
-//! Laws:
-//! 1. Only `target/fuzz` is written. The committed corpus is read.
-//! 2. A failing target does not stop the other targets.
-//! 3. A target that has tried no new input, or has seen no coverage, fails.
+//! Law: a failing target does not stop the other targets.
 //!
 //! Worked example: `--seconds 600 --jobs 2` runs `wal_replay` and `archive` for ten minutes, then
 //! the next two targets, and prints one line for each.
 
-mod build;
-mod session;
-
+use std::fs::{self, File};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Mutex;
-
-use session::Session;
 
 /// The log decoder runs first, because it reads damaged bytes after every crash.
 const FIRST: &str = "wal_replay";
@@ -41,20 +35,15 @@ pub struct Options {
 pub fn fuzz(options: &Options) -> Result<(), String> {
     let workspace = workspace();
     let targets = choose(all_targets(&workspace)?, &options.targets)?;
-    let folder = workspace.join("target/fuzz");
-    let programs = build::build(&workspace, &folder.join("build"), &targets)?;
+    if !cargo_fuzz("build").status().is_ok_and(|status| status.success()) {
+        return Err("The targets cannot be built. fuzz/README.md says what to install.".to_owned());
+    }
     println!("{:<14}{:>12}{:>8}{:>10}{:>8}", "target", "runs", "edges", "features", "inputs");
     let (waiting, failed) = (Mutex::new(targets.iter()), Mutex::new(Vec::new()));
     let next = || waiting.lock().expect("no thread panics with the lock").next();
     let work = || {
         while let Some(target) = next() {
-            let session = Session {
-                target,
-                program: programs.join(target),
-                corpus: workspace.join("fuzz/corpus").join(target),
-                folder: &folder,
-            };
-            match session.run(options.seconds) {
+            match run(target, options.seconds) {
                 Ok(totals) => println!("{target:<14}{totals}"),
                 Err(why) => {
                     println!("{target:<14}FAILED: {why}");
@@ -72,6 +61,45 @@ pub fn fuzz(options: &Options) -> Result<(), String> {
         [] => Ok(()),
         failed => Err(format!("These targets have failed: {}", failed.join(", "))),
     }
+}
+
+fn cargo_fuzz(verb: &str) -> Command {
+    let mut cargo = Command::new("rustup");
+    cargo.args(["run", "nightly", "cargo", "fuzz", verb]).current_dir(workspace());
+    // `cargo run` sets these. They name the stable cargo, and would make build scripts run again.
+    let is_own = |name: &str| {
+        name == "CARGO" || name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+    };
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
+        cargo.env_remove(name);
+    }
+    cargo
+}
+
+/// Runs one target, and returns the columns of its line.
+fn run(target: &str, seconds: u32) -> Result<String, String> {
+    let folder = workspace().join("target/fuzz/logs");
+    let path = folder.join(format!("{target}.log"));
+    let mut cargo = cargo_fuzz("run");
+    cargo.args([target, "--", "-timeout=60", &format!("-max_total_time={seconds}")]);
+    let log = fs::create_dir_all(&folder).and_then(|()| File::create(&path));
+    let ended = log.and_then(|log| Ok((cargo.stderr(log).status()?, fs::read(&path)?)));
+    let (status, log) = ended.map_err(|cause| format!("{}: {cause}", path.display()))?;
+    let log = String::from_utf8_lossy(&log);
+    match (totals(&log, "INITED"), totals(&log, "DONE")) {
+        _ if !status.success() => Err(format!("{status}; see {}", path.display())),
+        (Some([at_start, ..]), Some([runs, edges, features, inputs])) if runs > at_start => {
+            Ok(format!("{runs:>12}{edges:>8}{features:>10}{inputs:>8}"))
+        }
+        _ => Err("no new input was tried; raise --seconds".to_owned()),
+    }
+}
+
+/// The numbers of libFuzzer's line for an event, such as `#9000 DONE cov: 812 ft: 2100 corp: 95/4Kb`.
+fn totals(log: &str, event: &str) -> Option<[u64; 4]> {
+    let line = log.lines().rfind(|line| line.split_whitespace().nth(1) == Some(event))?;
+    let after = |label| line.split_once(label)?.1.split(['/', ' ', '\t']).next()?.parse().ok();
+    Some([after("#")?, after("cov: ")?, after("ft: ")?, after("corp: ")?])
 }
 
 fn workspace() -> PathBuf {
@@ -110,6 +138,15 @@ mod tests {
         assert_eq!(targets[0], FIRST);
         let corpus = workspace().join("fuzz/corpus");
         assert!(targets.iter().all(|target| corpus.join(target).is_dir()), "{targets:?}");
+    }
+
+    #[test]
+    fn a_run_without_coverage_has_no_totals() {
+        let log = "#9\tINITED exec/s: 0\n#9000\tDONE   cov: 812 ft: 2100 corp: 95/4Kb lim: 8";
+        assert_eq!(
+            (totals(log, "INITED"), totals(log, "DONE")),
+            (None, Some([9000, 812, 2100, 95]))
+        );
     }
 
     #[test]
