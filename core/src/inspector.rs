@@ -17,6 +17,9 @@
 //!     everything that the peers had. So no peer may be ahead of the second hash.
 //!  5. A round ends without an accusation if its leader no longer leads.
 //!
+//! The periodic check asks a lagging peer again for half its period, and for ten minutes at most.
+//! etcd skips such a peer, but under load some follower always lags.
+//!
 //! Worked example: n1 leads n2 and n3. When it is time, it hashes r9 and asks both for their hashes
 //! at r9. Both answer. n1 takes a read index and hashes again. n3's hash differs and n2's does not,
 //! so n3 is accused.

@@ -21,6 +21,10 @@
 //!
 //! Price: a member that has missed more than 128 elections is not compared with its peers.
 //!
+//! Logs are not compared in a cluster with etcd either. Machines that are rolled back with their
+//! memory keep their leader and their fingerprints. The leader then notices only a member that is
+//! ahead of its own log, and the alarm CORRUPT follows for other differences.
+//!
 //! Worked example: n1 has written 8@3 and 9@3. All disks are rolled back, and n2 writes 8@3 and another 9@3.
 //! Both logs have one fingerprint at 8@3, and different ones from 9@3 on.
 

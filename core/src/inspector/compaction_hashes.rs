@@ -5,6 +5,9 @@
 //! it; (3) the state of an unfinished hash is kept only by those who compute that hash. The hashes
 //! are in memory only, as in etcd.
 //!
+//! A hash is computed in the background, so that a compaction delays no write. Until it is
+//! finished, it keeps the compacted files on the disk.
+//!
 //! Worked example: compactions to r5 and r9 leave two hashes: of r5, compacted at r-1 before, and
 //! of r9, compacted at r5 before. HashKV at r5 returns the first, though r5 can no longer be read.
 

@@ -14,6 +14,9 @@
 //! fastest level. 16 KiB take a tenth of a millisecond, and the result is a fifth larger than at
 //! gzip's default level.
 //!
+//! Unlike etcd, Holdfast refuses a message with far more deflate blocks than its size needs. Each
+//! block costs time, even if it is almost empty.
+//!
 //! Worked example: 2,049 bytes of gzip contain 2 MiB of zeros. If the limit is 1 MiB, the message
 //! is refused as soon as one byte more was decompressed.
 

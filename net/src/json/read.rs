@@ -3,6 +3,9 @@
 //! Laws: (1) a field may occur once, under either of its names; (2) at most one field of a `oneof`
 //! may occur; (3) `null` is the same as a missing field; (4) messages are nested at most
 //! [`DEPTH_MAX`] deep. Values of unknown fields are skipped without recursion.
+//!
+//! An error names the place where a wrong value ends, and etcd's names where it begins. Syntax
+//! errors have other words, too. Go changes these texts on purpose, so nobody relies on them.
 
 use std::collections::BTreeSet;
 use std::fmt;

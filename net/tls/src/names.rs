@@ -2,6 +2,8 @@
 //!
 //! `x509/certificate.rs` reads them. Signatures are checked in [`crate::verify`].
 //!
+//! Unlike in etcd, a certificate's host name with a final dot matches the host without that dot.
+//!
 //! Worked example: a certificate with the names `*.example.com` and 10.0.0.1 is valid for
 //! `a.example.com` and for 10.0.0.1, but not for `a.b.example.com` or `example.com`.
 

@@ -13,6 +13,9 @@
 //! Laws: (1) a thread that panics ends the process, with a message; (2) dropping [`EdgeThreads`]
 //! ends the threads and waits for them; (3) the queue to a thread is bounded. If it is full, the
 //! thread that has accepted a connection also serves it.
+//!
+//! The driver's thread still applies all writes, so it limits a member's puts on any number of
+//! cores. On two cores, further edges lower the throughput of 64 clients.
 
 use std::cell::{Cell, OnceCell};
 use std::num::NonZero;

@@ -12,6 +12,8 @@
 //! absence all the others may be new. A peer that was removed, has lost its data or has another
 //! history is refused, and is told the reason. The core learns of every handshake and every refusal,
 //! and decides whether this member must stop.
+//!
+//! The limits in this file are constants, so the simulator does not vary them.
 
 mod log;
 mod pages;

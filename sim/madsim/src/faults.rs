@@ -3,6 +3,8 @@
 //! Faults of processes, links, clocks and of the speed of disks overlap freely. Faults that destroy
 //! data, and changes of the membership, run one at a time, and each lasts until the cluster has
 //! recovered from it. So one good copy of everything remains, as the promises require.
+//!
+//! A seed in which a clock jumps allows leases and tokens to end at once.
 
 mod bad_disks;
 mod lost_data;

@@ -21,6 +21,8 @@
 //! own machines and connections around the shipped driver (`clumsy/site.rs`). They leave out edges, damage
 //! and members of earlier releases.
 //!
+//! The operator never takes a remedy that restores a snapshot.
+//!
 //! Worked example: the disk of m2 is copied a second later than the others, and all are rolled back. m0 and
 //! m1 take writes before m2 starts. m2 is fenced, and the operator replaces it.
 

@@ -14,6 +14,13 @@
 //! Leaves out HTTP, the shadow's comparisons, etcd 3.6, quotas, the archive, lost disks, older copies
 //! of disks, and faked flushes.
 //!
+//! The run also leaves out floods, forced starts and the strict check of membership changes. The
+//! simulated etcd has no watches and no disk, so the laws about a member's own state judge only
+//! members of Holdfast. R5 and A2 skip the counts of stored bytes, which an import makes anew. L1,
+//! L4 and L10 skip the expiry of a lease that has reused an id before the switch. R8 accepts the
+//! operator's changes and etcd's own commands, and A1 skips the users that etcd checks before the
+//! log.
+//!
 //! Worked example: m3 joins the etcds m0 to m2 by a snapshot, and replaces m2. The operator turns back,
 //! and the etcd m4 replaces m3. Then m5 to m7 replace all etcds. The power fails during the switch. m8
 //! joins afterwards.

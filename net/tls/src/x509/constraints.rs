@@ -6,6 +6,9 @@
 //! only those below it; (3) constraints of other kinds, such as on directory names, are ignored
 //! unless the extension is critical.
 //!
+//! Go overlooks some excluded addresses if a constraint is written like `10.0.0.9/8`, or has IPv4
+//! addresses in the form of IPv6. Holdfast refuses all of them.
+//!
 //! Worked example: an authority that permits URIs in `example.org` may sign for
 //! `spiffe://example.org/app`, and for any host name, because it has no constraint of that kind.
 

@@ -2,6 +2,8 @@
 //!
 //! It also checks the whole file, as `bbolt check` does, and the checksum at its end if there is
 //! one.
+//!
+//! A store without changes shows revision 1, which the restored cluster has. etcd shows 0.
 
 use std::collections::HashSet;
 use std::ffi::OsString;

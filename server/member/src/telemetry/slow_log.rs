@@ -14,6 +14,9 @@
 //! says how many were left out; (2) a call that is fast costs one comparison; (3) keys are shown,
 //! values and passwords are not.
 //!
+//! Unlike in etcd, a slow call is a warning at every log level, so that a filter finds it. Changes
+//! are applied together, so their line names one key and the number of the others.
+//!
 //! Worked example: a list of `/registry/` takes 350 ms. Both lines are written, with
 //! `key:"/registry/" range_end:"/registry0"`.
 

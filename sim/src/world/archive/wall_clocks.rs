@@ -3,6 +3,8 @@
 //! In most seeds each member's clock is a little behind the true time. In some, clocks also jump
 //! far ahead and return: one member's clock, or all clocks together with that of the store.
 //!
+//! Leaves out clocks that jump behind the true time.
+//!
 //! Worked example: m1 is 200 ms behind, and jumps by a year from second 10 to second 14. At second
 //! 12 it shows a year and 11.8 s after the start of the run.
 
