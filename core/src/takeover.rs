@@ -18,6 +18,10 @@
 //!     has met each of them over Holdfast's protocol. So no member of etcd is left.
 //!  4. A switched state never becomes mixed again.
 //!
+//! As in etcd, a write to a mixed cluster can time out when the leader changes, and a late expiry
+//! can end a new lease that has the id of an old one. After a restore with `--bump-revision`,
+//! `endpoint hashkv` gives another hash when the last etcd has left.
+//!
 //! Worked example: n4 proposes the switch of n4, n5 and n6, while an operator adds an etcd as n7. The
 //! addition comes first in the log. All members refuse the switch, and the cluster stays mixed.
 

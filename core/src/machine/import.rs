@@ -11,6 +11,9 @@
 //!  2. A record that contradicts itself or its place is refused, and the import is over.
 //!  3. The state depends on the data alone, so all members begin with the same one.
 //!
+//! A role of etcd can have several permissions for one range. They become one permission, which
+//! allows what any of them allowed.
+//!
 //! Worked example: the store was compacted at r3. It has "a" at r2 and r5. "a" at r2 is the version
 //! that lives at r3, so it stays, and reads of r3 and r4 find it.
 

@@ -9,6 +9,10 @@
 //!  4. A command that Holdfast's rules refuse stays out of the log. The refusal waits for a read index,
 //!     because this member may lack the entry that has allowed the command.
 //!
+//! A member that has lost the end of its log catches up after the next change of the leader. An
+//! etcd that leads during its own removal can end before the others learn of the commit. They count
+//! it as a failed voter until the next election, which therefore needs all three of them.
+//!
 //! Worked example: 40 puts arrive in one turn, and become 40 entries in one log batch. After the switch
 //! they would be one entry.
 

@@ -7,6 +7,10 @@
 //!  3. The peer's program is asked for again and again. A new member may have the URL of a removed one
 //!     that still runs.
 //!
+//! A peer counts as an etcd until it has connected once since this member's start. The member
+//! stores every entry below 31 MiB. It refuses one above 32 MiB, and follows again after its next
+//! snapshot.
+//!
 //! Worked example: an etcd applies a snapshot, and closes all streams. The core hears `Disconnected`, and
 //! `Connected` 100 ms later.
 

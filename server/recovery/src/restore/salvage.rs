@@ -13,6 +13,11 @@
 //!
 //! Memory holds the key index, the entries that are applied, and the names of doubtful keys.
 //!
+//! The log replaces a damaged checkpoint only if it has at most 512 MiB. Lost rows of the key index
+//! come from the value files. Such a key is doubtful if its last change is older than the last
+//! compaction, which may have removed its deletion. A lease that only its keys still name gets a
+//! TTL of one hour.
+//!
 //! Worked example: `a` was put at r40 and `b` at r41 and r90, and the records of r40 and r41 are lost.
 //! The snapshot has `b`, and is compacted at r90. The report lists `a`, and the revisions 40 to 41.
 

@@ -9,6 +9,9 @@
 //!  2. The clock is read after the listing. A clock that was ahead may return during the listing.
 //!     With an earlier reading, the duration of that jump would count twice towards each age.
 //!
+//! The longest pause between two changes does not count towards the retention time, because it may
+//! be a jump of the clock. So one jump deletes nothing early.
+//!
 //! Worked example: the hourly listing finds 2,500 expired objects. Three orders remove them.
 
 use std::collections::VecDeque;

@@ -13,6 +13,9 @@
 //!  4. A restored cluster signs its timeline with the id of its history, too. That tells it from a
 //!     cluster that has started empty.
 //!
+//! A cluster may also begin a new timeline if all its members were replaced while the archive could
+//! not be reached.
+//!
 //! Worked example: timeline 1 ends with entry 600. A member that has the entries up to 500 is forced
 //! to continue alone, with entry 501. However late it reaches the archive, it begins timeline 2.
 

@@ -4,6 +4,11 @@
 //! Laws, which are etcd's: (1) only one of `--initial-cluster`, `--discovery-srv` and
 //! `--discovery-endpoints` can be given; (2) a token needs endpoints, and endpoints need a token.
 //!
+//! The configuration file has two keys without a flag below `discovery-config.client`. `auth.token`
+//! counts only without `auth.username`. `secure.server-name` switches TLS on, but the certificate
+//! must still be for the endpoint's host. An attempt to connect gets at least 20 s, and a dial
+//! timeout of 0 means no limit.
+//!
 //! Worked example: `--discovery-srv example.com` asks DNS for `_etcd-server._tcp.example.com`, so
 //! `--initial-cluster` is not needed.
 
