@@ -39,8 +39,22 @@ fn backup() {
 }
 
 #[test]
+fn archive() {
+    run("archive", steps("docs/ARCHIVE.md"));
+}
+
+/// The moves with downtime are marked `shell`. The blocks marked `sh` need a running etcd, and
+/// `jepsen/src/takeover` runs all of those.
+#[test]
+fn migration() {
+    let mut all = steps("docs/README.md");
+    all.extend(steps_marked("shell", "docs/MIGRATION.md"));
+    run("migration", all);
+}
+
+#[test]
 fn install() {
-    run("install", after_three_members("docs/INSTALL.md"));
+    run("install", steps("docs/INSTALL.md"));
 }
 
 #[test]
@@ -85,6 +99,10 @@ fn after_three_members(page: &str) -> Vec<Step> {
 }
 
 fn steps(page: &str) -> Vec<Step> {
+    steps_marked("sh", page)
+}
+
+fn steps_marked(mark: &str, page: &str) -> Vec<Step> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let text = std::fs::read_to_string(root.join(page)).expect("the page exists");
     let mut found: Vec<Step> = Vec::new();
@@ -92,12 +110,12 @@ fn steps(page: &str) -> Vec<Step> {
     for line in text.lines() {
         match (line.strip_prefix("```"), language) {
             (Some(_), Some(_)) => language = None,
-            (Some("sh"), None) => {
-                language = Some("sh");
+            (Some(opened), None) if opened == mark => {
+                language = Some(opened);
                 found.push(Step { commands: String::new(), printed: Vec::new() });
             }
             (Some(other), None) => language = Some(other),
-            (None, Some("sh")) => {
+            (None, Some(open)) if open == mark => {
                 let step = found.last_mut().expect("its block has begun");
                 step.commands += &format!("{line}\n");
             }
@@ -191,7 +209,7 @@ fn free_ports() -> Vec<String> {
     ports.filter(is_free).take(3).collect()
 }
 
-/// Writes the data directory of a stopped etcd, which the page about backups moves to Holdfast.
+/// Writes the data directory of a stopped etcd, which `docs/MIGRATION.md` moves to Holdfast.
 fn write_etcd(folder: &Path) {
     let fixtures =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures/member-3.7");
