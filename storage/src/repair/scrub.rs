@@ -8,6 +8,10 @@
 //!  1. One disk operation runs at a time, and reads one piece.
 //!  2. The scrubber holds only the file that it reads. It skips files that a checkpoint has replaced.
 //!
+//! Price: a running pass changed the 99th percentile of puts by 1.03x. That is the median of twelve
+//! pairs of runs (0.6x to 1.7x), with 2,000 puts a second for three seconds on a member with 200
+//! MB.
+//!
 //! Worked example: the pieces have 256 KiB, and a period allows 4 MiB. Sixteen operations run one
 //! after the other. Then the scrubber waits for the next period.
 

@@ -7,6 +7,10 @@
 //! It asks the members of `--initial-cluster`, the members that these list, and the members that
 //! dial it. So the flags may be from the time before the cluster has grown.
 //!
+//! A removed member with its old data and the state `existing` waits for a learner with its peer
+//! URLs, and joins as that learner. With the state `new`, its start ends. With either state, it
+//! claims a later member that has its name and its peer URLs.
+//!
 //! Worked example: b starts with an empty directory. a and c list b as n2, and dial b for n2. b claims
 //! n2 until the answers list the learner n7 at b's URL. b starts as n7.
 
