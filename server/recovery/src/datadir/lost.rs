@@ -7,9 +7,6 @@
 //! Law: from the moment that `member/lost.new` exists, no start reads the files. Each start first
 //! finishes the move, because a part of a log would look like damage.
 //!
-//! If a second copy of the files would not fit, the former log loses its spare segments, and those
-//! whose entries are all in a whole checkpoint. A salvage still gets the same state.
-//!
 //! Worked example: the process is killed when the log is in `member/lost.new/wal`. The next start
 //! moves the rest, renames the folder to `lost`, and finds an empty member.
 
