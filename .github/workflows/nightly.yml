@@ -105,7 +105,7 @@ jobs:
 
   dependent-projects:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler

@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `site` | runs the members, and reads their logs |
-//! | `terminal` | runs the commands of `docs/TAKEOVER.md` |
+//! | `terminal` | runs the commands of `docs/MIGRATION.md` |
 //! | `operator` | chooses the steps and the kills |
 //! | `visitor` | watches every revision, compacts, and keeps a lease |
 //! | `kubernetes` | runs an API server, and a client of it |

@@ -67,6 +67,7 @@ const EDGES: &[(&str, &str)] = &[
     ("benches", "core jepsen member net storage"),
 ];
 
+const MANUAL_WORDS_MAX: usize = 24_000;
 const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
@@ -382,7 +383,9 @@ fn paths_in_documents_exist() {
         let text = fs::read_to_string(&path).unwrap_or_else(|cause| panic!("{name}: {cause}"));
         let folder = path.parent().expect("a file lies in a folder");
         for link in links(&text) {
-            if !folder.join(&link).exists() {
+            let (file, anchor) = link.split_once('#').unwrap_or((&link, ""));
+            let target = if file.is_empty() { path.clone() } else { folder.join(file) };
+            if !target.exists() || !anchor.is_empty() && !has_heading(&target, anchor) {
                 offenders.push(format!("{name} links to {link}"));
             }
         }
@@ -393,6 +396,27 @@ fn paths_in_documents_exist() {
         }
     }
     assert_none("documents that name what is not there", &offenders);
+}
+
+fn has_heading(page: &Path, anchor: &str) -> bool {
+    let text = fs::read_to_string(page).unwrap_or_default().to_lowercase();
+    let mut headings =
+        text.lines().filter_map(|line| Some(line.strip_prefix('#')?.split_once(' ')?.1));
+    let is_left_out = |c: char| !c.is_alphanumeric() && !" -_".contains(c);
+    headings.any(|heading| heading.replace(is_left_out, "").replace(' ', "-") == anchor)
+}
+
+/// The table of flags is looked up, and not read.
+#[test]
+fn the_manual_is_short() {
+    let is_read = |name: &str| {
+        let is_page = name == "README.md" || name.starts_with("docs/") && name.ends_with(".md");
+        is_page && name != "docs/CONFIGURATION.md"
+    };
+    let pages = files().into_iter().filter(|(name, _)| is_read(name));
+    let texts = pages.map(|(_, path)| fs::read_to_string(path).expect("a page is text"));
+    let words: usize = texts.map(|text| text.split_whitespace().count()).sum();
+    assert!(words <= MANUAL_WORDS_MAX, "{words} words: move corners into error messages");
 }
 
 #[test]
@@ -414,7 +438,6 @@ fn tests_that_a_document_names_exist() {
 /// Targets of links within the repository.
 fn links(text: &str) -> Vec<String> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-    let targets = targets.filter_map(|target| target.split('#').next());
     let local = |target: &&str| !target.is_empty() && !target.contains("://");
     targets.filter(local).map(str::to_owned).collect()
 }

@@ -4,7 +4,7 @@
 //! member serves. So each episode begins with a healthy cluster.
 //!
 //! Laws:
-//! 1. Faults stay within what `docs/DISKS.md` promises. Only one member at a time has damage, and
+//! 1. Faults stay within what `docs/TROUBLESHOOTING.md` promises. Only one member at a time has damage, and
 //!    the damage is repaired before the episode ends.
 //! 2. A member that ends by itself is an error, unless it is being removed and does not panic.
 //! 3. Every wait ends, with an error that names the member.

@@ -73,7 +73,7 @@ impl Fault {
         matches!(self, Fault::ClockJump | Fault::Compaction)
     }
 
-    /// Whether both faults may happen at the same time, within what `docs/DISKS.md` promises.
+    /// Whether both faults may happen at the same time, within what `docs/TROUBLESHOOTING.md` promises.
     pub(super) fn goes_with(self, other: Fault) -> bool {
         let allows = |one: Fault, other: Fault| match one {
             Fault::Restore => other == Fault::ClockJump,

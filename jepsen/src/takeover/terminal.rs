@@ -15,7 +15,7 @@ use crate::faults::observer::Observer;
 use crate::faults::programs::at;
 use crate::harness::Process;
 
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/TAKEOVER.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/MIGRATION.md");
 
 pub(super) struct Terminal {
     pub variables: BTreeMap<&'static str, String>,

@@ -1,7 +1,7 @@
 //! The faults of a member's files: damage, a lost file, a lost disk, and an older copy of the disk.
 //!
 //! Damage to the last writes before a crash looks like an interrupted write, and an older copy looks
-//! healthy. `docs/DISKS.md` promises to survive these only if the leader reaches the member before
+//! healthy. `docs/TROUBLESHOOTING.md` promises to survive these only if the leader reaches the member before
 //! it votes. So they hit only followers, in episodes in which the leader stays.
 
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
-//! The intended differences between the answers of etcd and Holdfast. `docs/DIFFERENCES.md` gives
-//! the reason for each.
+//! The intended differences between the answers of etcd and Holdfast. `docs/DIFFERENCES.md` lists
+//! them.
 //!
-//! Law: each listed difference has words of its row on that page. A test looks for them there.
+//! Law: each listed difference has words of its entry on that page. A test looks for them there.
 
 use std::collections::BTreeSet;
 

@@ -99,7 +99,7 @@ def takeover(release: Release) -> None:
 
 
 def kubeadm(release: Release) -> None:
-    """Follows "A single etcd" of TAKEOVER.md, and then its last step for kubeadm."""
+    """Follows "A single etcd" of MIGRATION.md, and then its last step for kubeadm."""
     pki, manifest, url = Path("/etc/kubernetes/pki/etcd"), MANIFESTS / "etcd.yaml", f"https://{NODE_ADDRESS}"
     config = release.folder / "kubeadm.yaml"
     head = "---\napiVersion: kubeadm.k8s.io/v1beta4\nkind:"
@@ -118,7 +118,7 @@ def kubeadm(release: Release) -> None:
     env += [f"ETCDCTL_{name}={path}" for name, path in files.items()]
 
     def do(text: str, *variables: str) -> str:
-        line = documented(ROOT / "docs/TAKEOVER.md", text)
+        line = documented(ROOT / "docs/MIGRATION.md", text)
         return persist(*env, *variables, "/bin/sh", "-c", f"cd {release.folder}; {line}")
 
     def start(path: Path, text: str, printed: str) -> None:

@@ -308,7 +308,7 @@ async fn damaged_values_cost_only_their_keys() {
     has_all(&ctl(&restored, &["user", "list"]), &["alice"]);
 }
 
-/// The steps of DISKS.md for a value of which no copy is left.
+/// The steps of TROUBLESHOOTING.md for a value of which no copy is left.
 #[tokio::test]
 async fn a_member_heals_when_its_lost_keys_are_written_again() {
     let mut lone = Lone::with_history("salvage-rewrite").await;

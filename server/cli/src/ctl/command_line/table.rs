@@ -388,7 +388,7 @@ const STEP_FLAGS: &[Flag] = NEXT_FLAGS.split_at(1).1;
 const STEPS: &str = "\
 A step adds a learner, promotes it, removes a member, or moves the leadership. The command checks all members at their
 client URLs before and after the step. It prints the command that starts a new learner. The members show which steps are
-done, so an interrupted command loses nothing. With authentication, it needs the role root. docs/TAKEOVER.md has the whole
+done, so an interrupted command loses nothing. With authentication, it needs the role root. docs/MIGRATION.md has the whole
 way. etcdctl does not have this command.";
 
 const MEMBER: &[Command] = &[

@@ -79,7 +79,7 @@ pub(in crate::start) async fn identity(
     if let Some(release) = releases.find(|release| !matches!(release, Release(3, 6 | 7, _))) {
         return Err(format!(
             "the cluster runs etcd {release}, and Holdfast joins only 3.6 and 3.7: upgrade etcd first, or \
-             move its stopped data directory (docs/BACKUP.md)"
+             move its stopped data directory (docs/MIGRATION.md)"
         ));
     }
     let unmatched = unmatched_urls(config, &roster);

@@ -164,7 +164,7 @@ impl Cluster {
             Some((leader, _)) if has_laggard && leader.difference().is_some() => format!(
                 "the leader {} differs from etcd, and sends no snapshot to an etcd that lags. Replace no \
                  member yet. Choose another leader with `move-leader`, or see \"After a difference\" in \
-                 docs/TAKEOVER.md",
+                 docs/MIGRATION.md",
                 leader.name
             ),
             _ => why,
