@@ -163,3 +163,43 @@ pub(crate) fn decode_pair(at: RevSub, pair: &[u8]) -> Result<KeyValue<'_>, Fault
     KeyValue::decode(pair)
         .ok_or_else(|| Fault::new("decode a record", at.to_string(), "it holds no mvccpb.KeyValue"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::memory_store::MemoryStore;
+    use super::*;
+    use crate::api::request::{Identity, Op, Put};
+    use crate::entry::command::Command;
+    use crate::id::{LeaseId, Position, RequestId};
+    use crate::limits::Limits;
+    use crate::machine::{Applied, Machine};
+
+    #[test]
+    fn a_read_pauses_only_before_a_pair_on_disk_that_it_may_not_wait_for() {
+        let (mut store, mut out) = (MemoryStore::default(), Applied::default());
+        let mut machine = Machine::load(&Limits::default(), &store);
+        let (key, value, lease) = ("a".into(), "b".into(), LeaseId::NONE);
+        let put =
+            Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+        let put = Command::new(RequestId::default(), Identity::default(), Op::Put(put));
+        for index in 1..=5 {
+            machine.apply(Position::new(index, 1), &put, &mut store, &mut out).expect("no disk");
+        }
+        assert_eq!(store.resident(), RevSub::new(3, 0), "only r2 is on disk");
+        let cases: [(&[i64], usize); 6] =
+            [(&[], 0), (&[3], 1), (&[6, 3, 4], 3), (&[2], 0), (&[3, 4, 2], 2), (&[3, 2, 4], 1)];
+        for (revisions, at_once) in cases {
+            let at: Vec<RevSub> = revisions.iter().map(|main| RevSub::new(*main, 0)).collect();
+            let waiting = Budget::unbounded();
+            for (mut budget, pairs) in [(waiting, at.len()), (waiting.without_waiting(), at_once)] {
+                let mut visited = 0;
+                let read = read_within(&store, &at, &mut budget, &mut |_, _| {
+                    visited += 1;
+                    ControlFlow::Continue(())
+                });
+                assert_eq!((read, visited), (Ok(()), pairs), "{revisions:?}");
+                assert_eq!(budget.is_spent(), pairs < at.len(), "{revisions:?}");
+            }
+        }
+    }
+}

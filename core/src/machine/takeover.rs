@@ -315,3 +315,51 @@ fn change_members(
     }
     Ok(body)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::request::{KeyRange, Range};
+    use crate::id::{RequestId, Revision};
+    use crate::limits::Limits;
+    use crate::mvcc::memory_store::MemoryStore;
+
+    #[test]
+    fn only_a_range_that_etcd_would_ignore_is_refused_before_the_log() {
+        let mark = Mark { revision: Revision(5), compacted: Revision(3), ..Mark::EMPTY };
+        for (release, ignores) in [
+            (Some(Release(3, 6, 0)), true),
+            (Some(Release(3, 6, 255)), true),
+            (Some(Release(3, 7, 0)), false),
+            (None, false),
+        ] {
+            let (mut store, mut batch) = (MemoryStore::default(), Batch::new(mark));
+            if let Some(release) = release {
+                batch.push(Mixed { release, downgrade: None }.row());
+            }
+            store.absorb(&mut batch);
+            let mut machine = Machine::load(&Limits::default(), &store);
+            let (old, future) = (Some(Rejection::Compacted), Some(Rejection::FutureRevision));
+            for (revision, refusal) in
+                [(-1, old), (0, None), (2, old), (3, None), (5, None), (6, future)]
+            {
+                let range = Range::of(KeyRange::from_wire("a".into(), Bytes::new()));
+                let ops = vec![TxnOp::Range(Range { revision, ..range })];
+                let then = Txn { success: ops.clone(), ..Txn::default() };
+                let otherwise = Txn { failure: ops, ..Txn::default() };
+                let nested =
+                    Txn { success: vec![TxnOp::Txn(then.clone().into())], ..Txn::default() };
+                for (txn, is_outermost) in [(then, true), (otherwise, true), (nested, false)] {
+                    let sent =
+                        Command::new(RequestId::default(), Identity::default(), Op::Txn(txn));
+                    let expected = refusal.filter(|_| ignores && is_outermost);
+                    assert_eq!(
+                        machine.admits(&store, &sent).err(),
+                        expected,
+                        "{release:?} {sent:?}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -4,15 +4,18 @@
 //! `UPDATE=1 cargo test -p holdfast-core --lib node::scripts` rewrites the expected lines; check
 //! the difference before you commit it.
 //!
-//! The commands of each part are listed at the head of its file.
+//! The commands of each part are listed at the head of its file. `proofs.rs` and `whole_node.rs`
+//! have tables in place of scripts.
 
 mod applier;
 mod leases;
 mod members;
+mod proofs;
 mod proposer;
 mod reads;
 #[path = "../../tests/runner/mod.rs"]
 mod runner;
+mod whole_node;
 
 use bytes::Bytes;
 

@@ -163,3 +163,19 @@ fn markers_have_fixed_bytes() {
     let history = History { restored: 0xffff_ff01_0000_0007, forced: 0xffff_ff02_0000_0009 };
     assert_eq!(History::decode(&removed.into()), history);
 }
+
+/// The reservation shows in the capacity: a list that outgrows it gets more room than it needs.
+#[test]
+fn a_list_reserves_at_most_one_item_for_16_bytes_of_the_remaining_input() {
+    for before in [0, 1000] {
+        for (remaining, reserved) in [(9, 0), (127, 7), (128, 8), (143, 8), (144, 9), (999, 9)] {
+            let data = Bytes::from(vec![9; before + 1 + remaining]);
+            let mut reader = decode::Reader::new(&data);
+            (0..before).for_each(|_| assert_eq!(reader.byte(), Ok(9)));
+            let items = reader.list(decode::Reader::byte).expect("nine items follow");
+            let mut expected = Vec::with_capacity(reserved);
+            items.iter().for_each(|item| expected.push(*item));
+            assert_eq!(items.capacity(), expected.capacity(), "{before} {remaining}");
+        }
+    }
+}

@@ -73,3 +73,29 @@ fn sort_key(target: SortTarget, found: &Found) -> SortKey {
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::key_range::KeyRange;
+    use crate::id::{RevSub, Revision};
+
+    #[test]
+    fn each_key_within_the_limit_counts_as_memory_until_it_is_taken() {
+        let each = size_of::<Place>() + size_of::<Found>();
+        let (at, created) = (RevSub::new(2, 0), Revision(2));
+        let found = Found { at, created, version: 1, len: 0, known: false, kv: None };
+        for (limit, most) in [(-1, 4), (0, 4), (1, 1), (3, 3), (4, 4), (5, 4)] {
+            let range = Range::of(KeyRange::from_wire("a".into(), "z".into()));
+            let mut sorted = Sorted::new(&Range { limit, target: SortTarget::Version, ..range });
+            for count in 1..=4 {
+                assert_eq!(sorted.put(found.clone(), count).is_some(), count > most);
+                assert_eq!(sorted.kept(), count.min(most) * each, "limit {limit}");
+            }
+            for left in (0..most).rev() {
+                assert!(sorted.take().is_some());
+                assert_eq!(sorted.kept(), left * each, "limit {limit}");
+            }
+        }
+    }
+}

@@ -4,7 +4,8 @@
 //! cluster N              n1 leads a cluster of N started voters, without connections
 //! follow | lead          n1 loses its leader, or leads three voters again
 //! connect n2             n2 connects to n1
-//! wait SECONDS           time passes
+//! wait SECONDS           time passes, and late changes are dropped
+//! limit N                at most N changes may wait
 //! add n4 | learner n4 | remove n2 | promote n4      a client of n1 asks for a change
 //! forward remove n2      n2 forwards a change that it has checked
 //! propose                proposes what is possible; prints entries and refusals
@@ -85,7 +86,11 @@ impl World {
                 let hello = PeerHello::default();
                 self.members.connect(MemberId(number(1)?), self.now, &hello, self.raft.term());
             }
-            "wait" => self.now = self.now + Duration::from_secs(number(1)?),
+            "wait" => {
+                self.now = self.now + Duration::from_secs(number(1)?);
+                self.members.drop_late(self.now, &self.requests);
+            }
+            "limit" => self.config.limits.pending_commands_max = number(1)? as usize,
             "propose" => return Ok(self.propose()),
             "applied" => self.raft.applied(self.raft.commit()),
             "forward" => {
