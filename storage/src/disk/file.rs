@@ -543,7 +543,7 @@ fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
         let place = path.canonicalize().unwrap_or(path);
         lock_for(&*log, &place, &place)?;
     }
-    wait_for_writes(&log)?;
+    wait_for_writes(&log, WRITES_LAST)?;
     let device = |folder: &OpenFolder| rustix::fs::fstat(folder).map(|stat| stat.st_dev);
     Ok((is_linked && device(&log)? != device(&tree.root)?).then_some(log))
 }
@@ -566,7 +566,7 @@ fn lock_for(file: impl AsFd, path: &Path, dir: &Path) -> io::Result<()> {
 /// Waits until all log writes of an earlier process have ended. Linux does not wait for io_uring
 /// writes when it kills a process, so they could overwrite newer data. Each of them holds its
 /// file's lock until it ends.
-fn wait_for_writes(folder: &OpenFolder) -> io::Result<()> {
+fn wait_for_writes(folder: &OpenFolder, patience: std::time::Duration) -> io::Result<()> {
     let files = match folder.files() {
         Ok(files) => files,
         Err(error) if super::lacks_descriptors(&error) => {
@@ -581,7 +581,7 @@ fn wait_for_writes(folder: &OpenFolder) -> io::Result<()> {
         while rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             == Err(Errno::WOULDBLOCK)
         {
-            if begun.elapsed() > WRITES_LAST {
+            if begun.elapsed() > patience {
                 let cause =
                     "a process that has ended is still writing to it: the disk does not answer";
                 return Err(io::Error::new(
@@ -698,6 +698,28 @@ mod tests {
         drop(first);
         FileDisk::open_with(scratch.path(), Default::default())
             .expect("opens once the first is gone");
+    }
+
+    #[test]
+    fn a_start_waits_for_earlier_writes_but_not_for_ever() {
+        use std::time::Duration;
+        let scratch = tempfile::tempdir().expect("a folder");
+        let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
+        let writer = fs::File::create(scratch.path().join("1.seg")).expect("creates");
+        rustix::fs::flock(&writer, FlockOperation::LockExclusive).expect("locks");
+        // The disk itself holds this lock.
+        fs::remove_file(scratch.path().join("lock")).expect("removes");
+        let (results, ended) = std::sync::mpsc::channel();
+        for patience in [Duration::MAX, Duration::from_millis(20)] {
+            let (results, folder) = (results.clone(), disk.tree.root.clone());
+            std::thread::spawn(move || results.send(wait_for_writes(&folder, patience)));
+        }
+        let next = || ended.recv_timeout(WRITES_LAST).expect("the wait ends");
+        let error = next().expect_err("the write goes on");
+        assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
+        assert!(error.to_string().contains("1.seg: a process that has ended"), "{error}");
+        drop(writer);
+        next().expect("the write has ended");
     }
 
     #[test]

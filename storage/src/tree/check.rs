@@ -226,3 +226,56 @@ fn entry_bytes(image: &Image, at: usize, heap: usize, prefix: usize) -> Option<(
     let len = 1 + lengths.len() + suffix.saturating_sub(4) + value + tail;
     (sound && at + len <= SIZE).then_some((suffix, len))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::page::put_u16;
+
+    /// A page of this kind and level whose header has these fields.
+    fn page(kind: u8, level: u8, [count, prefix, heap, garbage]: [usize; 4]) -> Image {
+        let mut image = [0; SIZE];
+        (image[field::KIND], image[field::LEVEL]) = (kind, level);
+        put_u16(&mut image, field::COUNT, count);
+        put_u16(&mut image, field::PREFIX, prefix);
+        put_u16(&mut image, field::HEAP, heap);
+        put_u16(&mut image, field::GARBAGE, garbage);
+        image
+    }
+
+    #[test]
+    fn leaves_are_at_level_zero_and_branches_above() {
+        for (kind, level) in (0..5).flat_map(|kind| [0, 1, 15].map(|level| (kind, level))) {
+            let is_valid = inspect(&page(kind, level, [0, 0, SIZE, 0])).is_ok();
+            assert_eq!(is_valid, matches!((kind, level), (1, 0) | (2, 1..)), "{kind} at {level}");
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_page_fit_and_do_not_overlap() {
+        // Three zeros are an entry without suffix and value.
+        let cases: [(usize, usize, usize, &[usize], bool); 14] = [
+            (252, 4096, 0, &[], true),
+            (253, 4096, 0, &[], false),
+            (0, 4097, 0, &[], false),
+            (10, 56, 4037, &[4093], true),
+            (10, 55, 4038, &[4093], false),
+            (0, 4092, 0, &[4093], false),
+            (0, 4092, 1, &[4093], true),
+            (0, 4092, 2, &[4093], false),
+            (0, 4093, 0, &[4092], false),
+            (0, 4093, 0, &[4094], false),
+            (0, 4090, 0, &[4093, 4090], true),
+            (0, 4090, 0, &[4090, 4093], true),
+            (0, 4090, 0, &[4093, 4091], false),
+            (0, 4090, 0, &[4093, 4093], false),
+        ];
+        for case @ (prefix, heap, garbage, entries, is_valid) in cases {
+            let mut image = page(1, 0, [entries.len(), prefix, heap, garbage]);
+            for (nth, at) in entries.iter().enumerate() {
+                put_u16(&mut image, HEADER + prefix + nth * SLOT + 4, *at);
+            }
+            assert_eq!(inspect(&image).is_ok(), is_valid, "{case:?}");
+        }
+    }
+}

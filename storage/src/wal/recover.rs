@@ -642,7 +642,6 @@ fn parts_to_clean(scan: &mut Scan, start: u64, end: u64, whole_lap: bool) -> Vec
     }
     let cut = scan.headers.iter().filter(|header| header.number >= end);
     parts.extend(cut.map(|header| (header.offset, zeros())));
-    scan.headers.retain(|header| header.number < end);
     let mut directory = scan.directory.clone();
     for slot in scan.descriptors() {
         if slot.header.number >= end {

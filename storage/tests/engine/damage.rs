@@ -9,7 +9,7 @@ use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Fault, Mark, Record, Row, Store, Table, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Buffer, Disk, DiskOp, FileName};
-use holdfast_storage::engine::{Engine, Formats};
+use holdfast_storage::engine::{Damage, Engine, Formats};
 
 use super::faulty_disk::FaultyDisk;
 use super::rig::{Rig, identity, options};
@@ -77,6 +77,40 @@ fn a_damaged_block_harms_only_its_own_records() {
     let fault = bad[0].1.as_ref().unwrap_err();
     assert!(fault.is_damage() && fault.cause == "the block's checksum does not match", "{fault}");
     assert_eq!(engine.fault(), None, "damage that a peer can repair does not end the member");
+}
+
+#[test]
+fn a_block_that_is_read_again_is_whole_only_if_the_medium_has_it() {
+    let rig = checkpointed(3);
+    let file = rig.disk.find(".values");
+    let (good, mut bad) = (rig.disk.bytes(&file), rig.disk.bytes(&file));
+    bad[41] ^= 1;
+    let cases = [
+        (&good, &good, 0, false),
+        (&bad, &good, 1, false),
+        (&good, &bad, 1, true),
+        (&bad, &bad, 1, true),
+    ];
+    for (medium, cache, places, lacks_values) in cases {
+        let disk = Arc::new(rig.disk.copy());
+        disk.damage(&file, |bytes| bytes.clone_from(&bad));
+        let mut engine = Engine::open(disk.clone(), identity(1), options(1)).expect("it opens");
+        let scan =
+            |engine: &Engine| engine.records(RevSub::default(), &mut |_| ControlFlow::Continue(()));
+        scan(&engine).expect_err("the block is damaged");
+        disk.damage(&file, |bytes| bytes.clone_from(medium));
+        disk.cached.lock().unwrap().insert(file.clone(), cache.clone());
+        let (mut ops, mut wants_checkpoint) = (Vec::new(), false);
+        while let Some(out) = engine.mend(&mut ops) {
+            wants_checkpoint |= out.wants_checkpoint;
+            while let Some((token, op)) = ops.pop() {
+                engine.completed(token.number, disk.perform(op), &mut ops);
+            }
+        }
+        assert_eq!(engine.damage(), Damage { places, lacks_values });
+        assert_eq!(wants_checkpoint, places > 0 && !lacks_values);
+        assert_eq!(scan(&engine).is_err(), lacks_values);
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub struct FaultyDisk {
     files: Mutex<MemoryDisk>,
     /// The durable content of the files that were written since their last sync.
     unsynced: Mutex<Image>,
+    /// Files that the system's cache has. Only reads of the medium get past them.
+    pub cached: Mutex<Image>,
     reads: AtomicU64,
     /// The number of operations after which all others fail.
     pub operations_left: Mutex<Option<u64>>,
@@ -148,6 +150,14 @@ impl Disk for FaultyDisk {
     }
 
     fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        if let Some(bytes) = self.cached.lock().unwrap().get(file) {
+            into.copy_from_slice(&bytes[offset as usize..][..into.len()]);
+            return Ok(());
+        }
+        self.read_medium(file, offset, into)
+    }
+
+    fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.files().read(file, offset, into)
     }

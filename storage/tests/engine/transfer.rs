@@ -654,3 +654,52 @@ fn a_disk_that_may_compress_gets_one_attempt_at_a_snapshot() {
         assert!(pair.chunks == chunks && pair.lacked_room > reports, "the second is declined");
     }
 }
+
+#[test]
+fn an_engine_that_installs_or_has_failed_takes_no_snapshot() {
+    for has_failed in [false, true] {
+        let rng = &mut Rng::new(59);
+        let mut pair = Pair::new(rng);
+        pair.ship(5);
+        let (_, offer) = pair.link[0].clone();
+        let Transfer::Offer { number, .. } = offer else { panic!("an offer comes first") };
+        // The installation of a snapshot that is not staged is a fault.
+        if !has_failed {
+            pair.run_until_staged(rng);
+        }
+        let (meta, engine) = (pair.meta(), &mut pair.rigs[1].engine);
+        engine.install(&meta, &mut Vec::new());
+        assert_eq!((engine.fault().is_some(), engine.is_receiving()), (has_failed, !has_failed));
+        let chunk = Transfer::Chunk { number, file: 0, offset: 0, data: vec![0; 4096].into() };
+        for message in [offer, chunk] {
+            let (mut ops, mut out) = (Vec::new(), Vec::new());
+            engine.transfer(SENDER, message, &mut ops, &mut out);
+            assert_eq!(out, [(SENDER, Transfer::Stop { number })]);
+            assert!(ops.is_empty(), "nothing is written for it");
+        }
+    }
+}
+
+#[test]
+fn a_silent_sender_counts_as_gone_unless_the_disk_works_or_the_snapshot_is_complete() {
+    let periods = |rig: &mut Rig| {
+        [(); 4].map(|()| {
+            rig.tend(&mut Vec::new());
+            rig.engine.is_receiving()
+        })
+    };
+    let rng = &mut Rng::new(60);
+    let mut pair = Pair::new(rng);
+    assert_eq!(periods(&mut pair.rigs[1]), [false; 4]);
+    pair.ship(5);
+    let (_, offer) = pair.link.remove(0);
+    pair.deliver(RECEIVER, offer.clone());
+    assert_eq!(periods(&mut pair.rigs[1]), [true; 4], "the first file is being created");
+    pair.rigs[1].settle();
+    pair.deliver(RECEIVER, offer);
+    assert_eq!(periods(&mut pair.rigs[1]), [true, true, true, false]);
+    pair.run_until_staged(rng);
+    assert_eq!(periods(&mut pair.rigs[1]), [true; 4]);
+    pair.install();
+    assert!(!pair.rigs[1].engine.is_receiving());
+}

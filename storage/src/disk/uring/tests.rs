@@ -269,6 +269,27 @@ fn a_failure_is_final() {
     }
 }
 
+#[test]
+fn a_withdrawn_piece_fails_its_operation_when_the_kernel_has_no_other() {
+    use std::io::ErrorKind::{OutOfMemory, ResourceBusy};
+    let scratch = tempfile::tempdir().expect("a folder");
+    let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
+    let file = FileName::new("wal", "a");
+    disk.perform(DiskOp::Create { file: file.clone(), len: 0 }).expect("creates");
+    // The other piece is withdrawn, written, written in part, or fails.
+    for other in [None, Some(4096), Some(512), Some(-5)] {
+        let mut flight = flight(&disk, &file);
+        flight.withdrawn(OutOfMemory.into());
+        assert!(!flight.is_idle(), "the kernel may still read the other buffer");
+        match other {
+            Some(result) => assert_eq!(flight.returned(Piece::Write(0), result, &disk), None),
+            None => flight.withdrawn(ResourceBusy.into()),
+        }
+        assert!(flight.is_idle(), "{other:?}");
+        assert_eq!(flight.end().result.expect_err("a part is missing").kind(), OutOfMemory);
+    }
+}
+
 /// Write and sync are one request. So if one finds the disk full, nothing that was in flight counts
 /// as written.
 #[test]

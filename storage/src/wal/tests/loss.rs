@@ -166,6 +166,42 @@ fn the_witness_costs_one_write_for_each_segment_or_vote_and_none_while_the_log_i
 }
 
 #[test]
+fn the_witness_notes_the_newest_durable_batch_that_is_no_seal() {
+    // Batch 1 is the log's own.
+    let mut world = with_entries(3);
+    append(&mut world, 4);
+    assert_eq!(world.wal.to_witness(), 4, "batch 5 is not durable");
+    world.settle();
+    assert!(world.wal.seal(&mut world.waiting));
+    world.settle();
+    assert_eq!((world.wal.to_witness(), world.wal.durable()), (5, 6));
+    world.wal.witness(&mut world.waiting);
+    assert!(!world.wal.is_witnessed(5), "the witness is not durable");
+    world.settle();
+    assert_eq!([4, 5, 6].map(|batch| world.wal.is_witnessed(batch)), [true, true, false]);
+}
+
+#[test]
+fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
+    let findings = |world: &mut World| {
+        let mut check = world.wal.file_check();
+        check.perform(&world.disk);
+        world.wal.files_checked(check, &mut world.waiting)
+    };
+    // The first and the last byte of both parts of a copy.
+    for (copy, byte) in [0, 63, 64, 95].into_iter().flat_map(|byte| [(0, byte), (BLOCK, byte)]) {
+        let mut world = with_entries(3);
+        let mut image = world.disk.image();
+        image.get_mut(&Witness::file()).expect("it is there")[copy + byte] ^= 1;
+        world.disk = MemoryDisk::from_image(image);
+        let fault = Fault::damage(format!("wal/end at offset {copy}"), "this copy is not valid");
+        assert_eq!(findings(&mut world), [(fault, false)], "byte {byte}");
+        world.settle();
+        assert_eq!(findings(&mut world), []);
+    }
+}
+
+#[test]
 fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
     let mut world = with_entries(3);
     let voted = hard_state(7, 2, 2);

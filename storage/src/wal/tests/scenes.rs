@@ -136,6 +136,24 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
 }
 
 #[test]
+fn a_check_reads_whole_batches_until_they_have_the_allowed_bytes() {
+    let mut world = World::new(SMALL, 2);
+    // With its header, each batch has as many blocks as its index says.
+    for index in 1..=3 {
+        world.append(vec![entry(index, 1, (index as usize - 1) * BLOCK)], hard_state(1, 0, 0));
+        world.settle();
+    }
+    let cases = [(1, 1, 1), (4096, 1, 1), (4097, 2, 3), (12_288, 2, 3), (u64::MAX, 3, 6)];
+    for (allowed, last, blocks) in cases {
+        let read = world.wal.locate(Index(1), Index(9), 0).checking(allowed);
+        assert_eq!((read.disk_bytes(), read.end()), (blocks * 4096, Index(last + 1)), "{allowed}");
+        assert_eq!(read.entries(&world.disk).expect("reads").len() as u64, last);
+    }
+    let beyond = world.wal.locate(Index(4), Index(9), 0).checking(u64::MAX);
+    assert_eq!(beyond.disk_bytes(), 0);
+}
+
+#[test]
 fn purged_segments_are_used_again() {
     let mut world = World::new(SMALL, 2);
     for index in 1..=400 {
