@@ -152,3 +152,95 @@ pub(crate) fn services_config<R: Runtime>(
         reports,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use holdfast_core::id::{ClusterId, Incarnation, MemberId};
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn member() -> MemberConfig {
+        let period = Duration::from_secs(60);
+        MemberConfig {
+            boot: BootConfig {
+                cluster: ClusterId(1),
+                member: MemberId(1),
+                incarnation: Incarnation(1),
+                boot_id: 1,
+                limits: Default::default(),
+                seed: 5,
+                genesis: Vec::new(),
+                wal: Default::default(),
+                engine: Default::default(),
+                force_new: false,
+                archives: false,
+                advertised: None,
+            },
+            name: String::new(),
+            data_dir: String::new(),
+            reported_members: Vec::new(),
+            peer_urls: Vec::new(),
+            client_urls: Vec::new(),
+            listen_clients: Vec::new(),
+            listen_peers: Vec::new(),
+            tls: MemberTls::default(),
+            connections: Http2Options::default(),
+            connections_max: 1,
+            progress_interval: period,
+            quota: 0,
+            auto_compaction: Some(AutoCompaction::Revisions(10)),
+            hash_checks: HashChecks { every: Some(period), compactions_every: Some(period) },
+            compaction_hashes: CompactionHashes::default(),
+            initial_corrupt_check: false,
+            auth: AuthOptions::default(),
+            answers: AnswerMemory::new(1 << 20),
+            spans: None,
+            slow: SlowOptions::default(),
+            further_edges: 2,
+            pool_bytes: MIB,
+        }
+    }
+
+    fn edges(config: &MemberConfig) -> [EdgeConfig; 3] {
+        [0, 1, 2].map(|number| edge_config(config, number, &WriteMemory::default()))
+    }
+
+    #[test]
+    fn only_the_first_edge_compacts_and_compares_hashes() {
+        let config = member();
+        let tasks = edges(&config).map(|edge| (edge.auto_compaction, edge.hash_checks));
+        let none = (None, HashChecks { every: None, compactions_every: None });
+        assert_eq!(tasks, [(config.auto_compaction, config.hash_checks), none, none]);
+    }
+
+    #[test]
+    fn each_edge_has_its_own_request_numbers_and_each_run_its_own_lease_ids() {
+        let (mut config, mut seeds) = (member(), BTreeSet::new());
+        let owners = edges(&config).map(|edge| RequestId::edge_of(edge.sequence_base + 1));
+        assert_eq!(owners, [0, 1, 2]);
+        for run in 1..=4 {
+            config.boot.incarnation = Incarnation(run);
+            seeds.extend(edges(&config).map(|edge| edge.seed));
+        }
+        assert_eq!(seeds.len(), 4 * 3);
+    }
+
+    #[test]
+    fn the_edges_with_connections_share_a_pool_within_its_bounds() {
+        for (pool, queued, further_edges, part) in [
+            (60, 200, 0, 60),
+            (60, 200, 1, 60),
+            (60, 200, 3, 20),
+            (60, 90, 3, 15),
+            (60, 200, 20, 4),
+        ] {
+            let mut config = MemberConfig { further_edges, pool_bytes: pool * MIB, ..member() };
+            config.boot.limits.queued_bytes_max = queued * MIB;
+            assert_eq!(pool_bytes(&config), part * MIB, "{pool}, {queued}, {further_edges}");
+        }
+    }
+}

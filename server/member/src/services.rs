@@ -271,7 +271,7 @@ impl EdgeServices {
     }
 
     /// The reason to refuse a call before its message is read.
-    fn refusal(&self, method: Method, metadata: &Metadata) -> Option<Rejection> {
+    pub(crate) fn refusal(&self, method: Method, metadata: &Metadata) -> Option<Rejection> {
         let status = self.view().status();
         if self.is_stopping && is_long_lived(method) {
             Some(Rejection::Stopped)

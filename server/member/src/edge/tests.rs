@@ -37,7 +37,7 @@ mod cold;
 mod compactions;
 mod hashes;
 mod memory;
-mod renewals;
+mod services;
 mod states;
 
 const MEMBER: MemberId = MemberId(1);

@@ -47,6 +47,7 @@ pub fn may_check(method: Method, message: &Bytes) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::api::request::{KeyRange, Range, Txn, TxnOp};
     use prost::Message;
 
     use super::*;
@@ -61,5 +62,24 @@ mod tests {
         assert!(may_check(Method::Range, &Bytes::from_static(b"\xff")));
         assert!(may_check(Method::Status, &Bytes::new()));
         assert!(!may_check(Method::Txn, &Bytes::new()));
+    }
+
+    #[test]
+    fn of_the_reads_only_the_status_and_serializable_ranges_are_answered() {
+        let range =
+            |serializable| Range { serializable, ..Range::of(KeyRange::single(Bytes::from("a"))) };
+        let reading = Txn { success: vec![TxnOp::Range(range(true))], ..Txn::default() };
+        for (query, is_answered) in [
+            (Query::Status, true),
+            (Query::Range(range(true)), true),
+            (Query::RangePiece(range(true)), true),
+            (Query::Range(range(false)), false),
+            (Query::Txn(reading), false),
+            (Query::MemberList { linearizable: false }, false),
+            (Query::LeaseLeases, false),
+            (Query::Hash, false),
+        ] {
+            assert_eq!(may_answer(&query), is_answered, "{query:?}");
+        }
     }
 }

@@ -158,7 +158,7 @@ pub fn render(page: &mut Page<'_>, tables: &[PrefixUsage]) {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use holdfast_core::api::request::{KeyRange, Put, Range};
+    use holdfast_core::api::request::{DeleteRange, KeyRange, Put, Range};
     use holdfast_core::id::LeaseId;
     use holdfast_core::support::rng::Rng;
 
@@ -232,5 +232,34 @@ mod tests {
         let line =
             r#"holdfast_prefix_writes_total{prefix="/a\"\\x0a/b\\\\/",user="eve\"} 7\\x0a"} 2"#;
         assert!(text.lines().any(|own| own == line), "no {line} in\n{text}");
+    }
+
+    #[test]
+    fn a_request_counts_as_its_first_write_or_else_as_its_first_read() {
+        let keys = |key: &'static str| KeyRange::single(Bytes::from(key));
+        let Query::Write(Write::Put(write)) = put("put") else { panic!("it is a put") };
+        let delete = DeleteRange { keys: keys("delete"), prev_kv: false };
+        let get = |key| TxnOp::Range(Range::of(keys(key)));
+        let (puts, deletes) = (|| TxnOp::Put(write.clone()), || TxnOp::DeleteRange(delete.clone()));
+        let nested = || TxnOp::Txn(Box::new(Txn { success: vec![puts()], ..Txn::default() }));
+        let txn = |success, failure| Query::Txn(Txn { success, failure, ..Txn::default() });
+        let read = Some((&b"a"[..], None));
+        let written = Some((&b"put"[..], Some("put".len() + "value".len())));
+        let deleted = Some((&b"delete"[..], Some(0)));
+        for (query, expected) in [
+            (Query::Range(Range::of(keys("a"))), read),
+            (Query::RangePiece(Range::of(keys("a"))), read),
+            (put("put"), written),
+            (Query::Write(Write::DeleteRange(delete.clone())), deleted),
+            (Query::Status, None),
+            (txn(vec![get("a"), puts(), deletes()], vec![]), written),
+            (txn(vec![get("a")], vec![puts()]), written),
+            (txn(vec![deletes()], vec![puts()]), deleted),
+            (txn(vec![get("a"), get("b")], vec![get("c")]), read),
+            (txn(vec![nested()], vec![get("a")]), read),
+            (txn(vec![nested()], vec![]), None),
+        ] {
+            assert_eq!(touched(&query), expected, "{query:?}");
+        }
     }
 }

@@ -1,0 +1,87 @@
+//! Tests of the services over an edge: keepalive streams, and calls that are refused unread.
+
+use std::rc::Rc;
+
+use holdfast_core::api::advice::Finding;
+use holdfast_net::call::{Call, FromClient, Metadata, Method};
+use holdfast_net::grpc::{Services, Streams};
+use holdfast_net::wire::{Origin, WireLimits};
+
+use super::*;
+use crate::services::{EdgeServices, ServicesConfig};
+use crate::telemetry::slow_log::SlowOptions;
+
+fn services() -> EdgeServices {
+    let Rig { edge, now, .. } = Rig::new(0, 100);
+    let config = ServicesConfig {
+        origin: Origin::default(),
+        limits: WireLimits { txn_ops_max: 128, request_bytes_max: 1 << 20 },
+        election_timeout: Duration::from_secs(1),
+        streams: Rc::new(Streams::new(0, 1 << 20)),
+        clock: Rc::new(move || now),
+        wake: Rc::new(|| ()),
+        slow: SlowOptions::default(),
+        reports: Default::default(),
+    };
+    EdgeServices::new(edge, config)
+}
+
+/// Whether a stream with two renewals stays open when the first fails for this reason.
+fn awaits_second_renewal(rejection: Rejection) -> bool {
+    let mut services = services();
+    let (stream, method, metadata) = (StreamId(1), Method::LeaseKeepAlive, Metadata::default());
+    let call = Call { stream, method, metadata, timeout: None, message: Bytes::new() };
+    services.handle(FromClient::Call(call));
+    for _ in 0..2 {
+        services.handle(FromClient::Message { stream, message: Bytes::from_static(b"\x08\x07") });
+    }
+    let mut inbox = Vec::new();
+    services.collect(&mut inbox);
+    let [DriverInput::Request(first), _] = &inbox[..] else { panic!("two renewals are asked") };
+    services.edge().replied(first.id, Err(rejection));
+    services.deliver();
+    services.method_of(stream).is_some()
+}
+
+#[test]
+fn a_timeout_ends_a_stream_without_waiting_for_later_renewals() {
+    assert!(!awaits_second_renewal(Rejection::Timeout));
+    assert!(awaits_second_renewal(Rejection::TooManyRequests));
+}
+
+#[test]
+fn a_call_is_refused_for_the_first_reason_that_holds_for_its_method() {
+    use Method::*;
+    let streams = [Watch, LeaseKeepAlive, HealthWatch, Snapshot, RangeStream, Observe];
+    let multi_step = [Lock, Unlock, Campaign, Proclaim, Leader, Resign];
+    for case in 0..1 << 7 {
+        let [stops, fenced, withdrawn, bad_version, learner, require_leader, leaderless] =
+            std::array::from_fn(|bit| (case >> bit) & 1 == 1);
+        let mut services = services();
+        let mut status = services.view().status();
+        status.fence = fenced.then_some(Finding::Contradicted);
+        status.withdrawal = withdrawn.then_some(Finding::Stalled);
+        status.role = if learner { Role::Learner } else { Role::Follower };
+        status.leader = (!leaderless).then_some(MemberId(2));
+        services.edge().turned(status, &[]);
+        if stops {
+            services.stop();
+        }
+        let client_api_version = Some(if bad_version { Err(()) } else { Ok("3.6".into()) });
+        let metadata = Metadata { require_leader, client_api_version, ..Metadata::default() };
+        for method in Method::all() {
+            let may_last = streams.contains(&method) || multi_step.contains(&method);
+            let needs_vote = ![Range, Status, Snapshot].contains(&method);
+            let reasons = [
+                (stops && may_last, Rejection::Stopped),
+                (fenced && method != Status, Rejection::Fenced),
+                (withdrawn && method != Status, Rejection::Stopped),
+                (bad_version, Rejection::InvalidClientApiVersion),
+                (learner && needs_vote, Rejection::NotSupportedForLearner),
+                (require_leader && leaderless, Rejection::NoLeader),
+            ];
+            let first = reasons.into_iter().find_map(|(holds, why)| holds.then_some(why));
+            assert_eq!(services.refusal(method, &metadata), first, "{method:?} in {case:07b}");
+        }
+    }
+}
