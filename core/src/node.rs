@@ -13,7 +13,7 @@
 //!
 //! | part | decides |
 //! |---|---|
-//! | [`plan`] | whether a turn compacts, proposes and applies |
+//! | `turn::plan` | whether a turn compacts, proposes and applies |
 //! | [`Proposer`] | which commands go into a log entry |
 //! | [`Applier`] | how much of an entry a turn applies |
 //! | [`Reads`] | which readers share a read index |

@@ -58,7 +58,7 @@ pub struct Accepted<IO> {
     pub tls: Option<Session>,
     /// The bytes that were already read from the connection.
     pub first: Bytes,
-    /// The connection's share of [`MemberConfig::connections_max`]. It is returned when the
+    /// The connection's share of `MemberConfig::connections_max`. It is returned when the
     /// connection ends.
     pub place: OwnedSemaphorePermit,
 }

@@ -1,7 +1,8 @@
 //! Sends spans to the collector, on a thread of its own. A message has many spans. It is sent when
 //! it is full, or [`PAUSE`] after its first span.
 //!
-//! Leaves out which calls have spans ([`holdfast_member::telemetry::spans::Spans`]). Law: at most [`WAITING_MAX`] spans wait.
+//! Leaves out which calls have spans ([`holdfast_member::telemetry::spans::Spans`]).
+//! Law: the number of waiting spans is bounded.
 //! Further ones are counted and dropped.
 //!
 //! Worked example: the collector is not reachable for a minute. The log says so once. When the
