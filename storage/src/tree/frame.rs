@@ -321,26 +321,29 @@ impl Frames {
         let offset = self.touched % CHUNK_FRAMES * SIZE;
         // Kernels before 5.14 do not know this advice. There, the first write makes a page
         // resident.
-        let _ = self.chunks.maps[chunk].advise_range(
-            Advice::PopulateWrite,
-            offset,
-            TOUCH_FRAMES * SIZE,
-        );
+        advise(&self.chunks.maps[chunk], Advice::PopulateWrite, offset, TOUCH_FRAMES * SIZE);
         self.touched += TOUCH_FRAMES;
     }
 
     /// Adds a map. Published roots keep the shorter list, which has all frames that they reach.
     fn grow(&mut self) {
         let map = MmapMut::map_anon(CHUNK_FRAMES * SIZE).expect("anonymous memory can be mapped");
-        // Small trees use small pages. Huge pages are only faster, so errors are ignored.
+        // Small trees use small pages.
         let from = if self.chunks.maps.is_empty() { HUGE_BYTES } else { 0 };
-        let _ = map.advise_range(Advice::HugePage, from, CHUNK_FRAMES * SIZE - from);
         let map = Arc::new(MmapRaw::from(map));
+        advise(&map, Advice::HugePage, from, CHUNK_FRAMES * SIZE - from);
         let mut bases = self.chunks.bases.clone();
         let mut maps = self.chunks.maps.clone();
         bases.push(map.as_mut_ptr());
         maps.push(map);
         self.chunks = Arc::new(Chunks { bases, maps });
+    }
+}
+
+/// This advice only saves time, so an error is ignored. Miri does not know the call.
+fn advise(map: &MmapRaw, advice: Advice, offset: usize, len: usize) {
+    if !cfg!(miri) {
+        let _ = map.advise_range(advice, offset, len);
     }
 }
 

@@ -25,8 +25,8 @@ fn assert_of_round(root: &Root, round: u64, keys: u64) {
 
 #[test]
 fn readers_see_their_round_while_the_writer_goes_on() {
-    const KEYS: u64 = 700;
-    const ROUNDS: u64 = 150;
+    const KEYS: u64 = if cfg!(miri) { 120 } else { 700 };
+    const ROUNDS: u64 = if cfg!(miri) { 8 } else { 150 };
     let mut tree = Tree::new();
     std::thread::scope(|scope| {
         let readers: Vec<_> = (0..3)
