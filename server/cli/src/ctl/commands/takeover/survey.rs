@@ -163,7 +163,7 @@ impl Cluster {
         let step = self.survey.step(goal, chosen).map_err(|why| match leader {
             Some((leader, _)) if has_laggard && leader.difference().is_some() => format!(
                 "the leader {} differs from etcd, and sends no snapshot to an etcd that lags. Replace no \
-                 member yet. Choose another leader with `move-leader`, or see \"After a difference\" in \
+                 member yet. Choose another leader with `move-leader`, or see \"If a member of Holdfast is in trouble\" in \
                  docs/MIGRATION.md",
                 leader.name
             ),
