@@ -11,7 +11,9 @@ const VARIABLE: &str = "HOLDFAST_GIT_SHA";
 fn main() {
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     // A copy of the source may lie in the repository of another project.
-    if std::env::var_os(VARIABLE).is_some() || !Path::new("../.git").exists() {
+    if std::env::var_os(VARIABLE).is_some_and(|given| !given.is_empty())
+        || !Path::new("../.git").exists()
+    {
         return;
     }
     // cargo would take a missing file for a changed one.

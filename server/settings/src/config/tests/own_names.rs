@@ -53,3 +53,13 @@ fn two_variables_of_one_flag_must_agree() {
     assert!(parse("/a").is_ok());
     assert!(parse("/b").expect_err("they differ").message.contains("are one setting"));
 }
+
+#[test]
+fn the_later_of_two_keys_counts_with_a_warning() {
+    let read = |_: &_| Ok("experimental-edge-threads: 1\nedge-threads: 2\n".into());
+    let machine = Machine { read: &read, host: &|| Err(String::new()) };
+    let parsed = Config::parse_on(&["--config-file=a".to_owned()], &[], &machine);
+    let Ok(Command::Run(config)) = parsed else { panic!("{parsed:?}") };
+    assert_eq!(config.edge_threads, Some(2));
+    assert!(config.warnings.iter().any(|line| line.contains("the same setting in line 1")));
+}
