@@ -68,9 +68,8 @@ class Test:
                 print(f"left out, because it fails without a mutation: {self.name}", file=sys.stderr)
 
     def catches(self, mutation: Mutation) -> bool:
-        """A test of real processes can fail by chance, so it must fail twice."""
-        attempts = 2 if self.folder == COPY / "server" else 1
-        return not any(self.passes(MUTATION=str(mutation.number)) for _ in range(attempts))
+        """A test can fail by chance on a busy machine, so it must fail twice."""
+        return not any(self.passes(MUTATION=str(mutation.number)) for _ in range(2))
 
 
 def build_tests() -> Iterator[Test]:

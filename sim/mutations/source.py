@@ -85,6 +85,9 @@ def write_copy(mutations: list[Mutation]) -> dict[tuple[str, int], list[Mutation
     """Returns the mutations that an error in each line of the copy can come from."""
     suspects: dict[tuple[str, int], list[Mutation]] = {}
     names = subprocess.check_output(["git", "ls-files", "-co", "--exclude-standard"], cwd=ROOT, text=True)
+    for copied in [file for top in COPY.glob("*") if top.name != "target" for file in top.rglob("*.rs")]:
+        if not (ROOT / copied.relative_to(COPY)).exists():
+            copied.unlink()
     for name in names.splitlines():
         if not (ROOT / name).is_file():
             continue
