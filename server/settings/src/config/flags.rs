@@ -3,7 +3,10 @@
 
 #[cfg(test)]
 mod documented;
+mod names;
 pub(super) mod removed;
+
+pub use names::{ONCE_EXPERIMENTAL, find, nearest, nearest_flag, of_variable, variable};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -41,57 +44,6 @@ pub struct Flag {
     pub default: &'static str,
     /// The text for `--help`, or for the warning.
     pub help: &'static str,
-}
-
-/// Holdfast's own flags that were released with the prefix `experimental-`. Both names work.
-pub const ONCE_EXPERIMENTAL: [&str; 12] = [
-    "answer-memory-bytes",
-    "archive-bytes",
-    "archive-keys",
-    "archive-retention",
-    "archive-url",
-    "auto-replace",
-    "disk-driver",
-    "edge-threads",
-    "memory-bytes",
-    "scrub-bytes-per-second",
-    "scrub-interval",
-    "sticky-nospace-alarm",
-];
-
-pub fn find(name: &str) -> Option<&'static Flag> {
-    let plain =
-        name.strip_prefix("experimental-").filter(|plain| ONCE_EXPERIMENTAL.contains(plain));
-    let name = plain.unwrap_or(name);
-    FLAGS.iter().find(|flag| flag.name == name)
-}
-
-/// The variable of a flag: `data-dir` has `ETCD_DATA_DIR`.
-pub fn variable(flag: &str) -> String {
-    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
-}
-
-/// The flag that a variable stands for: `ETCD_DATA_DIR` for `data-dir`.
-pub fn of_variable(variable: &str) -> Option<String> {
-    let name = variable.strip_prefix("ETCD_")?;
-    let is_one = !name.bytes().any(|byte| byte.is_ascii_lowercase());
-    is_one.then(|| name.to_ascii_lowercase().replace('_', "-"))
-}
-
-/// The flag with the most similar name, if any is similar.
-pub fn nearest_flag(name: &str) -> Option<&'static str> {
-    let names = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
-    nearest(name, names)
-        .or_else(|| nearest(name.strip_prefix("experimental-")?, ONCE_EXPERIMENTAL.into_iter()))
-}
-
-/// The most similar name. At most a third of its letters may differ, and at most three.
-pub fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    // A long text is no misspelt name, and comparing it would take long.
-    let name = Some(name).filter(|name| name.len() < 100)?.to_ascii_lowercase();
-    let distances = names.map(|known| (strsim::osa_distance(&name, known), known));
-    let (distance, known) = distances.min()?;
-    (distance <= (name.chars().count() / 3).min(3)).then_some(known)
 }
 
 const fn flag(
