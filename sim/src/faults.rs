@@ -25,13 +25,13 @@ use schedule::{Direction, Fault, FaultKind, Mask, MemberOrder, Target, Then};
 pub(crate) mod bad_disk;
 mod data_loss;
 mod foreign_cluster;
-mod lost_log;
 mod older_copy;
 mod power_cut;
 mod process_end;
 #[doc(hidden)]
 pub mod rules;
 pub mod schedule;
+mod trial_starts;
 
 pub use holdfast_sim_common::shrink;
 

@@ -79,11 +79,12 @@
 //! | B6 | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
 //! | O6 | After a rollback of all disks, the archive restores only states that clients could read, and the newest is the present one. | `world/archive/rollback.rs` |
 //! | D1 | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
-//! | D2 | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/lost_log.rs` |
+//! | D2 | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/trial_starts.rs` |
 //! | D3 | A member votes only for candidates that have the committed entries that it has acknowledged. | `laws/storage/d3_votes_as_before.rs` |
 //! | D4 | No member sends damaged bytes of its files to a peer. | `cluster/peers.rs` |
 //! | D5 | At the end of a run, a start of each damaged member would find all its data. | `world/liveness.rs` |
 //! | D6 | A log that has failed writes nothing more, and a member whose disk keeps failing stops. | `cluster/slot.rs` |
+//! | D7 | A start that is interrupted, or refuses misplaced files, does no lasting harm. | `faults/trial_starts.rs` |
 //! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
 //! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
 //! | F1 | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |
@@ -504,8 +505,8 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 38] = [
-    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "F1", "P0", "P1", "P2", "W0",
+const LAWS_WITHOUT_CHECKER: [&str; 39] = [
+    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
     "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7",
 ];

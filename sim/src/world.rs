@@ -327,7 +327,7 @@ impl World {
         };
         crate::page::offer(&cx.verifier, Moment(0).after(simulated));
         let (checkers, violation) = cx.verifier.finish();
-        counts.compared = checkers.compared();
+        counts.compared.extend(checkers.compared());
         Report {
             seed: options.seed,
             members: cx.config.members,

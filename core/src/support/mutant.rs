@@ -150,6 +150,7 @@ pub enum Bug {
     FailedFlushBelieved = 264,
     FailingDiskGoesOn = 265,
     VoteNotWitnessed = 266,
+    UnfinishedRebuildIgnored = 267,
     IdentityFromFlags = 270,
     JoinerTakesMembersForFounders = 271,
     ClaimNotSent = 272,

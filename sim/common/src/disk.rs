@@ -271,6 +271,16 @@ impl SimDisk {
         copy
     }
 
+    /// Adds a durable file under a name that the disk does not have.
+    #[doc(hidden)]
+    pub fn put_file(&self, name: &FileName, bytes: Vec<u8>) {
+        let mut state = self.lock();
+        state.file_next += 1;
+        let (id, len_durable) = (state.file_next, bytes.len() as u64);
+        state.names.insert(name.clone(), id);
+        state.files.insert(id, File { bytes, len_durable, ..File::default() });
+    }
+
     /// Lets the power fail after `operations` more blocking operations. All later ones fail.
     pub fn cut_after(&self, operations: u64) {
         self.lock().fuse = Some(operations);

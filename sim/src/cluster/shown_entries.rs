@@ -1,5 +1,5 @@
 //! Notes which log entries a process has shown to clients, and since when. Law D2 requires that the
-//! member notices the loss of these entries (`faults/lost_log.rs`).
+//! member notices the loss of these entries (`faults/trial_starts.rs`).
 
 use std::time::Duration;
 

@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use super::lost_log::start_with_lost_log;
 use super::schedule::{Fault, FaultKind, When};
+use super::trial_starts::start_copies;
 use super::{FaultHandler, Faults, resolve};
 use crate::cluster::slot::PlannedCrash;
 use crate::cluster::takeover::TakeoverWork;
@@ -101,7 +101,7 @@ impl FaultHandler<'_> {
         self.cx.counts.bytes_lost += loss.bytes_lost;
         self.cx.counts.crashes_dirty += u64::from(loss.bytes_lost > 0 || loss.torn > 0);
         self.cx.counts.crashes_in_snapshot += u64::from(receiving);
-        start_with_lost_log(member, self.cluster, self.cx);
+        start_copies(member, self.cluster, self.cx);
         self.cluster.schedule_boot(member, lasts, self.cx);
     }
 }

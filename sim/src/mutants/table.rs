@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 160] = [
+pub const MUTANTS: [Mutant; 161] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 9_000_000_000_869, "messages are sent before the log is flushed"),
@@ -331,6 +331,8 @@ pub const MUTANTS: [Mutant; 160] = [
     row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
     row(Bug::VoteNotWitnessed, "D2", 30_000_000_000_019, "a vote is sent before the witness has it"),
+    // The power fails after the files of a damaged log are removed.
+    row(Bug::UnfinishedRebuildIgnored, "D7", 2, "a start does not finish the rebuild of a log that an earlier start has begun"),
     // The whole flood is proposed before the quiet client's write.
     row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
     // A write below another prefix waits behind the flood of its connection.
