@@ -16,14 +16,14 @@
 //!
 //! The run also leaves out floods, forced starts and the strict check of membership changes. The
 //! simulated etcd has no watches and no disk, so the laws about a member's own state judge only
-//! members of Holdfast. R5 and A2 skip the counts of stored bytes, which an import makes anew. L1,
-//! L4 and L10 skip the expiry of a lease that has reused an id before the switch. R8 accepts the
-//! operator's changes and etcd's own commands, and A1 skips the users that etcd checks before the
-//! log.
+//! members of Holdfast. These laws skip a case:
 //!
-//! Worked example: m3 joins the etcds m0 to m2 by a snapshot, and replaces m2. The operator turns back,
-//! and the etcd m4 replaces m3. Then m5 to m7 replace all etcds. The power fails during the switch. m8
-//! joins afterwards.
+//! | law | skips |
+//! |---|---|
+//! | equal states (R5, A2) | the counts of stored bytes, which an import makes anew |
+//! | the time of leases (L1, L4, L10) | the expiry of a lease that has reused an id before the switch |
+//! | only requested commands (R8) | the operator's changes, and etcd's own commands |
+//! | permissions (A1) | the users that etcd checks before the log |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
