@@ -257,4 +257,14 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn points_must_be_few_and_in_order() {
+        let point = |index, term| Point { at: Position::new(index, term), fingerprint: None };
+        for (index, term, is_valid) in [(6, 2, true), (6, 3, true), (5, 3, false), (6, 1, false)] {
+            assert_eq!(Lineage::of(vec![point(5, 2), point(index, term)]).is_some(), is_valid);
+        }
+        let of = |count: usize| Lineage::of((1..=count as u64).map(|at| point(at, 1)).collect());
+        assert!(of(POINTS_MAX).is_some() && of(POINTS_MAX + 1).is_none());
+    }
 }

@@ -4,15 +4,18 @@
 //! `UPDATE=1 cargo test -p holdfast-core --lib node::scripts` rewrites the expected lines; check
 //! the difference before you commit it.
 //!
-//! The commands of each part are listed at the head of its file. `proofs.rs` and `whole_node.rs`
-//! have tables in place of scripts.
+//! The commands of each part are listed at the head of its file. Files without such a list have
+//! tables in place of scripts.
 
 mod applier;
+mod bounds;
+mod disputes;
 mod leases;
 mod members;
 mod proofs;
 mod proposer;
 mod reads;
+mod refill;
 #[path = "../../tests/runner/mod.rs"]
 mod runner;
 mod whole_node;
@@ -21,13 +24,17 @@ use bytes::Bytes;
 
 use super::NodeConfig;
 use crate::api::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
+use crate::api::response::Member;
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, HardState, codec};
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term, WalSeq};
 use crate::limits::Limits;
+use crate::machine;
 use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
+use crate::mvcc::memory_store::MemoryStore;
 use crate::raft::{Boot, Raft, message};
+use crate::store::{Batch, Mark, Store};
 use crate::support::rng::Rng;
 
 /// The member whose parts the scripts drive.
@@ -110,13 +117,25 @@ fn show_entry(entry: &Entry) -> String {
     format!("entry {}: {}", entry.at, shown.join("; "))
 }
 
-/// The consensus of n1 in a cluster with these voters, at the start. A lone voter leads at once.
-fn raft(voters: u64) -> Raft {
+/// The state at the checkpoint of [`boot`].
+fn store(voters: u64) -> MemoryStore {
+    let mut store = MemoryStore::default();
+    let member = |id| Member { id: MemberId(id), ..Member::default() };
+    store.absorb(&mut machine::genesis(&(1..=voters).map(member).collect::<Vec<_>>()));
+    store.absorb(&mut Batch::new(Mark { applied: Position::new(1, 1), ..Mark::EMPTY }));
+    store
+}
+
+fn boot(voters: u64) -> Boot {
     let voters = (1..=voters).map(MemberId).collect();
     let checkpoint = SnapshotMeta { at: Position::new(1, 1), voters, learners: Vec::new() };
     let hard_state = HardState { term: Term(1), vote: None, commit: Index(1) };
-    let boot =
-        Boot { checkpoint, hard_state, entries: Vec::new(), last_seq: WalSeq(0), force_new: false };
+    Boot { checkpoint, hard_state, entries: Vec::new(), last_seq: WalSeq(0), force_new: false }
+}
+
+/// The consensus of n1 in a cluster with these voters, at the start. A lone voter leads at once.
+fn raft(voters: u64) -> Raft {
+    let boot = boot(voters);
     let mut raft = Raft::open(OWN, &Limits::default(), Rng::new(1), boot).expect("it is valid");
     raft.start(None, false).expect("it may campaign");
     raft

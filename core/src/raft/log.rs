@@ -414,4 +414,23 @@ mod tests {
         assert_eq!(log.entries(2, 5, None, GetEntriesContext::empty(true)), compacted);
         assert_eq!(log.entries(4, 5, None, GetEntriesContext::empty(true)).map(|e| e.len()), Ok(1));
     }
+
+    #[test]
+    fn replaced_and_evicted_entries_free_their_bytes() {
+        let mut log = log_of(&[(1, 1), (2, 1), (3, 1), (4, 1)]);
+        (2..9).for_each(|term| log.append(&[entry(3, term), entry(4, term)]));
+        for (bytes_max, kept) in [(40, 4), (39, 3), (30, 3), (29, 2), (0, 1)] {
+            log.evict(Index(3), bytes_max);
+            assert_eq!(log.fragments(Index(1)).count(), kept, "{bytes_max}");
+        }
+    }
+
+    #[test]
+    fn a_read_has_the_entries_that_fit_but_at_least_one() {
+        let (log, one) = (log_of(&[(1, 1), (2, 1), (3, 1), (4, 1)]), 10 + 32);
+        for (bytes_max, count) in [(0, 1), (2 * one - 1, 1), (2 * one, 2), (4 * one, 3)] {
+            let read = log.entries(1, 4, Some(bytes_max), GetEntriesContext::empty(false));
+            assert_eq!(read.map(|entries| entries.len()), Ok(count), "{bytes_max}");
+        }
+    }
 }

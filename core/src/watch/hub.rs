@@ -624,3 +624,32 @@ fn continues(events: &[Event], from: Revision, to: Revision) -> bool {
     }
     last == to
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::watch::load::Loads;
+
+    #[test]
+    fn a_history_load_frees_its_place_even_if_its_stream_has_closed() {
+        let mut hub = Hub::new(HubOptions::default(), Mark::EMPTY);
+        for stream in (0..=3 * HISTORY_LOADS_MAX as u64).map(WatchStreamId) {
+            let mut loads = Loads::default();
+            loads.want(stream, Revision(1), Vec::new(), 8);
+            hub.open(stream, Instant(0));
+            hub.history_loads.extend(loads.take_wanted());
+        }
+        hub.close(WatchStreamId(0));
+        for closes in [false, true, false] {
+            let running: Vec<_> = std::iter::from_fn(|| hub.next_history_load()).collect();
+            assert_eq!(running.len(), HISTORY_LOADS_MAX);
+            for load in running {
+                if closes {
+                    hub.close(load.stream);
+                }
+                hub.history_loaded(&load);
+            }
+        }
+        assert!(hub.next_history_load().is_none());
+    }
+}

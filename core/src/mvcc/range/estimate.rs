@@ -46,3 +46,52 @@ pub(super) fn answer_bytes(view: &dyn View, range: &Range) -> usize {
     });
     extrapolate(bytes, keys)
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::api::key_range::{KeyRange, RangeEnd};
+    use crate::api::kv::KeyValue;
+    use crate::id::RevSub;
+    use crate::mvcc::memory_store::MemoryStore;
+    use crate::store::{Batch, Change, Mark, Record, Row, Store};
+
+    /// Each run is a number of rows and the bytes of each, or 0 for tombstones. Row n has revision n.
+    fn store(runs: &[(usize, u32)]) -> MemoryStore {
+        let (mut store, mut batch) = (MemoryStore::default(), Batch::new(Mark::EMPTY));
+        let sizes = runs.iter().flat_map(|(rows, bytes)| std::iter::repeat_n(*bytes, *rows));
+        for (number, bytes) in (1..).zip(sizes) {
+            let (key, at) = (Bytes::from(format!("{number:04}")), RevSub::new(number, 0));
+            let value_len = bytes.saturating_sub(4 + PAIR_OVERHEAD);
+            let row = Row { version: i64::from(bytes > 0), value_len, ..Row::tombstone(at) };
+            let kv = KeyValue { key: &key, ..KeyValue::default() }.encode();
+            let record = Record { at, prev: None, tombstone: bytes == 0, kv };
+            batch.push(Change::Write { key, row, record });
+        }
+        store.absorb(&mut batch);
+        store
+    }
+
+    #[test]
+    fn the_first_rows_stand_for_all_unless_they_promise_a_large_answer() {
+        let all = || Range::of(KeyRange { start: "0".into(), end: RangeEnd::Open });
+        let mixed = &[(10, 100), (10, 900)][..];
+        for (runs, range, expected) in [
+            (mixed, all(), 10_000),
+            (mixed, Range { limit: 10, ..all() }, 1000),
+            (mixed, Range { limit: 21, ..all() }, 10_000),
+            (mixed, Range { mod_min: 11, ..all() }, 9000),
+            (mixed, Range { keys_only: true, ..all() }, 20 * (4 + PAIR_OVERHEAD as usize)),
+            (mixed, Range { count_only: true, ..all() }, 0),
+            (&[(127, 100), (1, 228), (128, 900)], all(), 256 * 101),
+            (&[(128, 16_384), (128, 100)], all(), LARGE_BYTES),
+            (&[(128, 16_385), (128, 101)], all(), 128 * (16_385 + 101)),
+            (&[(ROWS_MAX - 1, 0), (1, 100), (1, 900)], all(), 200),
+            (&[(ROWS_MAX, 0), (2, 100)], all(), 2 * UNKNOWN_PAIR_BYTES),
+        ] {
+            assert_eq!(answer_bytes(&store(runs), &range), expected, "{runs:?} {range:?}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Tables for the repair of a log (`node/repair/log.rs`). The node is n1 of three voters, in term 3.
+
+use super::{boot, config};
+use crate::entry::{Entry, EntryKind};
+use crate::id::{Index, MemberId, Position, Term};
+use crate::message::Message;
+use crate::message::repair::{Fragment, LogAnswer, Repair};
+use crate::node::output::{Effect, Output};
+use crate::node::{Node, Recovered};
+use crate::time::Instant;
+
+const TAIL: Position = Position::new(6, 1);
+
+/// An entry for which size limits count `bytes`.
+fn fragment(index: u64, term: u64, bytes: usize) -> Fragment {
+    let (at, data) = (Position::new(index, term), vec![0; bytes - 32].into());
+    Fragment { prev_term: Term(1), entry: Entry { at, kind: EntryKind::Normal, data } }
+}
+
+/// A node whose log has the entries 2 and 3, and has lost the others up to [`TAIL`].
+fn node() -> Node {
+    let mut recovered = Recovered::intact(boot(3));
+    recovered.boot.hard_state.term = Term(3);
+    recovered.boot.entries = [2, 3].map(|index| fragment(index, 1, 100).entry).into();
+    recovered.losses.tail = Some(TAIL);
+    Node::start(config(), recovered, &super::store(3), Instant(0)).expect("it is valid")
+}
+
+fn tell(node: &mut Node, peer: u64, number: u64, answer: LogAnswer) {
+    let message = Repair::Entries { number, answer: Box::new(answer) };
+    node.receive_repair(MemberId(peer), message, &mut Output::default());
+}
+
+fn send(node: &mut Node, fragments: Vec<Fragment>) {
+    tell(node, 2, 1, LogAnswer { fragments, ..LogAnswer::default() });
+}
+
+/// The indexes in the node's answer, and the one to ask for next.
+fn ask(node: &mut Node, from: u64) -> (Vec<u64>, Option<u64>) {
+    let (from, mut out) = (Some(Index(from)), Output::default());
+    node.receive_repair(MemberId(3), Repair::AskEntries { number: 1, from }, &mut out);
+    let Some(Effect::Send { message: Message::Repair(Repair::Entries { answer, .. }), .. }) =
+        out.effects.pop()
+    else {
+        panic!("the node must answer");
+    };
+    let indexes = answer.fragments.iter().map(|fragment| fragment.entry.at.index.0);
+    (indexes.collect(), answer.next.map(|next| next.0))
+}
+
+#[test]
+fn an_answer_ends_with_the_index_that_fills_it() {
+    let mut node = node();
+    send(&mut node, vec![fragment(5, 1, 100), fragment(5, 2, 100), fragment(6, 1, 100)]);
+    for (from, bytes_max, indexes, next) in [
+        (2, 1, vec![2], Some(3)),
+        (2, 100, vec![2], Some(3)),
+        (2, 101, vec![2, 3], Some(5)),
+        (2, 201, vec![2, 3, 5, 5], Some(6)),
+        (3, 300, vec![3, 5, 5], Some(6)),
+        (3, 301, vec![3, 5, 5, 6], None),
+        (7, 1, vec![], None),
+    ] {
+        node.config.limits.entry_bytes_max = bytes_max;
+        assert_eq!(ask(&mut node, from), (indexes, next), "{bytes_max} bytes from {from}");
+    }
+}
+
+#[test]
+fn an_entry_of_a_peer_is_kept_if_it_lies_in_the_gap_and_its_terms_are_possible() {
+    for (index, term, prev_term, is_kept) in [
+        (3, 2, 1, false),
+        (4, 1, 1, true),
+        (6, 3, 3, true),
+        (7, 1, 1, false),
+        (5, 0, 0, false),
+        (5, 4, 1, false),
+        (5, 1, 2, false),
+    ] {
+        let (mut node, prev_term) = (node(), Term(prev_term));
+        send(&mut node, vec![Fragment { prev_term, ..fragment(index, term, 100) }]);
+        assert_eq!(ask(&mut node, 2).0.len(), 2 + usize::from(is_kept), "{index}@{term}");
+    }
+}
+
+#[test]
+fn one_step_appends_entries_until_it_has_16_mib() {
+    for (bytes, last) in [((16 << 20) - 1, 6), (16 << 20, 5)] {
+        let mut node = node();
+        send(&mut node, vec![fragment(4, 1, 50), fragment(5, 1, bytes - 50), fragment(6, 1, 50)]);
+        assert_eq!(node.raft.last(), Position::new(last, 1));
+    }
+}
+
+#[test]
+fn the_tail_is_given_up_if_a_present_leader_or_all_voters_tell_this_run_so() {
+    for (peers, run, leads_in, tail, is_given_up) in [
+        (2..=2, 1, Some(Term(3)), 3, true),
+        (2..=2, 1, Some(Term(2)), 3, false),
+        (2..=2, 2, Some(Term(3)), 3, false),
+        (2..=3, 1, None, 3, true),
+        (2..=3, 1, None, 4, false),
+        (3..=4, 1, None, 3, false),
+    ] {
+        let (mut node, last, tail) = (node(), Position::new(3, 1), Position::new(tail, 1));
+        for peer in peers.clone() {
+            tell(&mut node, peer, run, LogAnswer { leads_in, last, tail, ..LogAnswer::default() });
+        }
+        let expected = (!is_given_up).then_some(TAIL);
+        assert_eq!(node.virtual_tail(), expected, "{peers:?} {run} {leads_in:?} {tail}");
+    }
+}
