@@ -594,3 +594,38 @@ fn check_offer(meta: &SnapshotMeta, files: Vec<(String, u64)>) -> Option<Vec<Dat
     };
     files.into_iter().enumerate().map(check).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offer_has_distinct_files_of_whole_blocks_in_order_and_within_the_limits() {
+        let file = |kind: Kind, len: u64| (kind.file(1).name().to_owned(), len);
+        let good =
+            [Kind::Manifest, Kind::Values, Kind::Changes, Kind::Pages].map(|kind| file(kind, 4096));
+        let other = |kind: Kind| (kind.file(2).name().to_owned(), 4096);
+        for (at, changed, is_valid) in [
+            (0, file(Kind::Manifest, MANIFEST_BYTES_MAX), true),
+            (0, file(Kind::Manifest, MANIFEST_BYTES_MAX + 4096), false),
+            (1, file(Kind::Values, FILE_BYTES_MAX), true),
+            (1, file(Kind::Values, FILE_BYTES_MAX + 4096), false),
+            (1, file(Kind::Values, 4097), false),
+            (2, file(Kind::Values, 8192), false),
+            (2, other(Kind::Values), true),
+            (0, other(Kind::Values), false),
+            (1, other(Kind::Pages), false),
+            (3, other(Kind::Values), false),
+        ] {
+            let mut files = good.to_vec();
+            files[at] = changed.clone();
+            let checked = check_offer(&SnapshotMeta::default(), files);
+            assert_eq!(checked.is_some(), is_valid, "{changed:?} at {at}");
+        }
+        for count in [1, 2] {
+            let (voters, learners) = (vec![MemberId(1); MEMBERS_MAX - 1], vec![MemberId(2); count]);
+            let meta = SnapshotMeta { voters, learners, ..SnapshotMeta::default() };
+            assert_eq!(check_offer(&meta, good.to_vec()).is_some(), count == 1);
+        }
+    }
+}

@@ -244,9 +244,13 @@ fn refused(cause: &str) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::store::Record;
+    use holdfast_core::id::Position;
+    use holdfast_core::store::{Mark, Record};
 
     use super::*;
+    use crate::disk::MemoryDisk;
+    use crate::state_files::manifest::IndexFiles;
+    use crate::tree::PageRef;
     use crate::values::block::BlockBuilder;
 
     fn block(mains: &[i64]) -> Block {
@@ -268,6 +272,47 @@ mod tests {
         assert_eq!(totals, Totals { records: 3, tombstones: 1, kv_bytes: 6, last });
         for (mains, at) in [(&[7][..], 7), (&[9, 8], 9), (&[9], 8)] {
             assert!(totals.add(&block(mains), first(at)).is_err(), "{mains:?}");
+        }
+    }
+
+    #[test]
+    fn a_manifest_must_agree_with_the_offer_in_every_point() {
+        let file = |id| FileRef { id, len: 4096, crc: 0 };
+        let mark = |index, term| Mark { applied: Position::new(index, term), ..Mark::EMPTY };
+        let index =
+            IndexFiles { root: PageRef { page: 0, crc: 0 }, pages: file(2), changes: vec![] };
+        let good = Manifest {
+            id: 1,
+            cluster: ClusterId(7),
+            mark: mark(9, 2),
+            index,
+            value_files: vec![file(3)],
+        };
+        for manifest in [
+            good.clone(),
+            Manifest { mark: mark(8, 2), ..good.clone() },
+            Manifest { mark: mark(9, 1), ..good.clone() },
+            Manifest { cluster: ClusterId(8), ..good.clone() },
+            Manifest { id: 4, ..good.clone() },
+            Manifest { value_files: vec![], ..good.clone() },
+            Manifest { value_files: vec![FileRef { len: 8192, ..file(3) }], ..good.clone() },
+        ] {
+            let image = [(Kind::Manifest.file(1), manifest.encode().0)].into();
+            let verifier = Verifier {
+                disk: Arc::new(MemoryDisk::from_image(image)),
+                cluster: good.cluster,
+                meta: SnapshotMeta { at: good.mark.applied, ..SnapshotMeta::default() },
+                files: [file(1).file(Kind::Manifest)].into_iter().chain(good.files()).collect(),
+                held: Vec::new(),
+                known: Vec::new(),
+                piece_bytes: 4096,
+                manifest: None,
+                value_files: Vec::new(),
+                reading: None,
+                index: None,
+                outcome: None,
+            };
+            assert_eq!(verifier.read_manifest().is_ok(), manifest == good, "{manifest:?}");
         }
     }
 }

@@ -230,7 +230,7 @@ fn entry_bytes(image: &Image, at: usize, heap: usize, prefix: usize) -> Option<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tree::page::put_u16;
+    use crate::tree::page::{LIVE, put_u16};
 
     /// A page of this kind and level whose header has these fields.
     fn page(kind: u8, level: u8, [count, prefix, heap, garbage]: [usize; 4]) -> Image {
@@ -276,6 +276,48 @@ mod tests {
                 put_u16(&mut image, HEADER + prefix + nth * SLOT + 4, *at);
             }
             assert_eq!(inspect(&image).is_ok(), is_valid, "{case:?}");
+        }
+    }
+
+    #[test]
+    fn bounds_include_their_start_and_not_their_end() {
+        for (from, below, expected) in [
+            (None, None, "abcde"),
+            (Some(b'b'), None, "bcde"),
+            (None, Some(b'd'), "abc"),
+            (Some(b'b'), Some(b'd'), "bc"),
+        ] {
+            let bounds =
+                Bounds { from: from.map(|key| vec![key]), below: below.map(|key| vec![key]) };
+            let held = "abcde".bytes().filter(|key| bounds.hold(&[*key]));
+            assert!(held.eq(expected.bytes()), "{expected}");
+        }
+    }
+
+    #[test]
+    fn the_flags_and_lengths_of_an_entry_fit_each_other() {
+        const WIDE: u8 = 8;
+        let cases = [
+            (0, 16, 0, 0, false),
+            (0, 0, 255, 255, true),
+            (0, WIDE, 255, 255, false),
+            (0, WIDE, 512, 512, true),
+            (0, WIDE, 513, 0, false),
+            (0, WIDE, 0, 513, false),
+            (0, WIDE | KEY_LONG, 256, 0, true),
+            (0, WIDE | KEY_LONG, 257, 0, false),
+            (0, VALUE_LONG, 1, 12, true),
+            (0, VALUE_LONG, 1, 11, false),
+            (1, 0, 1, 16, true),
+            (1, 0, 1, 15, false),
+            (1, LIVE, 1, 16, false),
+        ];
+        for case @ (level, flags, suffix, value, is_valid) in cases {
+            let mut image = page(level + 1, level, [0; 4]);
+            image[100] = flags;
+            put_u16(&mut image, 101, suffix);
+            put_u16(&mut image, if flags & WIDE == 0 { 102 } else { 103 }, value);
+            assert_eq!(entry_bytes(&image, 100, 100, 0).is_some(), is_valid, "{case:?}");
         }
     }
 }

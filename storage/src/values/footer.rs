@@ -224,4 +224,27 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn an_index_has_blocks_that_adjoin_and_ascend() {
+        let decodes = |blocks: &[(u64, u32, i64)]| {
+            let blocks = blocks.iter().map(|&(offset, len, main)| BlockRef {
+                offset,
+                len,
+                first: RevSub::new(main, 0),
+            });
+            let footer =
+                Footer { blocks: blocks.collect(), last: RevSub::new(5, 0), ..Footer::default() };
+            let bytes = footer.encode().0;
+            let trailer = Trailer::decode(&bytes[bytes.len() - TRAILER..], BLOCK as u64);
+            trailer.is_ok_and(|trailer| Footer::decode(&bytes, trailer).is_ok())
+        };
+        assert!(decodes(&[(0, 40, 2), (40, 40, 5)]));
+        assert!(!decodes(&[]), "no block");
+        assert!(!decodes(&[(1, 40, 2), (40, 40, 5)]), "they overlap");
+        assert!(!decodes(&[(0, 40, 2), (40, 39, 5)]), "shorter than a header");
+        assert!(!decodes(&[(0, 40, 5), (40, 40, 5)]), "the same revision");
+        assert!(!decodes(&[(0, 40, 2), (40, 40, 6)]), "behind the last record");
+        assert!(decodes(&[(0, 4_000, 2)]) && !decodes(&[(0, 4_001, 2)]), "up to the trailer");
+    }
 }

@@ -228,3 +228,42 @@ const READING: &str = "cannot read values";
 fn damaged(file: &FileName, cause: &dyn std::fmt::Display) -> Fault {
     Fault::new(READING, file.to_string(), cause)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_files::{Formats, Kind};
+    use crate::disk::{BLOCK, Buffer, MemoryDisk};
+    use crate::values::writer::ValueFileWriter;
+
+    /// A file of six equal blocks that compress well.
+    fn written(formats: Formats) -> (Sealed, Source) {
+        let (mut writer, mut out) =
+            (ValueFileWriter::new(1, 100, formats), Buffer::with_capacity(BLOCK));
+        for main in 2..8 {
+            let (at, kv) = (RevSub::new(main, 0), vec![7; 8_000].into());
+            writer.push(&Record { at, prev: None, tombstone: false, kv }, &mut out);
+        }
+        writer.close(&mut out);
+        writer.pause(&mut out);
+        let (name, cache) = (Kind::Values.file(1), Arc::new(ValueCache::new(100_000)));
+        let disk = Arc::new(MemoryDisk::from_image([(name.clone(), out.to_vec())].into()));
+        let (history, findings, floor) =
+            (cache.new_history(), Arc::new(Findings::new()), RevSub::default());
+        (writer.finish(name), Source { disk, cache, history, piece_bytes: BLOCK, findings, floor })
+    }
+
+    /// The expanded size of a block is known only when it is read. So the last one may exceed the bytes.
+    #[test]
+    fn blocks_are_read_ahead_up_to_the_allowed_bytes() {
+        let len = written(Formats::First).0.footer.blocks[0].len as usize;
+        let allowed = [0, 3 * len - 1, 3 * len, 3 * len + 1, 9 * len];
+        for (formats, expected) in
+            [(Formats::First, [1, 2, 3, 3, 5]), (Formats::Newest, [1, 3, 3, 4, 5])]
+        {
+            let (file, source) = written(formats);
+            let count = |bytes| file.blocks(&source, 1, bytes).expect("they are whole").len();
+            assert_eq!(allowed.map(count), expected, "{formats:?}");
+        }
+    }
+}

@@ -3,7 +3,9 @@
 //! `world` has the tools and a simple model of the log. `crash` makes random histories with
 //! crashes, `scenes` has single situations, `damage` has damage that must be detected, `loss` has
 //! lost files and lost ends, `room` has full disks, and `growth` has the lengths of segments.
+//! `checks` has the single conditions and bounds of batches and of the witness.
 
+mod checks;
 mod crash;
 mod damage;
 mod growth;

@@ -11,6 +11,7 @@ mod import;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod real;
+mod repair;
 mod rig;
 mod transfer;
 mod tree;

@@ -93,3 +93,23 @@ impl fmt::Display for RecoveryNote {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_says_what_had_stopped_and_which_entries_are_gone() {
+        for (last, rebooted, stopped, end) in [
+            (Some(6), true, "the machine", "entries 5 to 6 are gone"),
+            (Some(5), false, "the process", "entries 5 to 5 are gone"),
+            (Some(4), true, "the machine", "it held no entries"),
+            (None, false, "the process", "which entries it held is not known"),
+        ] {
+            let entries = last.map(|last| (Index(5), Index(last)));
+            let text =
+                RecoveryNote::Cut { number: 3, place: "wal".into(), entries, rebooted }.to_string();
+            assert!(text.contains(stopped) && text.ends_with(end), "{text}");
+        }
+    }
+}
