@@ -55,8 +55,7 @@ impl Wal {
     /// lost batch.
     pub(super) fn retire(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         // A write to a full segment that is still running would go into the next life of its file.
-        let describes = self.orders.values().any(|order| matches!(order, Purpose::Describe));
-        let busy = self.retiring || describes;
+        let busy = self.retiring || self.is_describing();
         let Some(spare) = self.purged.front().copied().filter(|_| !busy) else { return };
         self.retiring = true;
         let file = file_name(spare.sequence);
@@ -83,6 +82,7 @@ impl Wal {
                 return self.poison(Fault::new("complete a directory of the log", "wal", error));
             }
         }
+        self.settle_flights(ops);
         self.retire(ops);
     }
 

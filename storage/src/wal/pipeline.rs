@@ -12,6 +12,7 @@
 //!     `n` is issued only after `n - depth` has settled.
 //!  4. The directory of a full segment is completed only when the first batch of the next segment is
 //!     durable. Without a witness, recovery takes a complete directory for proof of a further file.
+//!     So that first batch also waits for the directory, unless the disk has no room for it.
 //!
 //! Worked example: the depth is 2, and batches 5 and 6 are in flight. 6 completes, and nothing
 //! settles. 5 completes, and both settle. The appends that have arrived meanwhile leave as batch 7
@@ -221,9 +222,17 @@ impl Wal {
             if !self.witness.allows(&batch, first) {
                 return self.name(batch, ops);
             }
+            if batch.number == first && self.is_describing() {
+                return;
+            }
             let flight = self.flights.pop_front().expect("there is one");
             self.settle(&flight);
         }
+    }
+
+    /// Whether the directory of a full segment is being completed.
+    pub(super) fn is_describing(&self) -> bool {
+        self.orders.values().any(|order| matches!(order, Purpose::Describe))
     }
 
     /// Handles a batch that is durable, like all batches before it (law 2).

@@ -347,11 +347,8 @@ impl<'a> Recovery<'a> {
         let Some(scan) = self.live.last().filter(|_| self.witnessed.is_none()) else {
             return Ok(());
         };
-        let Some((head, (_, last))) = scan.head.as_ref().zip(scan.found.last_key_value()) else {
-            return Ok(());
-        };
-        let had_witness = head.has_witness && last.header.watermark >= head.first_number;
-        if !had_witness || !scan.may_have_ended() {
+        let had_witness = scan.head.as_ref().is_some_and(|head| head.has_witness);
+        if !had_witness || scan.found.is_empty() || !scan.may_have_ended() {
             return Ok(());
         }
         let cause = format!(

@@ -57,7 +57,7 @@ impl Wal {
             // Recovery writes the missing descriptors.
             Some(Purpose::Describe) => {
                 self.orders.remove(&number);
-                self.retire(ops);
+                self.described(Ok(Done::default()), ops);
             }
             // A file that cannot become a spare is removed, which frees space.
             Some(Purpose::Retire) => {

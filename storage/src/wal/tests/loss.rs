@@ -84,6 +84,35 @@ fn the_loss_of_the_witness_together_with_the_newest_file_is_refused() {
     assert!(fault.cause.contains("the file after wal/0000000000000001.seg"), "{fault}");
 }
 
+/// Both files are removed after each disk operation.
+fn lose_witness_and_newest_file(entry_bytes: usize) {
+    let (mut world, mut rng, mut refused) = (World::new(SMALL, 2), Rng::new(4), 0);
+    for index in 1..=60 {
+        world.append(vec![entry(index, 1, entry_bytes)], hard_state(1, 1, index - 1));
+        while !world.waiting.is_empty() {
+            world.perform(rng.below(world.waiting.len() as u64) as usize);
+            let newest = file_name(world.wal.segments.back().expect("a log has one").sequence);
+            let mut image = world.disk.image();
+            image.retain(|file, _| *file != newest && *file != Witness::file());
+            match reopen(&world, image) {
+                Ok(log) => assert!(log.last_seq >= world.wal.synced(), "entry {index} is lost"),
+                Err(_) => refused += 1,
+            }
+        }
+    }
+    assert!(refused >= 60, "{refused} refused");
+}
+
+#[test]
+fn the_first_acknowledged_batch_of_a_file_is_not_lost_with_the_witness() {
+    lose_witness_and_newest_file(2_000);
+}
+
+#[test]
+fn a_segment_of_one_batch_shows_the_loss_of_the_next_file() {
+    lose_witness_and_newest_file(30_000);
+}
+
 /// The long segments have more batches than a group of descriptors.
 #[test]
 fn a_power_failure_without_a_witness_does_not_look_like_a_lost_file() {
