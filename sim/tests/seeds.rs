@@ -71,7 +71,7 @@ fn seeds_break_no_law_and_do_enough() {
         assert!(secure >= 10, "{secure} seeds over TLS");
         everything_races(&totals);
         bad_disks_matter(&totals);
-        take_overs(&totals);
+        rare_cases(&totals);
         for (law, compared) in totals.sum.compared.iter().filter(|(name, _)| !name.contains(':')) {
             assert!(*compared >= 100, "{law} had something to compare only {compared} times");
         }
@@ -101,9 +101,12 @@ fn everything_races(totals: &Totals) {
     }
 }
 
-/// Checks that the take-overs have met what can go wrong beside an etcd.
-fn take_overs(totals: &Totals) {
+/// Checks that starts and take-overs have met what can go wrong in them.
+fn rare_cases(totals: &Totals) {
     let wanted = [
+        ("D7:interrupted", 100),
+        ("D7:put-back", 30),
+        ("D7:given-up", 10),
         ("T:switches", 3),
         ("T:mixed-ends", 1),
         ("T:snapshots-from-etcd", 3),

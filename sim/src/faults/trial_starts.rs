@@ -28,6 +28,7 @@ use crate::cluster::shown_entries::ShownEntries;
 use crate::cluster::slot::panic_message;
 use crate::context::Context;
 use crate::hardware::disk::SimDisk;
+use crate::laws::Seen;
 
 /// The crashes after which copies are started, in percent.
 const TRIED_PERCENT: u64 = 20;
@@ -72,7 +73,12 @@ impl Trial<'_> {
         self.story.push(String::from("the disk is new"));
         self.config.force_new = false;
         self.interrupt_starts(disk);
-        self.must_start(disk);
+        let Some(booted) = self.must_start(disk) else { return };
+        let founders = self.config.genesis.iter().filter(|member| !member.is_learner);
+        let voters = booted.engine.checkpoint().0.voters;
+        if booted.engine.lacks_state() || !founders.map(|member| &member.id).eq(&voters) {
+            self.broke("D7", format!("starts with an incomplete state; its voters are {voters:?}"));
+        }
     }
 
     /// Lets a few starts meet a power cut, a full disk or a failed write, and removes each cause.
@@ -80,12 +86,16 @@ impl Trial<'_> {
         for _ in 0..self.rng.between(1, 3) {
             let scale = 8 << self.rng.below(7);
             let amount = self.rng.below(scale);
-            match self.rng.below(6) {
+            match self.rng.below(10) {
                 0 => disk.set_failure(Some(Failure::Write)),
-                1 | 2 => disk.set_capacity(disk.used() + (amount << 10)),
+                1 => disk.set_failure(Some(Failure::Flush)),
+                2 => disk.set_failure(Some(Failure::AllWritesOfState)),
+                3..6 => disk.set_capacity(disk.used() + (amount << 10)),
                 _ => disk.cut_after(amount),
             }
-            drop(self.start(disk));
+            if self.start(disk).is_err() {
+                self.count("D7:interrupted");
+            }
             let has_lost_power = disk.is_cut();
             let loss = if has_lost_power { disk.crash() } else { disk.kill() };
             self.config.boot_id += u128::from(has_lost_power);
@@ -105,6 +115,9 @@ impl Trial<'_> {
         self.config.incarnation = Incarnation(self.rng.next() | 1);
         self.config.engine = self.cx.config.engine_options(self.rng.next());
         let started = boot(disk.clone(), &self.config, self.now);
+        for finding in disk.findings() {
+            self.cx.see(&Seen::DurabilityChecked { member: self.member, finding: &finding });
+        }
         match &started {
             Ok(booted) => self.story.extend(booted.notes.iter().map(|note| format!("<{note}>"))),
             Err(fault) => self.story.push(format!("a start fails with <{fault}>")),
@@ -114,7 +127,7 @@ impl Trial<'_> {
 
     /// D7.
     fn must_start(&mut self, disk: &Arc<SimDisk>) -> Option<Booted> {
-        *self.cx.counts.compared.entry("D7").or_default() += 1;
+        self.count("D7");
         self.start(disk).inspect_err(|_| self.broke("D7", "does not start any more".into())).ok()
     }
 
@@ -129,6 +142,10 @@ impl Trial<'_> {
         } else if term < self.shown.voted_in {
             self.broke("D2", format!("starts in {term}, and has voted in {}", self.shown.voted_in));
         }
+    }
+
+    fn count(&mut self, what: &'static str) {
+        *self.cx.counts.compared.entry(what).or_default() += 1;
     }
 
     fn broke(&mut self, law: &'static str, what: String) {

@@ -30,11 +30,12 @@ impl Trial<'_> {
         self.interrupt_starts(disk);
         let Some(booted) = self.must_start(disk) else { return };
         self.must_remember(&booted, needed);
-        self.force_start(disk, needed);
+        self.force_start(disk, needed, booted.wal.last().index);
     }
 
-    /// `--force-new-cluster` may give up lost entries, but must say so.
-    fn force_start(&mut self, disk: &Arc<SimDisk>, needed: Index) {
+    /// `--force-new-cluster` may give up lost entries, but must say so. The entries up to `intact`
+    /// are not lost.
+    fn force_start(&mut self, disk: &Arc<SimDisk>, needed: Index, intact: Index) {
         self.story.push(String::from("the next start is forced"));
         let was_forced = std::mem::replace(&mut self.config.force_new, true);
         if let Some(booted) = self.must_start(disk) {
@@ -42,7 +43,10 @@ impl Trial<'_> {
                 RecoveryNote::GivenUp { after } => Some(after.index),
                 _ => None,
             });
-            self.must_remember(&booted, kept.unwrap_or(needed));
+            if kept.is_some() {
+                self.count("D7:given-up");
+            }
+            self.must_remember(&booted, kept.unwrap_or(needed).max(intact));
         }
         self.config.force_new = was_forced;
     }

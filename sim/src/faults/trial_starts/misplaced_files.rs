@@ -8,10 +8,14 @@ use std::sync::Arc;
 
 use holdfast_core::id::MemberId;
 use holdfast_member::driver::recovery::{BootConfig, boot};
-use holdfast_storage::disk::{DiskOp, FileName};
+use holdfast_storage::disk::FileName;
 
-use super::{Trial, perform, wipe, witness};
+use super::{Trial, wipe, witness};
 use crate::hardware::disk::SimDisk;
+use crate::hardware::disk::damage::Damage;
+
+/// These files of a new member have its state and its log. A foreign witness counts as a damaged one.
+const OWNED: [&str; 2] = ["data/superblock", "wal/0000000000000001.seg"];
 
 impl Trial<'_> {
     pub(super) fn misplace_files(&mut self, disk: &Arc<SimDisk>) {
@@ -21,16 +25,20 @@ impl Trial<'_> {
         }
         let (own, other) = (self.copy(disk), self.copy(disk));
         wipe(&other);
-        let is_foreign = self.rng.chance(40);
-        if is_foreign {
+        if self.rng.chance(40) {
             self.start_stranger(&other);
         }
         let prefixes = self.draw_prefixes(disk);
-        let fate = if is_foreign { "another member's" } else { "moved away" };
-        self.story = vec![format!("the files {prefixes:?} are {fate}")];
+        let foreign = files_with(&prefixes, &other);
+        self.story = vec![format!("{prefixes:?} are replaced by another member's {foreign:?}")];
         exchange(disk, &prefixes, (&own, &other));
-        let booted = self.start(disk).ok().or_else(|| {
+        let started = self.start(disk);
+        if started.is_ok() && foreign.iter().any(|file| OWNED.contains(&&*file.0)) {
+            self.broke("D2", String::from("accepts them"));
+        }
+        let booted = started.ok().or_else(|| {
             self.story.push(String::from("the files are put back"));
+            self.count("D7:put-back");
             exchange(disk, &prefixes, (&other, &own));
             self.must_start(disk)
         });
@@ -65,12 +73,16 @@ impl Trial<'_> {
 
 /// Removes the files with these prefixes that `old` has, and brings in those of `new`.
 fn exchange(disk: &SimDisk, prefixes: &[String], (old, new): (&SimDisk, &SimDisk)) {
-    let chosen = |of: &SimDisk| {
-        let is_chosen = |file: &FileName| prefixes.iter().any(|prefix| file.0.starts_with(prefix));
-        of.files().into_iter().map(|(file, _)| file).filter(is_chosen)
-    };
-    chosen(old).chain(chosen(new)).for_each(|file| perform(disk, DiskOp::Remove { file }));
-    for file in chosen(new) {
-        disk.put_file(&file, new.content(&file));
+    let added = files_with(prefixes, new);
+    let replaced = [files_with(prefixes, old), added.clone()].concat();
+    for (file, _) in disk.files().iter().filter(|(file, _)| replaced.contains(file)) {
+        disk.damage(file, 0, Damage::Deleted);
     }
+    disk.close_files();
+    added.iter().for_each(|file| disk.put_file(file, new.content(file)));
+}
+
+fn files_with(prefixes: &[String], disk: &SimDisk) -> Vec<FileName> {
+    let is_chosen = |file: &FileName| prefixes.iter().any(|prefix| file.0.starts_with(prefix));
+    disk.files().into_iter().map(|(file, _)| file).filter(is_chosen).collect()
 }
