@@ -167,7 +167,7 @@ fn here() -> impl Fn(&str) -> String {
 
 /// The replacements for programs, folders, and the machines of the three members and of a proxy.
 const HERE: [(&str, &str); 8] = [
-    ("kill $!; wait", "stop default"),
+    ("kill $!; wait $!", "stop default"),
     ("target/release/holdfast", "holdfast"),
     ("/var/tmp", ".."),
     ("/usr/local/bin", "../bin"),

@@ -133,8 +133,8 @@ impl Operator {
                 self.prepare_newcomer(program)?;
                 NEWCOMER
             } else if step == "remove" {
-                self.terminal.variables.insert("NAME", text(&status[way]["member"]).to_owned());
-                r#" --member "$NAME""#
+                self.terminal.variables.insert("OLD_NAME", text(&status[way]["member"]).to_owned());
+                r#" --member "$OLD_NAME""#
             } else {
                 ""
             };
