@@ -98,3 +98,9 @@ fn a_thread_ends_with_its_client() {
     drop(backup);
     assert_eq!(next_wake(), Err(RecvTimeoutError::Disconnected), "the thread has ended");
 }
+
+#[test]
+fn the_permit_for_a_thread_returns() {
+    // Only one at a time, because the other tests of the process need theirs.
+    (0..2 * THREADS_MAX).for_each(|_| assert!(Permit::take().is_some()));
+}

@@ -13,6 +13,8 @@ use tokio::io::DuplexStream;
 
 use super::*;
 
+mod limits;
+
 /// A runtime whose connections are pipes that a test has prepared. Nobody listens at `nowhere:1`.
 #[derive(Clone)]
 struct Pipes {

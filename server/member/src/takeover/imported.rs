@@ -175,3 +175,60 @@ fn mixed_parts(content: &State, release: Release) -> MixedParts {
         roles: roles.collect(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_taken(
+        [applied, index, term, sender_term]: [u64; 4],
+        [voters, learners, listed]: [&[u64]; 3],
+    ) -> bool {
+        let members = Some(raftpb::ConfState { voters: voters.into(), learners: learners.into() });
+        let metadata = Some(raftpb::Metadata { members, index, term });
+        let snapshot = Some(raftpb::Snapshot { metadata, data: Bytes::new() });
+        let message = raftpb::Message { term: sender_term, snapshot, ..Default::default() };
+        let member = |id: &u64| holdfast_etcdfile::Member { id: *id, ..Default::default() };
+        let members = listed.iter().map(member).collect();
+        let content = State { consistent_index: applied, members, ..State::default() };
+        described(&message, &content).is_ok()
+    }
+
+    #[test]
+    fn a_snapshot_needs_a_possible_position_that_covers_its_database() {
+        const HUGE: u64 = 1 << 62;
+        let is_taken = |numbers| is_taken(numbers, [&[1], &[], &[1]]);
+        for numbers in [[1; 4], [89, 90, 4, 5], [HUGE - 1; 4]] {
+            assert!(is_taken(numbers), "{numbers:?}");
+        }
+        for (numbers, flaw) in [
+            ([91, 90, 5, 5], "later entries"),
+            ([0, 0, 5, 5], "no index"),
+            ([90, 90, 0, 5], "no term"),
+            ([90, 90, 6, 5], "a term after the sender's"),
+            ([90, HUGE, 5, 5], "a huge index"),
+            ([90, 90, 5, HUGE], "a huge term"),
+        ] {
+            assert!(!is_taken(numbers), "{flaw}");
+        }
+    }
+
+    #[test]
+    fn a_snapshot_needs_possible_members_that_are_those_of_its_database() {
+        let many = Vec::from_iter(1..=MEMBERS_MAX as u64 + 1);
+        assert!(is_taken([1; 4], [&[3, 1], &[2], &[2, 3, 1]]));
+        assert!(is_taken([1; 4], [&many[1..], &[], &many[1..]]));
+        let flawed: [([&[u64]; 3], &str); 7] = [
+            ([&[1], &[2], &[1]], "one is not in the database"),
+            ([&[1], &[], &[1, 2]], "one is not in the message"),
+            ([&[1], &[], &[2]], "another one"),
+            ([&[], &[1], &[1]], "no voter"),
+            ([&[1], &[1], &[1, 1]], "one twice"),
+            ([&[1], &[0], &[0, 1]], "the id 0"),
+            ([&many[1..], &[1], &many], "too many"),
+        ];
+        for (members, flaw) in flawed {
+            assert!(!is_taken([1; 4], members), "{flaw}");
+        }
+    }
+}

@@ -236,3 +236,38 @@ fn continues(left: &Salvage, at: Position) -> bool {
     left.hard_state.term >= at.term
         && left.tail.is_none_or(|tail| tail.index != UNKNOWN_END && has_next())
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::entry::Entry;
+    use holdfast_core::message::repair::Fragment;
+
+    use super::*;
+
+    #[test]
+    fn a_log_with_losses_continues_a_state_only_with_a_known_end_and_the_next_entry() {
+        let at = |index| Position::new(index, 5);
+        let entry = |index| Entry { at: at(index), kind: EntryKind::Normal, data: "a".into() };
+        // The log's term, its lost end, its entry, and its fragment with the term before that.
+        for case @ (term, tail, whole, loose, is_continued) in [
+            (5, None, None, None, true),
+            (6, None, None, None, true),
+            (4, None, None, None, false),
+            (5, Some(99), Some(91), None, true),
+            (4, Some(99), Some(91), None, false),
+            (5, Some(UNKNOWN_END.0), Some(91), None, false),
+            (5, Some(99), None, None, false),
+            (5, Some(99), None, Some((91, 5)), true),
+            (5, Some(99), None, Some((91, 4)), false),
+            (5, Some(99), None, Some((92, 5)), false),
+        ] {
+            let entries = Vec::from_iter(whole.map(entry));
+            let mut left = Salvage { entries, tail: tail.map(at), ..Salvage::default() };
+            left.hard_state.term = Term(term);
+            if let Some((index, before)) = loose {
+                left.fragments.add(Fragment { prev_term: Term(before), entry: entry(index) });
+            }
+            assert_eq!(continues(&left, at(90)), is_continued, "{case:?}");
+        }
+    }
+}

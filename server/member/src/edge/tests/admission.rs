@@ -256,3 +256,34 @@ fn the_deletions_of_cancelled_lock_calls_do_not_wait_for_a_flood() {
     }
     assert_eq!(rig.passed().0, Vec::from_iter(100..300), "they exceed the reserve of a flow");
 }
+
+#[test]
+fn each_part_of_the_reserve_is_bounded_and_returns() {
+    // Each write costs a 64th of the reserve.
+    for (connections, flows, fitting) in [(1, 1, 4), (1, 100, 16), (100, 1, 64)] {
+        let mut rig = Rig::new(0, 64);
+        rig.flood();
+        for first in [100, 200] {
+            for call in first..=first + fitting {
+                let key = format!("/tenants/{}/a", call % flows);
+                rig.put_over((2 + call % connections, call), &key, (16 << 10) - 1_024 - key.len());
+            }
+            let (calls, requests) = rig.passed();
+            assert_eq!(calls, Vec::from_iter(first..first + fitting));
+            rig.edge.cancel(StreamId(first + fitting));
+            rig.succeed(&requests);
+            assert_eq!(rig.passed().0, [0; 0]);
+        }
+    }
+}
+
+#[test]
+fn connections_whose_writes_are_gone_do_not_shrink_the_shares() {
+    let mut rig = crowded_rig();
+    for first in [1, 3, 5] {
+        assert_eq!(rig.admitted(first, |_| "a".into()), 100);
+        assert_eq!(rig.admitted(first + 1, |_| "a".into()), 50);
+        rig.now = rig.now + Limits::default().request_timeout;
+        assert_eq!(rig.taken().len(), 150);
+    }
+}

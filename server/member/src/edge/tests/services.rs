@@ -1,11 +1,13 @@
-//! Tests of the services over an edge: keepalive streams, and calls that are refused unread.
+//! Tests of the services over an edge: keepalive streams, and calls that are refused.
 
 use std::rc::Rc;
 
 use holdfast_core::api::advice::Finding;
 use holdfast_net::call::{Call, FromClient, Metadata, Method};
 use holdfast_net::grpc::{Services, Streams};
+use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::wire::{Origin, WireLimits};
+use prost::Message;
 
 use super::*;
 use crate::services::{EdgeServices, ServicesConfig};
@@ -83,5 +85,56 @@ fn a_call_is_refused_for_the_first_reason_that_holds_for_its_method() {
             let first = reasons.into_iter().find_map(|(holds, why)| holds.then_some(why));
             assert_eq!(services.refusal(method, &metadata), first, "{method:?} in {case:07b}");
         }
+    }
+}
+
+/// A range, or a transaction that writes, in a message of this length.
+fn request_of(method: Method, bytes: usize) -> Bytes {
+    let encode = |len| {
+        let key = vec![b'k'; len].into();
+        if method == Method::Range {
+            return pb::RangeRequest { key, ..Default::default() }.encode_to_vec();
+        }
+        let put = pb::request_op::Request::RequestPut(pb::PutRequest { key, ..Default::default() });
+        let success = vec![pb::RequestOp { request: Some(put) }];
+        pb::TxnRequest { success, ..Default::default() }.encode_to_vec()
+    };
+    (0..bytes).rev().map(encode).find(|it| it.len() == bytes).expect("one key fits").into()
+}
+
+#[test]
+fn long_requests_are_bounded_by_their_bytes_until_their_calls_end() {
+    use Method::{Range, Txn};
+    let mut services = services();
+    // Reads may hold four times as much, and writes eight times.
+    services.edge().config.writes = WriteMemory::new(2_500, 0);
+    let calls = [
+        (Range, 2_048, true),
+        (Range, 9_999, true),
+        (Range, 5_000, true),
+        (Range, 2_049, false),
+        (Txn, 5_001, true),
+        (Txn, 2_049, false),
+        (Txn, 2_048, true),
+        (Range, 2_048, true),
+    ];
+    for (first, is_cancelled) in [(10, true), (20, false), (30, true)] {
+        let streams = (first..).map(StreamId).take(calls.len());
+        for (stream, (method, bytes, is_taken)) in streams.clone().zip(calls) {
+            let (metadata, message) = (Metadata::default(), request_of(method, bytes));
+            let call = Call { stream, method, metadata, timeout: None, message };
+            services.handle(FromClient::Call(call));
+            assert_eq!(services.method_of(stream).is_some(), is_taken, "{stream:?}");
+        }
+        if is_cancelled {
+            streams.for_each(|stream| services.handle(FromClient::Cancelled { stream }));
+        }
+        let mut inbox = Vec::new();
+        services.collect(&mut inbox);
+        for input in inbox {
+            let DriverInput::Request(request) = input else { continue };
+            services.edge().replied(request.id, Err(Rejection::Timeout));
+        }
+        services.deliver();
     }
 }

@@ -1,0 +1,116 @@
+//! Tests of the limits for peers: each is reached, exceeded, and free again after its use.
+
+use holdfast_net::peer::newcomer::Question;
+
+use super::*;
+
+const TWO: MemberId = MemberId(2);
+
+/// Opens a connection to `one` that begins with these bytes. Returns it if it stays open.
+async fn open(pipes: &Pipes, one: &Rc<Peers>, first: &[u8]) -> Option<DuplexStream> {
+    let (mut near, far) = tokio::io::duplex(1 << 12);
+    let (one, own) = (one.clone(), pipes.clone());
+    let served = tokio::task::spawn_local(async move { one.listen_to(&own, far).await });
+    near.write_all(first).await.expect("it listens");
+    pipes.sleep(RETRY / 10).await;
+    (!served.is_finished()).then_some(near)
+}
+
+#[test]
+fn each_connection_of_a_member_that_ends_makes_room_for_one_more() {
+    for ids in [&[1, 2][..], &[1, 2, 3]] {
+        on_pipes(async |pipes| {
+            let one = peers(1, &Rc::default());
+            one.update(&pipes, members(ids));
+            let options = LinkOptions::to(Some(MemberId(1)));
+            let hello = Link::open(Role::Dialer, local(2), options).take_output();
+            let most = ACCEPTED_EACH * (ids.len() - 1);
+            let fill = async || {
+                let mut held = Vec::new();
+                for _ in 0..=most {
+                    held.extend(open(&pipes, &one, &hello).await);
+                }
+                held
+            };
+            let mut held = fill().await;
+            assert_eq!(held.len(), most);
+            for closed in [0, 1, most] {
+                held.truncate(most - closed);
+                pipes.sleep(RETRY).await;
+                held.extend(fill().await);
+                assert_eq!(held.len(), most, "after {closed} were closed");
+            }
+            held[0].write_all(&[0xff; 64]).await.expect("it listens");
+            pipes.sleep(RETRY).await;
+            assert_eq!(fill().await.len(), 1, "after one was damaged");
+            pipes.sleep(3 * SILENCE).await;
+            assert_eq!(fill().await.len(), most, "after all fell silent");
+        });
+    }
+}
+
+#[test]
+fn a_queue_takes_its_bytes_again_after_a_write_and_after_a_loss() {
+    on_pipes(async |pipes| {
+        let one = peers(1, &Rc::default());
+        let (mut first, mut second) = (lay_pipe(&pipes), lay_pipe(&pipes));
+        one.update(&pipes, members(&[1, 2]));
+        let zeros = bytes::Bytes::from(vec![0; QUEUE_BYTES_MAX]);
+        let queued = || one.queues.borrow()[&TWO].messages.borrow().len();
+        // A message weighs 128 bytes more than its data.
+        let takes = |weight: usize| {
+            let (data, before) = (zeros.slice(..weight - 128), queued());
+            let chunk = Transfer::Chunk { number: 1, file: 0, offset: 0, data };
+            one.send(TWO, Message::Transfer(chunk));
+            queued() > before
+        };
+        assert!(!takes(128), "the peer is not connected");
+        for far in [&mut first, &mut second] {
+            greet(far).await;
+            pipes.sleep(RETRY).await;
+            // The write of this message gets stuck in the pipe, so the next ones stay in the queue.
+            assert!(takes(1 << 17));
+            pipes.sleep(RETRY).await;
+            let weights = [QUEUE_BYTES_MAX - 200, 201, 200, 128];
+            assert_eq!(weights.map(takes), [true, false, true, false]);
+            pipes.sleep(SILENCE).await;
+            assert_eq!(queued(), 0, "the connection is lost");
+        }
+    });
+}
+
+#[test]
+fn an_unlisted_peer_needs_a_url_and_room_and_a_known_one_needs_neither() {
+    on_pipes(async |pipes| {
+        // The state of a member that has just joined does not list the member itself.
+        let (one, mut known) = (peers(1, &Rc::default()), members(&[2]));
+        one.update(&pipes, known.clone());
+        let refusal = async |peer| speak_as(&pipes, &one, peer).await;
+        let without_url = |id| LocalPeer { urls: Vec::new(), ..local(id) };
+        assert_eq!(refusal(without_url(3)).await, Some(Refusal::Unknown));
+        for id in 101..=116 {
+            assert_eq!(refusal(local(id)).await, None);
+        }
+        assert_eq!(refusal(local(117)).await, Some(Refusal::Unknown));
+        assert_eq!((refusal(without_url(2)).await, refusal(local(116)).await), (None, None));
+        known.removed.insert(MemberId(101));
+        one.update(&pipes, known);
+        assert_eq!(refusal(local(117)).await, None);
+        assert_eq!(refusal(local(118)).await, Some(Refusal::Unknown));
+    });
+}
+
+#[test]
+fn each_turn_gets_the_first_sixteen_claims_for_this_cluster() {
+    on_pipes(async |pipes| {
+        let one = peers(1, &Rc::default());
+        for (cluster, sent, kept) in [(8, 1, 0), (9, 17, 16), (9, 16, 16)] {
+            for member in (2..).map(MemberId).take(sent) {
+                let question = Question::Claim { cluster: ClusterId(cluster), member };
+                assert!(open(&pipes, &one, &question.encode()).await.is_none());
+            }
+            let claims = (2..).map(|id| Claim { member: MemberId(id), has_certificate: false });
+            assert_eq!(one.take_claims(), Vec::from_iter(claims.take(kept)));
+        }
+    });
+}
