@@ -184,8 +184,9 @@ impl Peers {
         peer: MemberId,
         urls: &[String],
     ) -> Option<Refusal> {
-        let listed = self.admission.borrow().membership().members.len();
-        let full = urls.is_empty() || self.queues.borrow().len() >= listed + REMOTES_MAX;
+        let is_listed = |id| self.admission.borrow().membership().members.contains_key(&id);
+        let unlisted = self.queues.borrow().keys().filter(|id| !is_listed(**id)).count();
+        let full = urls.is_empty() || unlisted >= REMOTES_MAX;
         if full && !self.queues.borrow().contains_key(&peer) {
             return Some(Refusal::Unknown);
         }

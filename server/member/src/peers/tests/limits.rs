@@ -81,23 +81,25 @@ fn a_queue_takes_its_bytes_again_after_a_write_and_after_a_loss() {
 
 #[test]
 fn an_unlisted_peer_needs_a_url_and_room_and_a_known_one_needs_neither() {
-    on_pipes(async |pipes| {
-        // The state of a member that has just joined does not list the member itself.
-        let (one, mut known) = (peers(1, &Rc::default()), members(&[2]));
-        one.update(&pipes, known.clone());
-        let refusal = async |peer| speak_as(&pipes, &one, peer).await;
-        let without_url = |id| LocalPeer { urls: Vec::new(), ..local(id) };
-        assert_eq!(refusal(without_url(3)).await, Some(Refusal::Unknown));
-        for id in 101..=116 {
-            assert_eq!(refusal(local(id)).await, None);
-        }
-        assert_eq!(refusal(local(117)).await, Some(Refusal::Unknown));
-        assert_eq!((refusal(without_url(2)).await, refusal(local(116)).await), (None, None));
-        known.removed.insert(MemberId(101));
-        one.update(&pipes, known);
-        assert_eq!(refusal(local(117)).await, None);
-        assert_eq!(refusal(local(118)).await, Some(Refusal::Unknown));
-    });
+    // The state of a member that has just joined does not list the member itself.
+    for ids in [&[1, 2][..], &[2]] {
+        on_pipes(async |pipes| {
+            let (one, mut known) = (peers(1, &Rc::default()), members(ids));
+            one.update(&pipes, known.clone());
+            let refusal = async |peer| speak_as(&pipes, &one, peer).await;
+            let without_url = |id| LocalPeer { urls: Vec::new(), ..local(id) };
+            assert_eq!(refusal(without_url(3)).await, Some(Refusal::Unknown));
+            for id in 101..=116 {
+                assert_eq!(refusal(local(id)).await, None);
+            }
+            assert_eq!(refusal(local(117)).await, Some(Refusal::Unknown));
+            assert_eq!((refusal(without_url(2)).await, refusal(local(116)).await), (None, None));
+            known.removed.insert(MemberId(101));
+            one.update(&pipes, known);
+            assert_eq!(refusal(local(117)).await, None);
+            assert_eq!(refusal(local(118)).await, Some(Refusal::Unknown));
+        });
+    }
 }
 
 #[test]
