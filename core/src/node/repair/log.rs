@@ -239,7 +239,7 @@ impl Node {
     }
 
     /// The report of a member whose log is still short.
-    pub(super) fn entries_in_question(&self) -> Option<String> {
+    pub(in crate::node) fn entries_in_question(&self) -> Option<String> {
         let (tail, last) = (self.lost_tail()?, self.raft.last());
         let fragments = &self.repairs.refill.fragments;
         let first = fragments.reachable(last).pop_last().unwrap_or(last).index.next();
@@ -250,13 +250,32 @@ impl Node {
             }
             end => format!("the entries {first} to {end}"),
         };
-        let of_peers = self.repairs.refill.answers.iter().map(|(peer, told)| (told.last, *peer));
-        let (end, longest) = of_peers.fold((last, self.config.member), Ord::max);
         Some(format!(
             "this member has lost log entries that it may have acknowledged, and no member has sent \
              them yet. In question are {entries}. Start all members. If none has these entries, restore \
-             a backup, or run `util salvage`, which also saves later entries. Or give up all entries \
-             after {end} with --force-new-cluster on member {longest}, which has the longest log"
+             a backup, or run `util salvage`, which also saves later entries. {}",
+            self.forced_start_advice()
         ))
+    }
+
+    /// Names a member only if all voters have answered, because a silent one may have a longer log.
+    fn forced_start_advice(&self) -> String {
+        let (own, answers) = (self.config.member, &self.repairs.refill.answers);
+        let others = self.raft.possible_other_voters().filter(|_| !self.lacks_state());
+        if !others.is_some_and(|others| others.iter().all(|voter| answers.contains_key(voter))) {
+            let Position { term, index } = self.raft.last();
+            return format!(
+                "Or use --force-new-cluster on the member with the longest log. Not all members have \
+                 answered, so compare the logs first, by term and then by entry. This log ends in term \
+                 {} with entry {index}. `util check` shows the end of a stopped member's intact log",
+                term.0
+            );
+        }
+        let of_peers = answers.iter().map(|(peer, told)| (told.last, *peer));
+        let (end, longest) = of_peers.fold((self.raft.last(), own), Ord::max);
+        format!(
+            "Or give up all entries after {end} with --force-new-cluster on member {longest}, which \
+             has the longest log"
+        )
     }
 }

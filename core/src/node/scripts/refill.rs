@@ -110,3 +110,17 @@ fn the_tail_is_given_up_if_a_present_leader_or_all_voters_tell_this_run_so() {
         assert_eq!(node.virtual_tail(), expected, "{peers:?} {run} {leads_in:?} {tail}");
     }
 }
+
+#[test]
+fn the_report_names_the_longest_log_only_when_all_voters_have_answered() {
+    let mut node = node();
+    let report = |node: &Node| node.entries_in_question().expect("the log is short");
+    for (peer, index) in [(2, 4), (3, 5)] {
+        let text = report(&node);
+        assert!(!text.contains("which has the longest log"), "{text}");
+        assert!(text.contains("This log ends in term 1 with entry 3"), "{text}");
+        let last = Position::new(index, 1);
+        tell(&mut node, peer, 1, LogAnswer { last, tail: TAIL, ..LogAnswer::default() });
+    }
+    assert!(report(&node).contains("after 5@1 with --force-new-cluster on member n3"));
+}
