@@ -200,6 +200,12 @@ impl SimDisk {
                 .any(|(name, id)| name.folder() == "wal" && is_cut(&state.files[id]))
     }
 
+    /// Whether the running process may still use a value file that is gone.
+    #[doc(hidden)]
+    pub fn has_lost_value_file(&self) -> bool {
+        self.lock().unlinked.iter().any(|name| name.name().ends_with(".values"))
+    }
+
     /// Whether a file exists, and has no damage.
     pub fn is_whole(&self, name: &FileName) -> bool {
         self.lock().file(name).is_ok_and(|file| file.marks.is_empty())

@@ -212,7 +212,7 @@ pub fn starts_whole(
         let may_be_named = |file: &(FileName, usize)| {
             file.0.name().ends_with(".values") && !disk.is_whole(&file.0) && !kept.contains(file)
         };
-        if disk.files().iter().any(may_be_named) {
+        if disk.files().iter().any(may_be_named) || disk.has_lost_value_file() {
             return false;
         }
         booted.node.virtual_tail().is_none()
