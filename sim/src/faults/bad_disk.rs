@@ -15,7 +15,8 @@ pub mod places;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::id::Position;
+use holdfast_core::api::status::Role;
+use holdfast_core::id::{MemberId, Position};
 use holdfast_core::support::rng::Rng;
 
 use super::rules::{self, Proof};
@@ -173,7 +174,20 @@ impl FaultHandler<'_> {
             .cluster
             .iter()
             .any(|slot| slot.forced || slot.wiped && all.contains_key(&member_id(slot.number)));
+        // An etcd that leads during its own removal can end before the others learn of the commit.
+        let is_gone_etcd = |id: &MemberId| {
+            !all.contains_key(id)
+                && place_of(*id)
+                    .and_then(|at| self.cluster.get(at))
+                    .is_some_and(|slot| slot.is_etcd)
+        };
+        let counts_gone_etcd =
+            |at: usize| self.cluster[at].admission.membership().members.keys().any(is_gone_etcd);
+        let leads = |slot: &Slot| slot.status().is_some_and(|status| status.role == Role::Leader);
+        let has_failed_voter = !self.cluster.iter().any(leads)
+            && self.running_members().into_iter().all(counts_gone_etcd);
         rules::can_spare_a_voter(self.cx.model())
+            && !has_failed_voter
             && !has_lost
             && self.faults.older_copy.is_none()
             && !self.traffic.may_shrink_cluster()
