@@ -155,13 +155,14 @@ impl Operator<'_> {
             Step::CorrectUrls => self.update_urls(chosen),
             Step::ReplacePeers => {
                 for other in self.site.running() {
-                    if self
-                        .site
-                        .process(other)
-                        .is_some_and(|it| other != at && peers.contains(&it.id))
-                    {
+                    let id = self.site.process(other).map(|it| it.id);
+                    if let Some(id) = id.filter(|id| other != at && peers.contains(id)) {
                         self.site.change_disk(other, None);
                         self.replace(other);
+                        // The command names the peer, which may be listed with another machine's URLs.
+                        if self.site.process(chosen).is_none_or(|it| it.id != id) {
+                            self.remove(id);
+                        }
                     }
                 }
             }
@@ -205,12 +206,14 @@ impl Operator<'_> {
         }
         let old =
             self.members().into_iter().find(|it| it.peer_urls == [peer_url(at)]).map(|it| it.id);
-        let is_gone = |members: &[Member]| members.iter().all(|it| Some(it.id) != old);
-        let is_removed = old.is_none_or(|id| self.change(MemberChange::Remove { id }, is_gone));
-        match is_removed {
+        match old.is_none_or(|id| self.remove(id)) {
             true => self.add(at, true),
             false => self.site.start(at),
         }
+    }
+
+    fn remove(&mut self, id: MemberId) -> bool {
+        self.change(MemberChange::Remove { id }, |members| members.iter().all(|it| it.id != id))
     }
 
     fn add(&mut self, at: usize, is_learner: bool) {
