@@ -269,7 +269,7 @@ impl Edge {
         calls.min(own).min(self.watches.deadline())
     }
 
-    fn tick(&mut self, now: Instant) {
+    pub(crate) fn tick(&mut self, now: Instant) {
         self.state.tick(now);
         self.access.tick(now);
         self.calls.tick(now);
@@ -411,7 +411,8 @@ impl Edge {
         repair_patience(&self.config)
     }
 
-    /// The name of the caller. Empty if it has none, or while authentication is off.
+    /// The name of the caller. Empty if it has none, or while authentication is off. The call
+    /// prolongs a token that was valid at the time that the edge was last given.
     pub fn user(&mut self, by: &Credential) -> Bytes {
         self.access.identify(by).map_or_else(|_| Bytes::new(), |identity| identity.user)
     }

@@ -93,6 +93,8 @@ impl CallContext {
             ..Traffic::default()
         };
         if let Some(query) = query.filter(|query| touched(query).is_some()) {
+            // The edge may have been idle, and the caller's token may have expired meanwhile.
+            self.edge.tick(self.now());
             // Unlike the report, the metrics name no certificates while authentication is off.
             self.load.usage.add_sample(query, &self.edge.user(by), requests);
         }

@@ -35,13 +35,13 @@ use crate::services::multi_step::{MultiStepCall, Step};
 
 const MEMBER: MemberId = MemberId(1);
 
-struct Rig {
+pub(super) struct Rig {
     engine: Engine,
     machine: Machine,
-    edge: Edge,
+    pub edge: Edge,
     inbox: Vec<DriverInput>,
     index: u64,
-    now: Instant,
+    pub now: Instant,
     calls: u64,
     answered: BTreeMap<StreamId, Result<AnswerBody, Rejection>>,
     verified: Rc<Cell<usize>>,
@@ -121,7 +121,7 @@ impl Rig {
 
     /// Has the users root with the password "r", and bob with "b". bob may read `[a, c)` and write
     /// `a`. Authentication is on.
-    fn populated(auth: AuthOptions) -> Rig {
+    pub fn populated(auth: AuthOptions) -> Rig {
         let mut rig = Rig::with(auth);
         let name = |name: &str| name.to_owned();
         for (user, password) in [("root", "r"), ("bob", "b")] {
@@ -233,7 +233,7 @@ impl Rig {
         }
     }
 
-    fn log_in(&mut self, name: &str, password: &str) -> Result<Credential, Rejection> {
+    pub fn log_in(&mut self, name: &str, password: &str) -> Result<Credential, Rejection> {
         let answer = self.ask(&Credential::None, login(name, password))?;
         let AnswerBody::Auth(AuthReply::Authenticated { token, .. }) = answer else {
             panic!("a login answers {answer:?}")

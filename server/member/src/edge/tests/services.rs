@@ -15,6 +15,10 @@ use crate::telemetry::slow_log::SlowOptions;
 
 fn services() -> EdgeServices {
     let Rig { edge, now, .. } = Rig::new(0, 100);
+    services_at(now, edge)
+}
+
+fn services_at(now: Instant, edge: Edge) -> EdgeServices {
     let config = ServicesConfig {
         origin: Origin::default(),
         limits: WireLimits { txn_ops_max: 128, request_bytes_max: 1 << 20 },
@@ -136,5 +140,28 @@ fn long_requests_are_bounded_by_their_bytes_until_their_calls_end() {
             services.edge().replied(request.id, Err(Rejection::Timeout));
         }
         services.deliver();
+    }
+}
+
+/// The first requests are samples for the metrics, which look up the caller before the edge does.
+#[test]
+fn a_token_expires_while_its_edge_is_idle() {
+    for (idle_seconds, user) in [(290, "bob"), (301, "")] {
+        let mut rig = auth::Rig::populated(Default::default());
+        let bob = rig.log_in("bob", "b").expect("the right password");
+        let Credential::Token(token) = &bob else { panic!("a login gives a token") };
+        let metadata = Metadata { token: Some(token.0.to_string()), ..Metadata::default() };
+        // The edge has its last turn while the token is valid.
+        rig.edge.flush(rig.now + Duration::from_secs(280), &mut Vec::new());
+        let mut services = services_at(rig.now + Duration::from_secs(idle_seconds), rig.edge);
+        let (stream, method, message) = (StreamId(1), Method::Range, request_of(Method::Range, 3));
+        services.handle(FromClient::Call(Call {
+            stream,
+            method,
+            metadata,
+            timeout: None,
+            message,
+        }));
+        assert_eq!(services.edge().user(&bob), user, "after {idle_seconds} s");
     }
 }
