@@ -30,7 +30,10 @@ impl Trial<'_> {
         self.interrupt_starts(disk);
         let Some(booted) = self.must_start(disk) else { return };
         self.must_remember(&booted, needed);
-        self.force_start(disk, needed, booted.wal.last().index);
+        // Only a peer can replace a lost state, so such a member must not go on alone.
+        if !booted.engine.lacks_state() {
+            self.force_start(disk, needed, booted.wal.last().index);
+        }
     }
 
     /// `--force-new-cluster` may give up lost entries, but must say so. The entries up to `intact`
