@@ -47,6 +47,7 @@ securityContext:
 - --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
 - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2379
 - --initial-advertise-peer-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
+{{- /* Images from before the commit 703e4054 know Holdfast's own flags only with this prefix. */}}
 - --experimental-auto-replace
 {{- if eq $scheme "https" }}
 - --cert-file=/etc/holdfast/tls/tls.crt
