@@ -54,9 +54,7 @@ impl Wal {
     /// otherwise a crash could leave an older segment before a gap, and the gap would look like a
     /// lost batch.
     pub(super) fn retire(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
-        // A write to a full segment that is still running would go into the next life of its file.
-        let busy = self.retiring || self.is_describing();
-        let Some(spare) = self.purged.front().copied().filter(|_| !busy) else { return };
+        let Some(spare) = self.purged.front().copied().filter(|_| !self.retiring) else { return };
         self.retiring = true;
         let file = file_name(spare.sequence);
         if !self.lost.contains(&spare.sequence) && self.reuses(spare) {
@@ -83,7 +81,6 @@ impl Wal {
             }
         }
         self.settle_flights(ops);
-        self.retire(ops);
     }
 
     pub(super) fn retired(&mut self, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {

@@ -12,7 +12,7 @@
 //!     `n` is issued only after `n - depth` has settled.
 //!  4. The directory of a full segment is completed only when the first batch of the next segment is
 //!     durable. Without a witness, recovery takes a complete directory for proof of a further file.
-//!     So that first batch also waits for the directory, unless the disk has no room for it.
+//!     So that first batch also waits for the directory. No segment is purged before that.
 //!
 //! Worked example: the depth is 2, and batches 5 and 6 are in flight. 6 completes, and nothing
 //! settles. 5 completes, and both settle. The appends that have arrived meanwhile leave as batch 7

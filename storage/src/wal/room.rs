@@ -51,13 +51,8 @@ impl Wal {
         };
         let cause = refused.to_string();
         match self.orders.get(&number) {
-            Some(Purpose::Batch | Purpose::Clean | Purpose::Witness) => {
+            Some(Purpose::Batch | Purpose::Clean | Purpose::Witness | Purpose::Describe) => {
                 self.wait_for_room(number, refused.into_order(), ops);
-            }
-            // Recovery writes the missing descriptors.
-            Some(Purpose::Describe) => {
-                self.orders.remove(&number);
-                self.described(Ok(Done::default()), ops);
             }
             // A file that cannot become a spare is removed, which frees space.
             Some(Purpose::Retire) => {

@@ -9,6 +9,7 @@ use holdfast_core::id::{Index, Position, WalSeq};
 
 use super::world::{World, entry, hard_state, identity};
 use crate::disk::{Disk, DiskOp, DiskSpace, MemoryDisk};
+use crate::wal::segment::file_name;
 use crate::wal::{LogInspection, Wal, WalEvent};
 
 const SMALL: u64 = 64 << 10;
@@ -211,4 +212,31 @@ fn the_files_that_a_checkpoint_includes_have_no_later_entry() {
     for foreign in [Position::new(30, 2), Position::new(41, 1)] {
         assert_eq!(included(&disk, foreign), [], "the log lacks {foreign}");
     }
+}
+
+/// Only the complete directory of a segment shows that a lost file has followed.
+#[test]
+fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
+    let (mut world, mut refused) = (ready(), false);
+    let old = file_name(world.wal.segments[0].sequence);
+    let mut index = 2;
+    while !refused {
+        index += 1;
+        world.append(vec![entry(index, 1, 2_000)], hard_state(1, 0, 0));
+        while let Some((_, op)) = world.waiting.first() {
+            let refuses = world.wal.is_describing() && op.file() == Some(&old);
+            refused |= refuses;
+            leave(&world, if refuses { 0 } else { 1 << 20 });
+            world.perform(0);
+        }
+    }
+    assert_eq!(world.wal.synced(), WalSeq(index - 1));
+    leave(&world, 1 << 20);
+    world.wal.retry(&mut world.waiting);
+    world.settle();
+    assert_eq!(world.wal.synced(), WalSeq(index));
+    let mut image = world.disk.image();
+    image.retain(|file, _| *file == old);
+    let disk = MemoryDisk::from_image(image);
+    assert!(Wal::reopen(&disk, identity(50), world.options, world.after).is_err());
 }
