@@ -168,7 +168,7 @@ impl FaultHandler<'_> {
     }
 
     /// Rule 1.
-    fn has_spare_copies(&self) -> bool {
+    fn has_spare_copies(&self, victim: usize) -> bool {
         let all = self.cx.model().members();
         let has_lost = self
             .cluster
@@ -189,6 +189,10 @@ impl FaultHandler<'_> {
         rules::can_spare_a_voter(self.cx.model())
             && !has_failed_voter
             && !has_lost
+            && self
+                .cluster
+                .iter()
+                .all(|slot| slot.number == victim || !slot.disk.has_lost_log_file())
             && self.faults.older_copy.is_none()
             && !self.traffic.may_shrink_cluster()
     }
@@ -205,7 +209,8 @@ impl FaultHandler<'_> {
                     && self.cluster.iter().all(|slot| !slot.forced)
             }
             _ => {
-                (is_harmless || self.has_spare_copies()) && self.running_members().contains(&member)
+                (is_harmless || self.has_spare_copies(member))
+                    && self.running_members().contains(&member)
             }
         };
         if self.faults.has_damage() || !may_begin {

@@ -2,7 +2,8 @@
 //!
 //! Only one fault that destroys data runs at a time. These rules keep one good copy of each thing:
 //!  1. The cluster has three voters or more, and no member has lost data in another way. A removed
-//!     etcd counts as a lost voter while nobody leads and no Holdfast knows of its removal.
+//!     etcd counts as a lost voter while nobody leads and no Holdfast knows of its removal. A member
+//!     that may write to a deleted or cut log file keeps no copy for the others.
 //!  2. Only one member is damaged, except in values of which another member keeps a good copy.
 //!  3. No member loses both its witness and its log, or its superblock and anything else.
 //!  4. Damage to a log waits until the witness names the damaged batch. Earlier damage leaves no trace.
