@@ -7,12 +7,14 @@
 //! Laws:
 //!  1. At most `depth` batches are in flight.
 //!  2. A batch settles when it and all batches before it are written and synced, and when the
-//!     [`witness`](super::witness) names a batch of its segment and has its term and vote.
+//!     [`witness`](super::witness) names a batch of its segment and has its term and vote (but
+//!     see law 4).
 //!  3. A header's watermark is the newest batch that had settled when this one was issued. So batch
 //!     `n` is issued only after `n - depth` has settled.
 //!  4. The directory of a full segment is completed only when the first batch of the next segment is
 //!     durable. Without a witness, recovery takes a complete directory for proof of a further file.
-//!     So that first batch also waits for the directory. No segment is purged before that.
+//!     So that first batch also waits for the directory, and a purge of the full segment waits for
+//!     that batch.
 //!
 //! Worked example: the depth is 2, and batches 5 and 6 are in flight. 6 completes, and nothing
 //! settles. 5 completes, and both settle. The appends that have arrived meanwhile leave as batch 7

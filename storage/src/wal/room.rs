@@ -17,7 +17,7 @@
 //! disk.
 //!
 //! Laws:
-//!  1. No batch is issued while a refused one waits.
+//!  1. No batch is issued while a refused write waits.
 //!  2. The log counts as full from the first refusal until the next segment and the reserve exist
 //!     again. This also holds across restarts: a start makes the reserve if it is missing, and so
 //!     finds out whether there is room.
@@ -166,8 +166,11 @@ impl Wal {
     /// Handles the end of a cleaning write.
     pub(super) fn cleaned(&mut self, result: io::Result<Done>) {
         match result {
-            Ok(_) => self.cleaning -= 1,
-            Err(error) => self.poison(Fault::new("clean up the log", "wal", error)),
+            // A purge may have removed the file while the write was waiting.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                self.poison(Fault::new("clean up the log", "wal", error));
+            }
+            _ => self.cleaning -= 1,
         }
     }
 }

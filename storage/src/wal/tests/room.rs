@@ -214,9 +214,8 @@ fn the_files_that_a_checkpoint_includes_have_no_later_entry() {
     }
 }
 
-/// Only the complete directory of a segment shows that a lost file has followed.
-#[test]
-fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
+/// A log whose last entry begins the second segment. The disk has refused the directory of the first.
+fn with_refused_directory() -> (World, u64) {
     let (mut world, mut refused) = (ready(), false);
     let old = file_name(world.wal.segments[0].sequence);
     let mut index = 2;
@@ -230,7 +229,17 @@ fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
             world.perform(0);
         }
     }
+    (world, index)
+}
+
+/// Only the complete directory of a segment shows that a lost file has followed.
+#[test]
+fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
+    let (mut world, index) = with_refused_directory();
+    let old = file_name(world.wal.segments[0].sequence);
     assert_eq!(world.wal.synced(), WalSeq(index - 1));
+    world.wal.purge(Index(index - 1), &mut world.waiting);
+    assert_eq!(world.wal.segments.len(), 2, "the write must not reach a reused file");
     leave(&world, 1 << 20);
     world.wal.retry(&mut world.waiting);
     world.settle();
@@ -239,4 +248,20 @@ fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
     image.retain(|file, _| *file == old);
     let disk = MemoryDisk::from_image(image);
     assert!(Wal::reopen(&disk, identity(50), world.options, world.after).is_err());
+}
+
+#[test]
+fn a_purge_may_remove_a_file_that_a_start_on_a_full_disk_could_not_clean() {
+    let (mut world, index) = with_refused_directory();
+    let mut image = world.disk.image();
+    image.retain(|file, _| !file.name().starts_with("reserve"));
+    world.disk.set_capacity(image.values().map(|bytes| bytes.len() as u64).sum());
+    world.restart_checked(image);
+    assert!(world.wal.cleaning > 0);
+    world.wal.purge(Index(index - 1), &mut world.waiting);
+    world.settle();
+    world.wal.retry(&mut world.waiting);
+    world.append(entries(index + 1), hard_state(1, 0, 0));
+    world.settle();
+    assert_eq!(world.wal.synced(), WalSeq(index + 1));
 }
