@@ -118,6 +118,11 @@ impl Cluster {
         used.next().unwrap_or(wanted)
     }
 
+    /// Whether a member other than `victim` may write to a log file that is cut or gone.
+    pub(crate) fn other_has_lost_log_file(&self, victim: usize) -> bool {
+        self.iter().any(|slot| slot.number != victim && slot.disk.has_lost_log_file())
+    }
+
     /// The index of a member that can still be added.
     pub(crate) fn spare(&self, cx: &Context) -> Option<usize> {
         (0..self.members.len())

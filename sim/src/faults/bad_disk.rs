@@ -189,10 +189,7 @@ impl FaultHandler<'_> {
         rules::can_spare_a_voter(self.cx.model())
             && !has_failed_voter
             && !has_lost
-            && self
-                .cluster
-                .iter()
-                .all(|slot| slot.number == victim || !slot.disk.has_lost_log_file())
+            && !self.cluster.other_has_lost_log_file(victim)
             && self.faults.older_copy.is_none()
             && !self.traffic.may_shrink_cluster()
     }

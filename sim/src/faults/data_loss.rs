@@ -51,6 +51,7 @@ impl FaultHandler<'_> {
         let is_voter = all.get(&id).is_some_and(|member| !member.is_learner);
         let recovers = self.cluster.iter().any(|slot| slot.wiped || slot.forced)
             || self.faults.member_on_older_copy().is_some()
+            || self.cluster.other_has_lost_log_file(member)
             || self.faults.has_damage();
         let listed = self.cluster.iter().filter(|slot| all.contains_key(&member_id(slot.number)));
         // With an empty disk it asks the first members for votes, also a removed one that still runs.

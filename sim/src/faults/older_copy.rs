@@ -116,7 +116,7 @@ impl FaultHandler<'_> {
             self.cluster.iter().any(|slot| slot.wiped && all.contains_key(&member_id(slot.number)));
         let known = rules::votes(slot.admission.membership().members.values());
         let is_running = slot.process.is_some() && !slot.wiped && !slot.forced;
-        let alone = !other && !lost;
+        let alone = !other && !lost && !self.cluster.other_has_lost_log_file(member);
         is_voter && can_spare && alone && is_running && known == self.who_votes()
     }
 
