@@ -96,7 +96,16 @@ impl Importer<'_> {
                  --to-revision {revision}."
             );
         }
-        new_state.bump.get_or_insert_with(|| archived.raise(restored.store.mark().revision));
+        let (revision, newest) =
+            (restored.store.mark().revision, archived.catalog.newest_revision().0);
+        let enough = archived.raise(revision);
+        if revision.0.saturating_add_unsigned(*new_state.bump.get_or_insert(enough)) < newest {
+            eprintln!(
+                "Warning: clients have seen revisions up to {newest}, and the result stays below that. \
+                 Unless this member completes a cluster that was restored with the same flags, \
+                 restore all members with --bump-revision {enough}."
+            );
+        }
         let records = copy::import(&restored.store, &new_state, store, progress)?;
         drop(restored);
         fs::remove_dir_all(&folder)

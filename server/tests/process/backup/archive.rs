@@ -186,6 +186,12 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     let members = [&members[..], &["--initial-advertise-peer-urls", "http://127.0.0.1:1"]].concat();
     let (succeeded, refused) = run("util", &[&restore[..], &members].concat());
     assert!(!succeeded && refused.contains("--bump-revision 2000000000"), "{refused}");
+    for (bump, warns) in [("1000000000", true), ("2000000000", false)] {
+        let into = place.path().join(bump).to_string_lossy().into_owned();
+        let from = ["snapshot", "restore", "--from", &url, "--to-revision=2", "--mark-compacted"];
+        let text = util(&[&from[..], &["--bump-revision", bump, "--data-dir", &into]].concat());
+        assert_eq!(text.contains("revisions up to 1000000003"), warns, "{text}");
+    }
     let work = place.path().to_string_lossy();
     let proof = util(&["snapshot", "verify", "--all", "--from", &url, "--work-dir", &work]);
     has_all(&proof, &["timeline 1:", "whole, up to revision 4\n", "up to revision 1000000003\n"]);
