@@ -242,6 +242,7 @@ impl DataDir {
     /// Brings the data and the log to their places. Returns the state after that.
     fn arrange(&self) -> Result<State, Obstacle> {
         let layout = &self.layout;
+        layout.refuse_nesting()?;
         // With `--wal-dir`, a later start sees by the side folder's note that only `member` was
         // deleted. Without the note, the disk of the data directory may not be mounted.
         let needs_side = layout::exists(&layout.side)?
@@ -256,10 +257,10 @@ impl DataDir {
             None => return Err(Obstacle::Busy("another process has made data".to_owned())),
         };
         if state == State::InMember {
+            self.mark_restored()?;
             steps::run(&steps::fence_member(layout))?;
             let opened = OpenFolder::open(folder).map_err(|error| self.unopened(folder, &error))?;
             opened.within(|folder| steps::run(&lost::moving(folder)?))?;
-            self.mark_restored()?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
         if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
@@ -282,6 +283,7 @@ impl DataDir {
     fn mark_restored(&self) -> Result<(), String> {
         let mark = self.layout.member.join(layout::RESTORED);
         if self.is_served {
+            refuse_unfinished_restore(&self.layout.member)?;
             steps::Step::Remove(mark).run()
         } else if layout::exists(&self.layout.member.join(SUPERBLOCK))? {
             Ok(())
@@ -406,6 +408,20 @@ pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+/// Refuses the files of a restore that has not written its state. A start would take the earliest of
+/// them for a new member, and serve an empty store.
+pub(crate) fn refuse_unfinished_restore(folder: &Path) -> Result<(), String> {
+    if !layout::exists(&folder.join(layout::RESTORED))? || layout::exists(&folder.join(SUPERBLOCK))?
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "the restore into {} has not finished. Unless it still runs, move that folder and any files \
+         in --wal-dir aside, and restore again",
+        folder.display()
+    ))
 }
 
 /// The file that [`DataDir::mark_unusable`] writes.

@@ -14,8 +14,8 @@
 //!  1. The members of a new cluster that restore the same snapshot begin with the same state, at
 //!     the same place of the log. A member that joins later cannot begin at the start of the log,
 //!     so it gets a snapshot.
-//!  2. An interrupted restore leaves a directory that no member starts from: the log is made first,
-//!     and the superblock last.
+//!  2. An interrupted restore leaves a directory that no member starts from: the mark `restored` is
+//!     made first, and the superblock last.
 //!
 //! Leaves out the command line (`etcdutl` in `holdfast-cli`).
 //!
@@ -39,9 +39,9 @@ use holdfast_settings::config::{Config, ids};
 use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::EngineIdentity;
 
-use crate::datadir::DataDir;
 use crate::datadir::layout::Layout;
 use crate::datadir::volumes::Volumes;
+use crate::datadir::{DataDir, refuse_unfinished_restore};
 use importer::{Imported, Importer};
 use source::OpenSource;
 
@@ -127,10 +127,14 @@ pub struct Restored {
 pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restored, String> {
     let source = OpenSource::open(order)?;
     let data_dir = &order.config.data_dir;
+    let layout = Layout::of(data_dir);
     let taken = |flag, path: &Path| {
-        Err(format!("{flag} \"{}\" not empty or could not be read", path.display()))
+        let is_readable = layout.member.is_dir();
+        let why = refuse_unfinished_restore(&layout.member).err().filter(|_| is_readable);
+        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        Err(format!("{flag} \"{}\" not empty or could not be read{why}", path.display()))
     };
-    if !Layout::of(data_dir).is_free() {
+    if !layout.is_free() {
         return taken("data-dir", data_dir);
     }
     if let Some(wal_dir) = order.config.wal_dir.as_ref().filter(|path| !is_free(path)) {

@@ -159,6 +159,18 @@ impl Layout {
         ))
     }
 
+    /// Refuses to begin an empty member inside the folder `member` of another.
+    pub fn refuse_nesting(&self) -> Result<(), String> {
+        if !self.data_dir.join(SUPERBLOCK).exists() || exists(&self.member)? || exists(&self.side)?
+        {
+            return Ok(());
+        }
+        Err(String::from(
+            "this is the folder `member` of a data directory: name the directory above it, or move \
+             these files into a folder `member`",
+        ))
+    }
+
     /// The folder that has the member's data in this state, or will get it.
     pub fn folder(&self, state: State) -> &Path {
         match state {

@@ -72,3 +72,29 @@ fn what_is_no_directory_is_refused() {
     let error = DataDir::prepare(Path::new("/proc")).expect_err("cannot be written");
     assert!(error.starts_with("cannot write to --data-dir /proc: "), "{error}");
 }
+
+#[test]
+fn no_member_starts_from_an_unfinished_restore() {
+    let scratch = Scratch::new("unfinished-restore");
+    let dir = || DataDir::prepare(scratch.path()).expect("is usable");
+    drop(dir().open(FileOptions::default()).expect("a restore begins"));
+    for _ in 0..2 {
+        let error =
+            dir().served().open(FileOptions::default()).map(drop).expect_err("has no state");
+        assert!(error.contains("restore again"), "{error}");
+    }
+    scratch.write("member/data/superblock", "the last file of the restore");
+    dir().served().open(FileOptions::default()).expect("is complete");
+}
+
+#[test]
+fn no_new_member_starts_inside_the_folder_of_another() {
+    let scratch = Scratch::new("too-deep");
+    scratch.write("member/data/superblock", "a state");
+    let inner = scratch.path().join("member");
+    let open = || DataDir::prepare(&inner)?.served().open(FileOptions::default());
+    assert!(open().is_err_and(|error| error.contains("name the directory above")));
+    assert!(!inner.join("member").exists());
+    scratch.write("member/member/data/superblock", "a member that has run here");
+    open().expect("existing data keeps opening");
+}

@@ -26,7 +26,7 @@ use holdfast_storage::wal::{LogInspection, RecoveryNote, WalOptions};
 use super::salvage::log::inspect_log;
 use super::stopped::{MemberFiles, engine_options};
 use crate::datadir::log::{check_id, check_mounted};
-use crate::datadir::refuse_disowned;
+use crate::datadir::{refuse_disowned, refuse_unfinished_restore};
 
 /// The state of a member's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,7 @@ pub enum Verdict {
 /// The path has no data of Holdfast, the member runs, or the files cannot be opened.
 pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let files = MemberFiles::open(path)?;
+    refuse_unfinished_restore(&files.folder)?;
     let (state, owner) = files.inspect()?;
     let (mark, members) = (state.mark(), machine::members(&state));
     let own = members.iter().find(|member| owner.is_some_and(|owner| owner.member == member.id));
