@@ -27,10 +27,10 @@ const ENDS: [(&str, &str, Signal); 3] = [
     ("pause", "the process hangs (SIGSTOP)", Signal::STOP),
 ];
 
-/// The client puts for this long before the signal, and after its first put that began later.
+/// The client puts for this long before the signal, and for this long without a failure after it.
 const AROUND: Duration = Duration::from_secs(1);
 
-/// The client gives up if no put succeeds for this long after the signal.
+/// The client gives up if puts still fail this long after the signal.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The time between two rounds, in which the restarted member catches up.
@@ -122,8 +122,7 @@ fn measure(
     Ok(measured)
 }
 
-/// Puts through a follower until a second after the first put that began after the signal and was
-/// acknowledged.
+/// Puts through a follower until puts that began after the signal have succeeded for a second.
 fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
     let follower = cluster.endpoints()[1];
     let mut writer = Writer::connect(follower, cluster.tls())?;
@@ -136,6 +135,8 @@ fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
             sent = Some(Instant::now());
         }
         let put = writer.put(PATIENCE);
+        // A leader that stops in order still answers some puts after the signal.
+        resumed = (sent.is_some() && put.is_ok()).then(|| resumed.unwrap_or_else(Instant::now));
         match put {
             Ok(()) => times.push(Instant::now()),
             Err(what) => {
@@ -144,9 +145,6 @@ fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
             }
         }
         let Some(sent) = sent else { continue };
-        if resumed.is_none() && times.last().is_some_and(|last| *last > sent) {
-            resumed = Some(Instant::now());
-        }
         if resumed.is_some_and(|resumed: Instant| resumed.elapsed() > AROUND) {
             let since = |time: Instant| match time.checked_duration_since(sent) {
                 Some(after) => after.as_secs_f64(),
@@ -155,7 +153,7 @@ fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
             return Ok(Round { acknowledged: times.into_iter().map(since).collect(), errors });
         }
         if resumed.is_none() && sent.elapsed() > PATIENCE {
-            return Err(format!("no put succeeded within {PATIENCE:?} after the signal"));
+            return Err(format!("puts still fail {PATIENCE:?} after the signal"));
         }
     }
 }
