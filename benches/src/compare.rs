@@ -98,10 +98,14 @@ pub struct Options {
     /// Seconds that a row is measured, after a warm-up of a third of this time.
     #[arg(long)]
     pub seconds: Option<f64>,
-    /// Pods that million stores; 1,000,000, or 100,000 with --quick. For backup, values of 4,000
-    /// bytes; 2,000,000, or 100,000 with --quick. For replace, the pods of each row.
+    /// Pods that million stores; 1,000,000, or 100,000 with --quick. For backup, the number of
+    /// values; 2,000,000, or 100,000 with --quick. For replace, the pods of each row.
     #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
     pub objects: Option<u64>,
+    /// Bytes of each value that backup stores.
+    // A transaction with 25 values must fit into etcd's largest request.
+    #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u16).range(100..=50_000))]
+    pub value_bytes: u16,
     /// Clusters in the row many of idle; 100, or 10 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub clusters: Option<u32>,

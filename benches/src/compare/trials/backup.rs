@@ -18,7 +18,6 @@ use crate::compare::cluster::{Cluster, Side};
 use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Op, bystander};
 
-const VALUE_BYTES: usize = 4_000;
 const QUIET_TIME: Duration = Duration::from_secs(3);
 
 const HEAD: &str = "| server | snapshot | save | restore | plain copy | quiet client's p99 alone \
@@ -31,15 +30,17 @@ struct Trial<'a> {
     data: &'a Path,
     file: &'a Path,
     objects: u64,
+    value_bytes: usize,
 }
 
 /// Measures both sides, and prints a table. Returns whether every run was right.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let objects = options.objects.unwrap_or(if options.quick { 100_000 } else { 2_000_000 });
+    let value_bytes = options.value_bytes.into();
     let mut table = Table::new(HEAD, setting);
     let (data, file) = (&setting.data, &setting.data.join("snapshot.db"));
     for (side, binary) in &setting.sides {
-        let cells = Trial { side: *side, binary, data, file, objects }.run();
+        let cells = Trial { side: *side, binary, data, file, objects, value_bytes }.run();
         // There is no file if the save has failed.
         let _ = fs::remove_file(file);
         table.push(&[side.name()], cells);
@@ -118,7 +119,7 @@ impl Trial<'_> {
     }
 
     fn calls(&self, op: Op, address: SocketAddr) -> Config {
-        Config { keys: self.objects, val_size: VALUE_BYTES, ..Config::new(op, &[address]) }
+        Config { keys: self.objects, val_size: self.value_bytes, ..Config::new(op, &[address]) }
     }
 
     /// Runs calls that must all succeed.
