@@ -279,7 +279,7 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
                 ));
             }
             Err(failure) if failure.status.message() == DEADLINE => {
-                return Err(failure.exit(Exit::ERROR, |why| format!("{why}: no majority lists the members. `endpoint status` tells each member's trouble. If you have removed members, name the present voters in --endpoints")));
+                return Err(failure.exit(Exit::ERROR, |why| format!("{why}: no majority lists the members. `endpoint status` tells each member's trouble. If you have removed members, name the present voters in --endpoints or ETCDCTL_ENDPOINTS")));
             }
             Err(failure) => return Err(failure.into()),
         }
