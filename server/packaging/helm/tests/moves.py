@@ -119,7 +119,7 @@ def kubeadm(release: Release) -> None:
 
     def do(text: str, *variables: str) -> str:
         line = documented(ROOT / "docs/MIGRATION.md", text)
-        return persist(*env, *variables, "/bin/sh", "-c", f"cd {release.folder}; {line}")
+        return persist(*env, *variables, "/bin/sh", "-uc", f"cd {release.folder}; {line}")
 
     def start(path: Path, text: str, printed: str) -> None:
         members = re.findall(r"(?:--initial-cluster[ =]|INITIAL_CLUSTER=)[\"']?([^\s\"']+)", printed)[0]
@@ -136,7 +136,7 @@ def kubeadm(release: Release) -> None:
     loads[0].stop()
     loads.append(Load(NODE_ADDRESS, tls, "", port=3379))
     for _ in range(2):
-        do("--member", f"NAME={NODE}")
+        do("--member", f"OLD_NAME={NODE}")
     do("--confirm-switch")
     spare_id = run(*env, "holdfast", "ctl", "member", "list").split(",")[0]
     manifest.unlink()
