@@ -98,12 +98,13 @@ pub struct Options {
     /// Seconds that a row is measured, after a warm-up of a third of this time.
     #[arg(long)]
     pub seconds: Option<f64>,
-    /// Pods that million stores; 1,000,000, or 100,000 with --quick. For backup, the number of
-    /// values; 2,000,000, or 100,000 with --quick. For replace, the pods of each row.
+    /// The number of stored objects. By default, `compare million` stores 1,000,000 pods, and
+    /// `compare backup` 2,000,000 values; both store 100,000 with --quick. `compare replace` uses
+    /// this number for each row.
     #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
     pub objects: Option<u64>,
-    /// Bytes of each value that backup stores.
-    // A transaction with 25 values must fit into etcd's largest request.
+    /// The size of each value in `compare backup`.
+    // The values are written 25 at a time, and etcd refuses a request above 1.5 MiB.
     #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u16).range(100..=50_000))]
     pub value_bytes: u16,
     /// Clusters in the row many of idle; 100, or 10 with --quick.

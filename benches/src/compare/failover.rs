@@ -122,7 +122,7 @@ fn measure(
     Ok(measured)
 }
 
-/// Puts through a follower until puts that began after the signal have succeeded for a second.
+/// Writes through a follower, and signals the leader. Ends after a second of successful writes.
 fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
     let follower = cluster.endpoints()[1];
     let mut writer = Writer::connect(follower, cluster.tls())?;
@@ -135,7 +135,7 @@ fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
             sent = Some(Instant::now());
         }
         let put = writer.put(PATIENCE);
-        // A leader that stops in order still answers some puts after the signal.
+        // After SIGTERM the leader still answers some puts, so a failure can follow a success.
         resumed = (sent.is_some() && put.is_ok()).then(|| resumed.unwrap_or_else(Instant::now));
         match put {
             Ok(()) => times.push(Instant::now()),
