@@ -19,7 +19,8 @@
 //!     saves an idle member's CPU time. The cache leaves room for the growth of that second.
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
-//! for that long.
+//! for that long. Recovery has such a need, because it reads a whole file of the log. The size of
+//! these files does not follow the budget: a full disk could not replace them by smaller ones.
 //!
 //! Worked example: the budget is 16 GiB, the process has 5 GiB, and 3 GiB of them are cached values.
 //! The cache may grow to 12 GiB.

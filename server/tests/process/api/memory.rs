@@ -113,8 +113,10 @@ async fn lists_that_nobody_takes_wait_and_are_refused_and_others_pass() {
 
 #[tokio::test]
 async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
-    const BUDGET: u64 = 128 << 20;
-    const PAGES: usize = 256;
+    // The restart needs up to 136 MiB with the smallest cache: the program's code takes 40 MiB, and
+    // recovery reads a log file of 64 MiB into memory.
+    const BUDGET: u64 = 192 << 20;
+    const PAGES: usize = 384;
     let budget = format!("--memory-bytes={BUDGET}");
     let mut server = Server::start("memory-budget", &[&budget]).await;
     let (mut kv, value) = (server.kv().await, "v".repeat(32 << 10));
