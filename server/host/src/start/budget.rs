@@ -19,8 +19,9 @@
 //!     saves an idle member's CPU time. The cache leaves room for the growth of that second.
 //!
 //! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
-//! for that long. Recovery has such a need, because it reads a whole file of the log. The size of
-//! these files does not follow the budget: a full disk could not replace them by smaller ones.
+//! for that long. For example, recovery reads a whole log file into memory. A small budget must not
+//! shrink the log files: the member would delete its large spare file, and a nearly full disk would
+//! refuse a new one.
 //!
 //! Worked example: the budget is 16 GiB, the process has 5 GiB, and 3 GiB of them are cached values.
 //! The cache may grow to 12 GiB.

@@ -113,7 +113,7 @@ async fn lists_that_nobody_takes_wait_and_are_refused_and_others_pass() {
 
 #[tokio::test]
 async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
-    // The restart needs up to 136 MiB with the smallest cache: the program's code takes 40 MiB, and
+    // The restart needs up to 136 MiB with the smallest cache: the process starts with 40 MiB, and
     // recovery reads a log file of 64 MiB into memory.
     const BUDGET: u64 = 192 << 20;
     const PAGES: usize = 384;
