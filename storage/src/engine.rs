@@ -53,6 +53,7 @@ use warm::Warming;
 
 mod commit;
 mod confirm;
+mod discard;
 mod import;
 mod inspect;
 mod install;

@@ -93,7 +93,7 @@ impl Engine {
         self.state.free_stale(STALE_CHUNKS);
         self.try_again();
         self.repairs.tend();
-        if self.warming.is_due(&self.published, self.sizes) {
+        if self.warming.is_due(&self.published, self.sizes) && !self.lacks_state() {
             self.warm(RevSub::default(), ops);
         }
         self.sender.retry(&mut self.outbox, &mut self.events);

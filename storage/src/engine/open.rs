@@ -271,7 +271,9 @@ fn remove_others(
 ) -> Result<(), Fault> {
     for (file, _) in listed {
         let name = file.name().strip_suffix(".new").unwrap_or(file.name());
-        let ours = Kind::parse(name).is_some() || file == Superblock::file_unfinished();
+        let ours = Kind::parse(name).is_some()
+            || name.ends_with(super::discard::SUFFIX)
+            || file == Superblock::file_unfinished();
         if ours && !keep.contains(&file) {
             perform(disk, DiskOp::Remove { file }, OPENING)?;
         }

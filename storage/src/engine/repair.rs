@@ -26,6 +26,10 @@ impl Engine {
         if !self.must_mend() {
             return None;
         }
+        if self.has_discarded_state() {
+            // Readers of the last published state miss its files, which is no damage.
+            drop(self.state.values.source.findings.take());
+        }
         let (out, jobs) = self.with_repairs(Repairs::advance);
         ops.extend(
             jobs.into_iter()
@@ -49,7 +53,7 @@ impl Engine {
         self.repairs.damage()
     }
 
-    /// Whether the state could not be loaded, so that the store is empty.
+    /// Whether the state could not be loaded, so that the store is empty, or was discarded.
     pub fn lacks_state(&self) -> bool {
         self.remains.is_some()
     }

@@ -10,6 +10,7 @@
 //! Laws:
 //!  1. An engine without a state changes and removes nothing before a snapshot has arrived. Its value
 //!     files may have the only good copy of a peer's block, so it still answers questions for them.
+//!     The exception is a state that the member had begun to [discard](super::discard).
 //!  2. A file of a newer format is no damage.
 //!
 //! Worked example: the page file fails its checksum. The engine opens with an empty store, and
@@ -45,6 +46,8 @@ pub(super) struct Remains {
     pub(super) values: Values,
     /// [`Mark::EMPTY`] if it is unknown which files they are in.
     pub(super) mark: Mark,
+    /// This run has removed the files itself ([`super::discard`]).
+    pub(super) is_discarded: bool,
 }
 
 impl Engine {
@@ -131,6 +134,9 @@ impl Engine {
         fault: Fault,
     ) -> Result<Engine, Fault> {
         let disk = source.disk.clone();
+        if let Some(manifest) = &manifest {
+            super::discard::finish(&*disk, manifest)?;
+        }
         let mut others = list(&*disk, OPENING)?;
         // Without the manifest, every file with a final name may belong to the state.
         let own = match &manifest {
@@ -166,7 +172,8 @@ impl Engine {
             DataFiles::new(rng, ids),
             durable,
         );
-        (engine.retained_files, engine.remains) = (others, Some(Remains { values, mark }));
+        (engine.retained_files, engine.remains) =
+            (others, Some(Remains { values, mark, is_discarded: false }));
         engine.receiver = Receiver::continuing(arrived);
         // The manifest stands for the whole state, because it is in use until a snapshot has come.
         engine.repairs.note_file(lost, fault);

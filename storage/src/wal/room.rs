@@ -33,8 +33,11 @@ use holdfast_core::store::Fault;
 
 use super::segment::file_name;
 use super::{Purpose, Wal, WalEvent};
-use crate::disk::{DiskOp, Done, NoRoom, Owner, Token, is_full};
+use crate::disk::{BLOCK, DiskOp, Done, NoRoom, Owner, Token, is_full};
 use reserve::Reserve;
+
+/// Room for a restart, and for two small batches that may come before it.
+const RESTART_ROOM: u64 = 3 * BLOCK as u64;
 
 impl Wal {
     /// The result of an operation; `None` if it was a refused write, which is handled here.
@@ -86,6 +89,15 @@ impl Wal {
         if !std::mem::replace(&mut self.full, true) {
             self.events.push_back(WalEvent::NoSpace { cause });
         }
+    }
+
+    /// Whether the full disk would keep a restart from being written, so that no snapshot could be
+    /// installed.
+    #[doc(hidden)]
+    pub fn is_stuck(&self) -> bool {
+        let has_room = self.tail.as_ref().is_some_and(|tail| tail.has_room(RESTART_ROOM));
+        let waits = self.must_write_first() || self.flights.is_empty() && !self.queue.is_empty();
+        self.full && (waits || !has_room && !self.spares.is_ready())
     }
 
     /// Whether a refused write or a cleaning write must succeed before the next batch.

@@ -11,6 +11,7 @@ use holdfast_storage::engine::EngineEvent;
 use super::rig::{Rig, meta};
 use super::twin::Twin;
 
+mod discarding;
 mod restarts;
 mod window;
 

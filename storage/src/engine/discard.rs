@@ -1,0 +1,92 @@
+//! Removes the files of an outdated state, so that a peer's snapshot has room.
+//!
+//! Leaves out who may decide that (`core/src/node/health/discarding.rs`).
+//!
+//! Laws:
+//!  1. The superblock and the manifest stay. A start finds a state whose page file is lost, and waits
+//!     for a snapshot, as every release with repairs does.
+//!  2. The page file is renamed first and removed last. A start that finds it under its new name removes
+//!     the other files, so a crash leaves nothing in the snapshot's way.
+//!  3. The key index stays in memory, because it has the members and the users. Reads of values fail.
+//!
+//! Worked example: the manifest is `…0a.manifest`. `…07.pages` becomes `…0a.discarded`, the value files
+//! and the change files are removed, and then `…0a.discarded` is.
+
+use std::sync::Arc;
+
+use holdfast_core::store::{Fault, Mark};
+
+use super::Engine;
+use super::commit::CHECKPOINT;
+use super::open::{list, perform};
+use super::phase::Phase;
+use super::rescue::Remains;
+use crate::data_files::{DataFile, FOLDER, Kind};
+use crate::disk::{Disk, DiskOp, FileName, Token};
+use crate::operation_queue::Purpose;
+use crate::state_files::load::OPENING;
+use crate::state_files::manifest::Manifest;
+use crate::values::Values;
+
+/// The end of the name that the page file has while the other files are removed.
+pub(super) const SUFFIX: &str = ".discarded";
+
+impl Engine {
+    /// The bytes that [`Engine::discard_state`] frees.
+    #[doc(hidden)]
+    pub fn discardable_bytes(&self) -> u64 {
+        self.discardable_files().iter().map(|file| file.len).sum()
+    }
+
+    /// Removes the files of the state, which is lost from then on. Returns false and removes nothing
+    /// while a superblock is being written, or a snapshot is arriving.
+    #[doc(hidden)]
+    pub fn discard_state(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> bool {
+        let is_at_rest = matches!(self.phase, Phase::Idle | Phase::Writing(_));
+        if !is_at_rest || self.lacks_state() || self.is_receiving() {
+            return false;
+        }
+        self.abandon_checkpoint(Fault::new(CHECKPOINT, FOLDER, "the state is being discarded"));
+        let marker = marker(self.durable.superblock.manifest.id);
+        let pages = Kind::Pages.file(self.durable.index.pages.id);
+        self.operations.push(Purpose::Remove, DiskOp::Rename { from: pages, to: marker.clone() });
+        let files = self.discardable_files();
+        for file in files.iter().map(|file| file.name.clone()).chain([marker]) {
+            self.operations.push(Purpose::Remove, DiskOp::Remove { file });
+        }
+        let values = Values::sealed(self.state.values.source.clone(), Vec::new());
+        (self.durable.index_files, self.durable.value_files) = (Vec::new(), values.sealed.clone());
+        self.retained_files.clear();
+        self.remains = Some(Remains { values, mark: Mark::EMPTY, is_discarded: true });
+        self.repairs.is_due = true;
+        self.pump(ops);
+        true
+    }
+
+    /// Whether this run has discarded the state, and has no other one yet.
+    #[doc(hidden)]
+    pub fn has_discarded_state(&self) -> bool {
+        self.remains.as_ref().is_some_and(|remains| remains.is_discarded)
+    }
+
+    /// The index comes first, so that no start loads a state without its values if the rename has failed.
+    fn discardable_files(&self) -> Vec<Arc<DataFile>> {
+        let values = self.durable.value_files.iter().map(|values| &values.file);
+        self.durable.index_files.iter().chain(values).chain(&self.retained_files).cloned().collect()
+    }
+}
+
+/// Removes the rest of a state whose discarding was interrupted (law 2).
+pub(super) fn finish(disk: &dyn Disk, manifest: &Manifest) -> Result<(), Fault> {
+    let marker = marker(manifest.id);
+    if list(disk, OPENING)?.iter().any(|(file, _)| *file == marker) {
+        for file in manifest.files().map(|file| file.name).chain([marker]) {
+            perform(disk, DiskOp::Remove { file }, OPENING)?;
+        }
+    }
+    Ok(())
+}
+
+fn marker(manifest: u64) -> FileName {
+    FileName::new(FOLDER, &format!("{manifest:016x}{SUFFIX}"))
+}

@@ -1,0 +1,56 @@
+//! Tests that a receiver which discards its state takes a snapshot, wherever it is interrupted.
+
+use super::*;
+
+/// A receiver with a state of several files, and a sender whose later state shares some of them.
+fn outdated(rng: &mut Rng) -> Pair {
+    let mut pair = Pair::new(rng);
+    pair.ship(5);
+    pair.run_until_staged(rng);
+    pair.install();
+    pair.rigs[0].absorb(rng);
+    pair.rigs[0].checkpoint();
+    pair.link.clear();
+    pair.shipped = None;
+    pair
+}
+
+#[test]
+fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
+    let mut removed_at_start = 0;
+    for seed in 0..60 {
+        let rng = &mut Rng::new(seed);
+        let mut pair = outdated(rng);
+        let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+        assert!(receiver.engine.discardable_bytes() > 0);
+        assert!(receiver.engine.discard_state(&mut ops));
+        assert!(!receiver.engine.discard_state(&mut ops), "it is gone");
+        receiver.ops.extend(ops);
+        if seed % 3 == 0 {
+            assert_eq!(receiver.settle(), []);
+        } else {
+            (0..=rng.below(4)).for_each(|_| assert_eq!(receiver.complete_one(), []));
+            removed_at_start += receiver.disk.names().len() - 2;
+            pair.restart_receiver(seed % 3 == 1, rng);
+        }
+        let names = pair.rigs[1].disk.names();
+        assert_eq!(names.len(), 2, "only the superblock and the manifest stay: {names:?}");
+        assert!(pair.rigs[1].engine.lacks_state());
+        pair.ship(5);
+        pair.run_until_staged(rng);
+        pair.install();
+        assert!(!pair.rigs[1].engine.lacks_state());
+        pair.rigs[1].reopen(seed);
+    }
+    assert!(removed_at_start > 40, "{removed_at_start} files were left to a start");
+}
+
+#[test]
+fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
+    let rng = &mut Rng::new(1);
+    let mut pair = outdated(rng);
+    pair.ship(5);
+    pair.run_until_staged(rng);
+    assert!(!pair.rigs[1].engine.discard_state(&mut Vec::new()));
+    pair.install();
+}
