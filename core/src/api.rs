@@ -21,3 +21,5 @@ pub mod rejection;
 pub mod request;
 pub mod response;
 pub mod status;
+#[doc(hidden)]
+pub mod withdrawal;

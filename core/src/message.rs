@@ -11,9 +11,12 @@ use crate::history::lineage::{Proof, Summary};
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::mvcc::hash::KvHash;
 
+mod health;
 pub mod repair;
 mod space;
 
+#[doc(hidden)]
+pub use health::{HealthNote, HealthReport};
 use repair::Repair;
 #[doc(hidden)]
 pub use space::SpaceNote;
@@ -211,6 +214,9 @@ pub enum Message {
     /// A member describes its log, so that the receiver can compare it with its own.
     #[doc(hidden)]
     Summary(Summary),
+    /// A member that cannot follow the log tells its peers.
+    #[doc(hidden)]
+    Health(HealthNote),
 }
 
 /// Asks for a hash. The asker is a leader that compares its members, or a member that starts.
@@ -249,13 +255,12 @@ pub struct ChangeRefused {
     pub sequence: u64,
     /// The run of the asking member.
     pub incarnation: Incarnation,
-    /// Why: one of [`ChangeRefused::REASONS`].
+    /// Why: one of [`ChangeRefused::REASONS`], or [`Rejection::Unhealthy`] since peer protocol 10.
     pub why: Rejection,
 }
 
 impl ChangeRefused {
-    /// All reasons for which a leader may refuse. On the wire they are numbered from 1 in this
-    /// order.
+    /// The reasons that every peer protocol has. On the wire they are numbered from 1 in this order.
     pub const REASONS: [Rejection; 3] =
         [Rejection::MemberNotFound, Rejection::LearnerNotReady, Rejection::NotEnoughStarted];
 }

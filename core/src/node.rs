@@ -29,6 +29,7 @@
 //! | [`Checkpoints`] | when the state is saved, and which log entries are dropped |
 //! | [`Unsaved`] | when writes and entries wait for a checkpoint |
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared, and what a full disk stops |
+//! | [`Health`] | when a member that cannot follow the log sends its clients away |
 //! | [`repair`] | what a member with a damaged disk asks of its peers |
 //! | [`Yielding`], [`Stall`] | what a member in trouble still does beside etcds |
 //! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
@@ -69,6 +70,7 @@ mod applier;
 mod auditor;
 mod checkpoints;
 pub mod fact;
+mod health;
 pub mod input;
 mod leadership;
 mod leases;
@@ -89,6 +91,7 @@ use applier::{Applier, StagedSnapshot};
 use auditor::Auditor;
 use checkpoints::Checkpoints;
 use checkpoints::unsaved::Unsaved;
+use health::Health;
 use leadership::Leadership;
 use leases::{Leases, WaitingQuestion};
 #[doc(hidden)]
@@ -197,6 +200,7 @@ pub struct Node {
     unsaved: Unsaved,
     leadership: Leadership,
     space: Space,
+    health: Health,
     auditor: Auditor,
     repairs: Repairs,
     /// The last entry that this process found in its log at the start, and has not replaced since.
@@ -256,6 +260,7 @@ impl Node {
             unsaved: Unsaved::new(&config.limits),
             leadership: Leadership::new(now),
             space: Space::new(&config),
+            health: Health::default(),
             auditor: Auditor::default(),
             repairs: Repairs::new(losses, raft.log().checkpoint().at.index),
             replayed: raft.log().last().index,
@@ -332,6 +337,10 @@ impl Node {
             }
             Input::Installed { meta } => self.installed(now, meta, store, out),
             Input::Space { full } => self.set_full(full),
+            Input::NoRoomForSnapshot { fits_in_place } => {
+                self.snapshot_lacks_room(now, fits_in_place);
+            }
+            Input::StateDiscarded => self.state_discarded(out),
             Input::LogVolume { free_bytes } => self.checkpoints.receivers.free_bytes = free_bytes,
             Input::Shipped { to, complete } => self.shipped(to, complete),
             Input::Folder { misplacement } => self.findings.set_misplacement(misplacement),
@@ -413,7 +422,7 @@ impl Node {
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
             fence: self.fence(),
-            withdrawal: self.withdrawal(),
+            withdrawal: self.health.withdrawal,
             may_accuse: !self.is_beside_etcd() && !self.differs_from_etcd(),
             is_beside_etcd: self.is_beside_etcd(),
         }
@@ -462,6 +471,9 @@ impl Node {
         if self.raft.is_installing() {
             released = self.raft.installed(&meta);
             self.appends.restart(meta.at);
+            // A full disk cannot wait for the next checkpoint to get the room of the former log.
+            let purge = Effect::Purge { upto: meta.at.index };
+            out.effects.extend(self.space.is_disk_full().then_some(purge));
         } else {
             self.raft.state_replaced(&meta);
         }
@@ -490,13 +502,14 @@ impl Node {
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            yielding: _,
+            yielding: _, health: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
         checkpoints.restart(at);
         unsaved.state_replaced();
         space.state_is_durable();
+        space.awaits_snapshot = false;
         members.state_replaced();
         proposer.state_replaced();
         publication.is_due = true;
@@ -586,7 +599,9 @@ impl Node {
         let Some(message) = self.adapt_message(from, message) else { return };
         match message {
             Message::Raft(received) if !self.passes_comparison(now, from, &received) => {}
-            Message::Raft(received) if self.has_no_memory_for(&received) => {}
+            Message::Raft(received) if self.has_no_memory_for(&received) => {
+                self.note_dropped(&received);
+            }
             Message::Raft(received) => self.receive_raft(now, from, received),
             Message::LeaseAsk(ask) => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
@@ -610,6 +625,7 @@ impl Node {
             Message::HashAnswer(answer) => out.facts.push(Fact::HashTold { by: from, answer }),
             Message::Repair(message) => self.receive_repair(from, message, out),
             Message::Space(note) => self.receive_space_note(now, from, note, out),
+            Message::Health(note) => self.receive_health_note(now, from, note, out),
             Message::Summary(_) => {}
             Message::Transfer(_) => {} // the driver passes these to the storage engine
         }

@@ -26,7 +26,7 @@ mod raft_methods {
         }
 
         pub fn transfer_leadership(&mut self, least: Index) -> Option<MemberId> {
-            self.hand_over(least, &[])
+            self.abdicate(least)
         }
     }
 }

@@ -25,7 +25,8 @@
 //!
 //! Only `raft/raw.rs` can reach the inner fields of the crate.
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
-//! has lost entries. `raft/proofs.rs` compares logs by their content. `node/leadership.rs` says what happens when the leader fails.
+//! has lost entries. `raft/proofs.rs` compares logs by their content. `raft/fitness.rs` decides which
+//! members work. `node/leadership.rs` says what happens when the leader fails.
 //!
 //! Leaves out the meaning of entries, and the requests that wait for them; see [`crate::node`].
 
@@ -43,6 +44,7 @@ use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
 use crate::store::Fault;
 use crate::support::rng::Rng;
 
+mod fitness;
 mod gate;
 pub mod log;
 mod membership;
@@ -54,6 +56,7 @@ mod read_requests;
 pub mod reads;
 mod repair;
 
+use fitness::Fitness;
 use log::Log;
 use older_copy::OlderCopies;
 pub(crate) use proofs::Relation;
@@ -102,6 +105,7 @@ pub struct Raft {
     least_candidate: Position,
     lineage: Option<Lineage>,
     older_copies: OlderCopies,
+    fitness: Fitness,
     change_to_pair: membership::ChangeToPair,
     stand_aside: membership::StandAside,
     read_requests: ReadRequests,
@@ -163,6 +167,7 @@ impl Raft {
             least_candidate: Position::default(),
             lineage: None,
             older_copies: OlderCopies::default(),
+            fitness: Fitness::default(),
             change_to_pair: membership::ChangeToPair::default(),
             stand_aside: membership::StandAside::default(),
             read_requests: ReadRequests::default(),
@@ -190,6 +195,7 @@ impl Raft {
     /// only voter wins its election at once. The crate allows that only if the whole log is
     /// durable, so such a member gets no ticks while log batches are in flight.
     pub fn tick(&mut self) {
+        self.tick_fitness();
         let alone = self.raw.has_one_voter() && self.role() != Role::Leader;
         let early = alone && (!self.waiting.is_empty() || self.is_appending());
         if self.may(Duty::TakePart) && !early && !self.must_not_campaign() {
@@ -221,9 +227,16 @@ impl Raft {
         if !self.may(Duty::TakePart) || received.kind == RaftKind::Snapshot {
             return; // `staged` takes snapshots, after their files
         }
+        let is_answer =
+            matches!(received.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse);
+        let peer = received.from;
+        let matched = (is_answer && received.term == self.term()).then(|| self.matched(peer));
         let received = message::to_raft(received);
         self.call(|raw| drop(raw.step(received)));
         self.keep_vote();
+        if let Some(before) = matched.flatten() {
+            self.note_answer(peer, before);
+        }
     }
 
     /// Whether a peer grants a vote that this member cannot have requested yet. A candidate asks
@@ -352,6 +365,7 @@ impl Raft {
     /// A follower does nothing, even if the peer is its leader: see [`Raft::leader_ended`].
     pub fn unreachable(&mut self, peer: MemberId) {
         self.raw.report_unreachable(peer);
+        self.forget_fitness(peer);
     }
 
     /// The leader's process has ended. A follower stops counting on it, so it grants votes to others
@@ -383,20 +397,33 @@ impl Raft {
         self.log_mut().forget_fetched();
     }
 
-    /// Hands leadership to the voter that has acknowledged most of the log, among those heard from
-    /// recently. Its part of the log must reach `least`. Returns that voter.
-    /// It is one of those in `tried` only if there is no other.
+    /// Hands leadership to the working voter that has acknowledged most of the log. Its part of the log
+    /// must reach `least`. Returns that voter. It is one of those in `tried` only if there is no other.
     pub(crate) fn hand_over(&mut self, least: Index, tried: &[MemberId]) -> Option<MemberId> {
-        if self.role() != Role::Leader {
-            return None;
-        }
-        let voters = self.voters();
-        let heirs = self
-            .active_peers()
-            .filter(|id| voters.contains(id) && self.matched(*id) >= Some(least));
+        let heirs = self.heirs(least).into_iter().filter(|id| self.works(*id));
         let heir = heirs.max_by_key(|id| (!tried.contains(id), self.matched(*id), *id))?;
-        self.call(|raw| raw.transfer_leader(heir));
+        self.move_leader(heir);
         Some(heir)
+    }
+
+    /// Like [`Raft::hand_over`], for a leader that must go. If no other voter works, any voter that
+    /// answers is better than an election timeout without a leader.
+    pub(crate) fn abdicate(&mut self, least: Index) -> Option<MemberId> {
+        self.hand_over(least, &[]).or_else(|| {
+            let answers = |id: &MemberId| self.raw.active_members().any(|active| active == *id);
+            let heirs = self.heirs(least).into_iter().filter(answers);
+            let heir =
+                heirs.max_by_key(|id| (self.trouble(*id).is_none(), self.matched(*id), *id))?;
+            self.move_leader(heir);
+            Some(heir)
+        })
+    }
+
+    /// The other voters whose logs reach `least`. Only a leader knows any.
+    pub(crate) fn heirs(&self, least: Index) -> Vec<MemberId> {
+        let mut voters = self.voters();
+        voters.retain(|id| *id != self.raw.id() && self.matched(*id) >= Some(least));
+        voters
     }
 
     /// Hands leadership to `to`, if it has a vote. The crate waits for the log of `to` to catch up,

@@ -26,10 +26,13 @@
 //! raise n1 n2 [corrupt]      n1 is asked to raise an alarm for n2: NOSPACE, or CORRUPT
 //! clear n1 n2 [corrupt]      n1 is asked to clear it
 //! full n1 on|off             whether n1's disk has no room for the log to grow
-//! old n1                     n1 gets no messages about full disks, like a member before protocol 8
+//! cramp n1                   a snapshot fits on the disk of n1 only in place of its state
+//! fence n1 on|off            whether the folder of n1 is gone
+//! old n1                     n1 gets no messages about disks or health, like a member before protocol 8
 //! read n1                    a read index
 //! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID        leases
 //! transfer n1                n1 is asked to hand over its leadership
+//! move n1 n2                 n1 is asked to hand it to n2
 //! cut n1 [n2]                cuts the link from n1 to n2, or all links of n1
 //! heal                       repairs all links; the members connect anew
 //! crash n1   start n1        unsynced batches are lost; the start reads what is durable
@@ -77,7 +80,7 @@ use raft_golden::script::Script;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["raft", "snapshot", "membership", "space", "takeover"], 89, || {
+    runner::check(&["raft", "snapshot", "membership", "space", "takeover"], 98, || {
         let mut script = Script::default();
         move |command: &str| script.command(command)
     });

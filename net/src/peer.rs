@@ -48,8 +48,9 @@ pub use member_list::{MemberList, MemberListRequest};
 /// 4, a snapshot may have change files and compressed values. Since protocol 5, a Hello names the
 /// sender's history. Protocol 6 adds the messages of repairs. Since protocol 7, a process without data
 /// can ask to replace a member. Since protocol 8, members compare their logs by content, and report
-/// full disks. Since protocol 9, several chunks of a snapshot may be in flight.
-pub const PROTOCOLS: (u16, u16) = (1, 9);
+/// full disks. Since protocol 9, several chunks of a snapshot may be in flight. Since protocol 10, a
+/// member reports that it cannot follow the log.
+pub const PROTOCOLS: (u16, u16) = (1, 10);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;

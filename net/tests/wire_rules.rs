@@ -500,6 +500,7 @@ const UNAVAILABLE: &[Rejection] = &[
     Rejection::Stopped,
     Rejection::Unhealthy,
     Rejection::Fenced,
+    Rejection::Withdrawn,
     Rejection::Timeout,
     Rejection::TimeoutLeaderFail,
     Rejection::TimeoutConnectionLost,

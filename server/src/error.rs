@@ -116,9 +116,12 @@ impl Error {
                 | Rejection::TimeoutConnectionLost
                 | Rejection::TimeoutWaitAppliedIndex,
             ) => Error::Timeout,
-            Some(Rejection::NoLeader | Rejection::LeaderChanged | Rejection::Stopped) => {
-                Error::Unavailable { reason: reason.to_owned() }
-            }
+            Some(
+                Rejection::NoLeader
+                | Rejection::LeaderChanged
+                | Rejection::Stopped
+                | Rejection::Withdrawn,
+            ) => Error::Unavailable { reason: reason.to_owned() },
             Some(rejection) => Error::Rejected(*rejection),
             None if reason.ends_with(GONE) => Error::Stopped,
             None => Error::Unexpected { reason: reason.to_owned() },

@@ -40,7 +40,8 @@ pub enum Duty {
 /// Something that keeps a member from some of its duties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Its store is empty, because the files are damaged (`node/repair/state.rs`).
+    /// Its store is empty, or has no values, because the files are damaged or discarded
+    /// (`node/repair/state.rs`).
     LacksState,
     /// A snapshot takes the place of its damaged state.
     ReplacesState,
@@ -64,7 +65,7 @@ pub enum Condition {
     Fenced,
     /// It leaves the leadership to others if it can (`node/takeover/yielding.rs`).
     Yields,
-    /// It cannot keep up with its etcds, and sends its clients to them.
+    /// It cannot follow the log, and sends its clients to other members (`node/health.rs`).
     Withdrawn,
     /// It has not applied a committed change of the voters (`node/takeover/stall.rs`).
     MissesChange,

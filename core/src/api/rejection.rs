@@ -160,6 +160,8 @@ rejections! {
         "etcdserver: downgrade is not supported: the data is in a format of Holdfast that no version of etcd reads",
     /// Not in etcd: this member has found that an assumption is broken.
     Fenced = "etcdserver: this member is fenced, and its log says why",
+    /// Not in etcd: this member cannot follow the log, and has not carried out the call.
+    Withdrawn = "etcdserver: this member serves no clients now, and its log says why",
 }
 
 impl fmt::Display for Rejection {

@@ -2,6 +2,7 @@
 
 use crate::api::advice::Finding;
 use crate::api::rejection::Rejection;
+use crate::api::withdrawal::Withdrawal;
 use crate::id::{Index, MemberId, Position, Term};
 
 /// Raft role (thesis 3.3, 9.6, 4.2.1).
@@ -38,7 +39,7 @@ pub struct Status {
     pub fence: Option<Finding>,
     /// The reason for which the member sends its clients to other members, if it does.
     #[doc(hidden)]
-    pub withdrawal: Option<Finding>,
+    pub withdrawal: Option<Withdrawal>,
     /// Whether a member of the cluster may be an etcd.
     #[doc(hidden)]
     pub is_beside_etcd: bool,
@@ -55,7 +56,10 @@ impl Status {
     /// The answer to clients, if the member serves none.
     #[doc(hidden)]
     pub fn refusal(&self) -> Option<Rejection> {
-        self.fence.map(|_| Rejection::Fenced).or(self.withdrawal.map(|_| Rejection::Stopped))
+        self.fence.map(|_| Rejection::Fenced).or(self.withdrawal.map(|why| match why {
+            Withdrawal::Finding(_) => Rejection::Stopped,
+            Withdrawal::Trouble(_) => Rejection::Withdrawn,
+        }))
     }
 
     /// Whether a start from this state would have little to replay.

@@ -68,6 +68,11 @@ impl Auditor {
         (known != Some(true)).then_some(at)
     }
 
+    /// Whether the data of any peer differ from this member's.
+    pub fn knows_difference(&self) -> bool {
+        self.differs.values().any(|differs| *differs)
+    }
+
     /// Proposes the alarm, if it is needed and not raised yet. Called in every turn. `voters`
     /// returns the members with a vote.
     pub fn raise_alarm(

@@ -90,6 +90,8 @@ pub(super) struct CheckpointContext<'a> {
     /// A physical compaction has more to remove.
     pub is_compacting: bool,
     pub is_disk_full: bool,
+    /// A peer with a full disk waits for a snapshot without unreadable records.
+    pub is_peer_full: bool,
 }
 
 /// Records that nobody can read any more.
@@ -232,7 +234,7 @@ impl Checkpoints {
     fn garbage(&self, state: &CheckpointContext<'_>) -> Option<Garbage> {
         let for_snapshot = state.limits.snapshot_garbage_bytes.filter(|_| self.has_transfer_failed);
         let garbage_bytes = state.limits.garbage_bytes.min(for_snapshot.unwrap_or(u64::MAX));
-        let bound = match state.is_disk_full {
+        let bound = match state.is_disk_full || state.is_peer_full {
             true => 1,
             false => garbage_bytes.max(state.stored_bytes / 3),
         };

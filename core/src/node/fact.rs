@@ -7,6 +7,7 @@ use crate::api::advice::Finding;
 use crate::api::membership::MemberChange;
 use crate::api::response::AlarmKind;
 use crate::api::status::Role;
+use crate::api::withdrawal::Trouble;
 use crate::id::{Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::message::{HashAnswer, HashAsk};
 
@@ -164,6 +165,23 @@ pub enum Fact {
     Yields {
         to: MemberId,
     },
+    /// This member cannot follow the log, and has sent its clients to other members.
+    #[doc(hidden)]
+    Withdrawn {
+        trouble: Trouble,
+    },
+    #[doc(hidden)]
+    ServesAgain,
+    /// This member has removed its state, which ended at `at`, to make room for a snapshot.
+    #[doc(hidden)]
+    StateDiscarded {
+        at: Position,
+    },
+    /// A client has asked for a leader that does not work.
+    #[doc(hidden)]
+    HandOverRefused {
+        reason: String,
+    },
     /// The scrubber has read all files.
     Scrubbed {
         bytes: u64,
@@ -231,14 +249,24 @@ impl fmt::Display for Fact {
             Fact::Unrepaired { what } => f.write_str(what),
             Fact::DamageLeft { places, .. } => write!(f, "damaged places: {places}"),
             Fact::Spared { is_spared: true } => f.write_str(
-                "this member's disk is full, and the others go on without it. It refuses puts and \
-                 falls behind: enlarge its volume, or remove other files, such as `member/lost`",
+                "this member's disk is full, and the others go on without it. Enlarge its volume, \
+                 remove other files such as `member/lost`, or delete keys and compact",
             ),
             Fact::Spared { is_spared: false } => f.write_str("this member takes all entries again"),
             Fact::HandsOverForRoom { to } => {
                 write!(f, "this leader's disk is full, so it hands over to {to}")
             }
             Fact::Yields { to } => write!(f, "this leader is unfit, so it hands over to {to}"),
+            Fact::Withdrawn { trouble } => {
+                write!(f, "this member {}, and sends its clients to other members", trouble.words())
+            }
+            Fact::ServesAgain => f.write_str("this member serves clients again"),
+            Fact::StateDiscarded { at } => write!(
+                f,
+                "this member has removed its outdated state at {at} to make room for a snapshot. \
+                 A majority of the voters has all of that state"
+            ),
+            Fact::HandOverRefused { reason } => write!(f, "refused to hand over: {reason}"),
             Fact::Scrubbed { bytes } => write!(f, "the scrubber has read {bytes} bytes"),
             Fact::Found(found) => write!(f, "{}: {}", found.finding.message(), found.seen),
             Fact::Resolved(finding) => write!(f, "no longer: {}", finding.message()),

@@ -124,6 +124,15 @@ pub enum Input {
     Space {
         full: bool,
     },
+    /// The disk has no room for the snapshot that a peer has offered.
+    #[doc(hidden)]
+    NoRoomForSnapshot {
+        /// The snapshot would fit in place of the state, and the driver can discard that state.
+        fits_in_place: bool,
+    },
+    /// The files of the state are gone, as `Effect::DiscardState` has ordered.
+    #[doc(hidden)]
+    StateDiscarded,
     /// The driver has read the free space of the log's volume. `None` if the file system reports none.
     LogVolume {
         free_bytes: Option<u64>,

@@ -47,6 +47,8 @@ pub(super) struct Leadership {
     next_offer: Instant,
     /// The leader's process has ended, and no other leader is known yet.
     succession: Option<Succession>,
+    /// The voter that a client wants as the leader, and until when this leader waits for it to work.
+    wanted_heir: Option<(MemberId, Instant)>,
 }
 
 /// This member's attempts to replace a leader whose process has ended.
@@ -77,6 +79,7 @@ impl Leadership {
             lost: None,
             next_offer: now,
             succession: None,
+            wanted_heir: None,
         }
     }
 
@@ -142,6 +145,34 @@ impl Leadership {
         } else if now >= succession.next {
             succession.next = now + RETRY_LEAST.max(node.limits.heartbeat / 5);
             raft.campaign();
+        }
+    }
+
+    /// A client asks this leader to hand over to `heir`.
+    pub fn want_heir(&mut self, node: &NodeContext<'_>, heir: MemberId) {
+        self.wanted_heir = Some((heir, node.now + node.limits.election_timeout));
+    }
+
+    /// Hands over to the wanted voter as soon as it works. A handover to any other voter would stop all
+    /// writes in vain. Called in every turn.
+    pub fn move_if_wanted(
+        &mut self,
+        now: Instant,
+        proposer: &mut Proposer,
+        raft: &mut Raft,
+        out: &mut Output,
+    ) {
+        let Some((heir, until)) = self.wanted_heir.take() else { return };
+        if raft.matched(heir).is_none() {
+            return;
+        }
+        if raft.works(heir) {
+            proposer.propose_gathered(raft);
+            raft.move_leader(heir);
+        } else if now < until {
+            self.wanted_heir = Some((heir, until));
+        } else {
+            out.facts.push(Fact::HandOverRefused { reason: raft.why_idle(heir) });
         }
     }
 

@@ -1,7 +1,7 @@
 //! Handles membership changes, and the end of a member that was removed.
 //!
-//! The member that a client asks checks the change. The leader proposes one change at a time. A
-//! change takes effect when its entry is applied.
+//! The member that a client asks checks the change as etcd does. The leader checks that a majority
+//! works afterwards, and proposes one change at a time. A change takes effect when its entry is applied.
 //!
 //! Each change is a log entry of its own, and adds, promotes or removes at most one voter. Only
 //! `--force-new-cluster` removes several voters at once. A new member asks the others for the
@@ -573,11 +573,16 @@ fn offer_permitted(waiting: &AskedChange, context: &mut ChangeContext<'_, impl S
         {
             return Offer::Refused(error);
         }
+        if context.config.limits.strict_reconfig_check
+            && let Err(error) = checks::working_majority(&waiting.change, raft)
+        {
+            return if raft.is_new_leader() { Offer::Later } else { Offer::Refused(error) };
+        }
         let own = MemberChange::Remove { id: context.config.member };
         if waiting.change == own && raft.voters().len() > 1 {
             if !raft.is_handing_over() {
                 context.proposer.propose_gathered(raft);
-                raft.hand_over(Index(0), &[]);
+                raft.abdicate(Index(0));
             }
             return Offer::Later;
         }

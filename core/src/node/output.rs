@@ -83,6 +83,10 @@ pub enum Effect {
         /// The snapshot's last entry.
         at: Position,
     },
+    /// Delete the files of the state, so that a snapshot has room. Answered by `Input::StateDiscarded`
+    /// before any other input, or not at all if the driver cannot do that now.
+    #[doc(hidden)]
+    DiscardState,
     /// The members, their URLs or births have changed. Connect to these members, and drop removed
     /// ones.
     Membership(Membership),

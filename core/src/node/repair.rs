@@ -107,7 +107,7 @@ impl Node {
         self.raft.virtual_tail()
     }
 
-    /// Whether the store is empty because its files are damaged. The member waits for a snapshot.
+    /// Whether the files of the state are damaged or discarded. The member waits for a snapshot.
     pub fn lacks_state(&self) -> bool {
         self.conditions().has(Condition::LacksState)
     }
@@ -123,11 +123,16 @@ impl Node {
         self.conditions().has(Condition::StandsAside)
     }
 
+    /// Whether some values cannot be read, or the state cannot be used.
+    pub(super) fn has_damage(&self) -> bool {
+        self.repairs.hand_over.is_some() || self.repairs.health != StateHealth::Usable
+    }
+
     pub(super) fn disk_failed(&mut self, fault: Fault, out: &mut Output) {
         if self.raft.role() == Role::Leader {
             self.proposer.propose_gathered(&mut self.raft);
         }
-        if self.raft.hand_over(Index(0), &[]).is_none() {
+        if self.raft.abdicate(Index(0)).is_none() {
             out.effects.push(Effect::Halt(fault));
         }
     }

@@ -17,7 +17,7 @@
 //!  2. A member clears the alarm that it has raised itself, when an eighth of the quota is free
 //!     again and its disk is not full. It never clears one that an operator has raised, and none
 //!     with `--sticky-nospace-alarm`. The leader clears those of members that are
-//!     gone.
+//!     gone, or that cannot follow the log (`space/full_disks.rs`).
 //!  3. While the disk has no room, a failed checkpoint is tried again, even if one that does less
 //!     has succeeded. Room that an operator frees may suffice for a checkpoint, but not for the
 //!     log's next segment. The pause doubles from one election timeout to [`RETRY_PAUSE_MAX`],
@@ -63,6 +63,8 @@ pub(super) struct Space {
     pub has_no_room: bool,
     /// Writers wait for a checkpoint that cannot be written.
     pub is_checkpoint_stuck: bool,
+    /// The member has discarded its state, and keeps the room for a snapshot.
+    pub awaits_snapshot: bool,
     full_disks: FullDisks,
     /// The time at which a failed checkpoint is tried again, and the pause before it (law 3).
     retry_at: Option<Instant>,
@@ -88,6 +90,7 @@ impl Space {
             quota_bytes: config.limits.quota_bytes,
             has_no_room: false,
             is_checkpoint_stuck: false,
+            awaits_snapshot: false,
             full_disks: FullDisks::default(),
             retry_at: None,
             retry_pause: Duration::ZERO,
@@ -100,7 +103,12 @@ impl Space {
     }
 
     pub fn is_disk_full(&self) -> bool {
-        self.has_no_room || self.is_checkpoint_stuck
+        self.has_no_room || self.is_checkpoint_stuck || self.awaits_snapshot
+    }
+
+    /// Whether this member drops the entries that need space.
+    pub fn refuses_growth(&self) -> bool {
+        self.full_disks.refuses_growth()
     }
 
     /// Plans the next attempt after a failed checkpoint, unless one is planned (law 3).
@@ -213,10 +221,10 @@ impl Space {
         let mut members = automatic
             .filter(|active| active.alarm.kind == AlarmKind::NoSpace)
             .map(|active| active.alarm.member);
-        let stored = machine.stored_bytes();
+        let (stored, below) = (machine.stored_bytes(), self.clear_below_bytes(node.limits));
         let due = members.find(|member| match *member == self.member {
-            true => !self.is_disk_full() && stored < self.clear_below_bytes(node.limits),
-            false => leads && (gone(*member) || self.full_disks.may_clear(*member, stored)),
+            true => !self.is_disk_full() && stored < below,
+            false => leads && (gone(*member) || self.full_disks.may_clear(*member, stored, below)),
         });
         if let Some(member) = due {
             self.quiet_until = node.now + node.limits.election_timeout;

@@ -102,6 +102,7 @@ impl Node {
         }
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leadership.replace_leader(&node, &mut self.raft);
+        self.leadership.move_if_wanted(now, &mut self.proposer, &mut self.raft, out);
         self.members.decide_version(store, &self.proposer, &mut self.raft);
         self.compact(store, out);
         self.tend_full_disks(now, out);
@@ -228,8 +229,10 @@ impl Node {
         self.findings.is_due = true;
         self.tend_comparisons(now, out);
         self.tend_repairs(now, out);
-        self.tick_full_disks(now, out);
+        self.tick_full_disks(out);
         self.tend_yielding(now, out);
+        self.tick_discarding(now, store, out);
+        self.health.is_report_due = true;
         let state = self.checkpoint_context(now, &self.config.limits, store);
         self.checkpoints.tick(&state, &mut self.raft, out);
         self.expire_requests(now, out);
@@ -267,6 +270,7 @@ impl Node {
     /// Publishes, answers, and orders checkpoints and other housekeeping.
     fn finish(&mut self, now: Instant, store: &impl Store, out: &mut Output) {
         self.publication.publish(out);
+        self.review_health(now, store, out);
         self.requests.reply(out);
         self.leases.finish_turn();
         if self.raft.log_mut().take_stale() {
@@ -301,6 +305,7 @@ impl Node {
             out.facts.push(Fact::Removed);
             out.effects.push(Effect::Halt(removed(self.config.member)));
         }
+        self.discard_if_permitted(out);
         self.replacements.report(out);
         out.status = self.status();
     }
@@ -355,6 +360,7 @@ impl Node {
             compacted: store.mark().compacted,
             is_compacting: self.machine.compaction_pending(),
             is_disk_full: self.space.is_disk_full(),
+            is_peer_full: self.health.discarding.wants_reclaim,
         }
     }
 }

@@ -163,7 +163,7 @@ impl Raft {
     /// reaches `removed_at`, if it can. A leader that has applied its removal cannot go on: with each
     /// acknowledgement the crate looks up the leader's own progress, which the removal has deleted.
     pub fn resign(&mut self, removed_at: Index) {
-        self.hand_over(removed_at, &[]);
+        self.abdicate(removed_at);
         self.call(Raw::become_follower);
     }
 
@@ -188,11 +188,6 @@ impl Raft {
             return None;
         }
         self.raw.progress(member).map(|progress| progress.matched)
-    }
-
-    /// The peers that have answered this leader since it has last checked its quorum.
-    pub(crate) fn active_peers(&self) -> impl Iterator<Item = MemberId> {
-        self.raw.active_members().filter(|id| *id != self.raw.id())
     }
 
     /// Whether this leader can send a member no entries before a snapshot.

@@ -9,6 +9,7 @@
 //! | `election_elapsed` | `set_elapsed` | The crate has no voter that votes and never campaigns. |
 //! | `vote` | `vote_for_leader` | A member that has lost entries may have lost its vote of this term, too. |
 //! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
+//! | `state` and `pending_snapshot` of a peer | `pause`, `resume` | The crate stops sending entries only while it waits for the end of a snapshot. |
 //! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
 //! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. |
 //!
@@ -33,6 +34,10 @@ use super::log::Log;
 use super::message;
 use crate::entry::Entry;
 use crate::id::{Index, MemberId, Position, Term};
+
+/// The pending snapshot of a paused peer. No acknowledgement reaches it, so only [`Raw::resume`] ends
+/// the pause.
+const PAUSED: u64 = u64::MAX;
 
 pub(super) struct Raw(RawNode<Log>);
 
@@ -100,7 +105,9 @@ impl Raw {
     }
 
     pub fn report_snapshot(&mut self, to: MemberId, status: SnapshotStatus) {
-        self.0.report_snapshot(to.0, status);
+        if self.0.raft.prs().get(to.0).is_some_and(|it| it.pending_snapshot != PAUSED) {
+            self.0.report_snapshot(to.0, status);
+        }
     }
 
     pub fn report_unreachable(&mut self, peer: MemberId) {
@@ -156,6 +163,27 @@ impl Raw {
             progress.next_idx = last.0 + 1;
         }
         Some(Index(acknowledged))
+    }
+
+    /// Sends a peer only heartbeats. A peer that gets a snapshot is paused until its end anyway.
+    pub fn pause(&mut self, peer: MemberId) {
+        let Some(progress) = self.0.raft.mut_prs().get_mut(peer.0) else { return };
+        if progress.state == ProgressState::Replicate {
+            progress.become_probe();
+        }
+        if progress.state == ProgressState::Probe {
+            progress.become_snapshot(PAUSED);
+        }
+    }
+
+    /// Probes the log of a paused peer where the pause has begun.
+    pub fn resume(&mut self, peer: MemberId) {
+        let progress = self.0.raft.mut_prs().get_mut(peer.0);
+        if let Some(progress) = progress.filter(|it| it.pending_snapshot == PAUSED) {
+            (progress.state, progress.pending_snapshot) = (ProgressState::Probe, 0);
+            progress.resume();
+            self.0.raft.send_append(peer.0);
+        }
     }
 
     pub fn append(&mut self, entries: Vec<Entry>) {
@@ -230,7 +258,9 @@ impl Raw {
     /// `None` if the member is neither a voter nor a learner.
     pub fn progress(&self, member: MemberId) -> Option<Progress> {
         let progress = self.0.raft.prs().get(member.0)?;
-        Some(Progress { matched: Index(progress.matched), state: progress.state })
+        let is_paused = progress.pending_snapshot == PAUSED;
+        let state = if is_paused { ProgressState::Probe } else { progress.state };
+        Some(Progress { matched: Index(progress.matched), state })
     }
 
     pub fn active_members(&self) -> impl Iterator<Item = MemberId> {

@@ -41,6 +41,8 @@ pub struct Disk {
     pub hold_sync: bool,
     pub hold_ship: bool,
     pub hold_install: bool,
+    /// A snapshot fits only in place of the state.
+    pub lacks_room: bool,
 }
 
 impl Disk {
@@ -60,6 +62,7 @@ impl Disk {
             hold_sync: false,
             hold_ship: false,
             hold_install: false,
+            lacks_room: false,
         }
     }
 

@@ -38,7 +38,7 @@ impl Script {
         }
         match *name {
             "put" | "read" | "grant" | "keepalive" | "ttl" | "transfer" | "del" | "compact"
-            | "raise" | "clear" | "revoke" => {
+            | "raise" | "clear" | "revoke" | "move" => {
                 self.request(name, rest)?;
             }
             "add" | "promote" | "update" | "remove" => self.change(name, rest)?,
@@ -46,6 +46,10 @@ impl Script {
             "join" | "force" => self.join(name, rest)?,
             "members" => return self.members(member(rest.first())?),
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
+            "cramp" => {
+                let slot = self.world()?.slots.get_mut(&member(rest.first())?);
+                slot.ok_or("no such member")?.disk.lacks_room = true;
+            }
             "old" => self.world()?.old = Some(member(rest.first())?),
             "show" => return self.show(),
             "keys" => return self.keys(member(rest.first())?),
@@ -73,7 +77,7 @@ impl Script {
                 self.world()?.idle(id);
             }
             "cut" | "heal" | "crash" | "refused" | "start" | "lose" | "copy" | "restore"
-            | "full" | "expel" => self.fault(name, rest)?,
+            | "full" | "expel" | "fence" => self.fault(name, rest)?,
             "hold" | "release" | "flush" | "fail" => self.hold(name, rest)?,
             _ => return Err("no such command".to_owned()),
         }
@@ -127,6 +131,7 @@ impl Script {
         let asks = match name {
             "put" => rest.iter().map(|pair| put(pair)).collect::<Result<Vec<Ask>, String>>()?,
             "read" => vec![Ask::ReadIndex],
+            "move" => vec![Ask::MoveLeader { to: member_of(rest)? }],
             "del" => {
                 let key = rest.first().ok_or("which key?")?.to_string();
                 let end = rest.get(1).map_or(String::new(), ToString::to_string);
@@ -251,6 +256,11 @@ impl Script {
             ("refused", Some(_)) => world.refused_to(id, member(rest.get(1))?),
             ("expel", _) => world.expel(id, member(rest.get(1))?),
             ("full", how) => world.tell_space(id, how == Some(&"on")),
+            ("fence", how) => {
+                let misplacement = (how == Some(&"on")).then(|| "the folder is gone".to_owned());
+                world.give(id, Input::Folder { misplacement });
+                world.settle();
+            }
             ("copy", _) => {
                 let slot = world.slots.get_mut(&id).ok_or("no such member")?;
                 slot.copy = Some(slot.disk.clone());

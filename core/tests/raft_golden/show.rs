@@ -34,6 +34,10 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::Spared { .. }
         | Fact::HandsOverForRoom { .. }
         | Fact::Yields { .. }
+        | Fact::Withdrawn { .. }
+        | Fact::ServesAgain
+        | Fact::StateDiscarded { .. }
+        | Fact::HandOverRefused { .. }
         | Fact::EntriesLost { .. } => true,
         Fact::LeaderChanged { .. }
         | Fact::Committed { .. }
@@ -61,6 +65,7 @@ pub fn effect(id: MemberId, effect: &Effect, trace: bool) -> Option<String> {
         Effect::Ship { to, meta, .. } => Some(format!("{id} ships {} to {to}", meta.at)),
         Effect::Install { meta, .. } => Some(format!("{id} installs {}", meta.at)),
         Effect::Replace { meta } => Some(format!("{id} replaces its state by {}", meta.at)),
+        Effect::DiscardState => None,
         Effect::Discard { at } => Some(format!("{id} discards {at}")),
         Effect::Append(append) if trace => {
             Some(format!("{id} writes {} [{}]", append.seq, entries(&append.entries)))
@@ -170,7 +175,11 @@ fn message_words(message: &Message) -> Option<String> {
         Message::ChangeRefused(refused) => Some(format!("refuses: {}", refused.why)),
         Message::HashAsk(ask) => Some(format!("asks for the hash at {}", ask.revision)),
         Message::HashAnswer(answer) => Some(format!("tells its hash {:?}", answer.outcome)),
-        Message::Transfer(_) | Message::Repair(_) | Message::Space(_) | Message::Summary(_) => None,
+        Message::Transfer(_)
+        | Message::Repair(_)
+        | Message::Space(_)
+        | Message::Health(_)
+        | Message::Summary(_) => None,
     }
 }
 

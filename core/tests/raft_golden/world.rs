@@ -405,7 +405,8 @@ impl World {
                 slot.disk.write(append);
                 self.sync(id);
             }
-            Effect::Send { to, message: Message::Space(_) } if self.old == Some(to) => {}
+            Effect::Send { to, message: Message::Space(_) | Message::Health(_) }
+                if self.old == Some(to) => {}
             Effect::Send { to, message } => {
                 if !self.is_cut(id, to) {
                     self.give(to, Input::Message { from: id, message });
@@ -428,11 +429,10 @@ impl World {
             Effect::Ship { to, meta, term } => {
                 let saved = slot.disk.checkpoint.clone();
                 assert_eq!(saved.meta.at, meta.at, "the durable checkpoint is what is shipped");
-                assert_eq!(
-                    self.leaders.get(&term),
-                    Some(&id),
-                    "{id} ships as the leader of {term}"
-                );
+                let is_asked = self.slots[&to].node.as_ref().is_some_and(Node::lacks_state);
+                let leads = self.leaders.get(&term) == Some(&id);
+                assert!(leads || is_asked, "{id} ships as the leader of {term}");
+                let slot = self.slots.get_mut(&id).expect("a member of the cluster");
                 slot.disk.held_ships.push(Ship { to, term, saved });
                 self.ship(id);
             }
@@ -441,6 +441,10 @@ impl World {
                 self.install(id);
             }
             Effect::Discard { at } => slot.disk.discard(at),
+            Effect::DiscardState => {
+                slot.disk.lacks_room = false;
+                slot.inbox.push_front(Input::StateDiscarded);
+            }
             Effect::Membership(_) => {}
             Effect::Halt(_) => {
                 slot.node = None;
@@ -483,7 +487,11 @@ impl World {
         }
         for Ship { to, term, saved } in std::mem::take(&mut disk.held_ships) {
             let there = self.slots.get(&to).is_some_and(|slot| slot.node.is_some());
-            let complete = !self.is_cut(id, to) && there;
+            let mut complete = !self.is_cut(id, to) && there;
+            if complete && self.slots[&to].disk.lacks_room {
+                self.give(to, Input::NoRoomForSnapshot { fits_in_place: true });
+                complete = false;
+            }
             if complete {
                 let meta = saved.meta.clone();
                 self.slots.get_mut(&to).expect("a member of the cluster").disk.stage(saved);

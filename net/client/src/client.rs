@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use holdfast_core::api::rejection::Rejection;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::stub::Rpc;
 use prost::Message;
@@ -139,6 +140,9 @@ impl Next {
             _ if fault.is_unsent => Next::MoveOn,
             _ if LOGIN_ENDED.contains(&text) => Next::LogIn,
             _ if text == FOR_VOTERS && has_others => Next::MoveOn,
+            // Each further attempt would wait for the member's greeting, and the reason would be lost.
+            _ if serves_nobody(text) && !has_others => Next::GiveUp,
+            _ if serves_nobody(text) => Next::MoveOn,
             Code::Unavailable if is_repeatable => Next::MoveOn,
             _ => Next::GiveUp,
         }
@@ -619,6 +623,11 @@ impl<T> Stream for Queue<T> {
 #[doc(hidden)]
 pub fn has_login_ended(reason: &str) -> bool {
     LOGIN_ENDED.iter().any(|message| reason.ends_with(message))
+}
+
+/// Whether this is the answer of a member that sends its clients away. It has not carried out the call.
+fn serves_nobody(text: &str) -> bool {
+    [Rejection::Fenced, Rejection::Withdrawn].iter().any(|why| why.text() == text)
 }
 
 /// The text of a failed call. etcd's own messages stand alone, others get gRPC's code.

@@ -71,7 +71,7 @@ impl Link {
     }
 
     /// Like [`Link::open`]. A server that is silent for `probe_after` gets a health check. A member
-    /// that has withdrawn from a take-over speaks only after a call.
+    /// that is fenced or has withdrawn speaks only after a call.
     pub(crate) async fn open_probing(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         endpoint: &Endpoint,

@@ -13,6 +13,7 @@
 //! Worked example: `LeaseAsk{number: 7, id: l5, renew: true}` is 17 bytes: 7 as u64, 5 as i64, 01.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, Position, Term};
 use holdfast_core::message::{
@@ -23,6 +24,7 @@ use holdfast_core::message::{
 use super::frame::{Frame, FrameError, HEADER, Kind, write_frame};
 
 mod hash;
+mod health;
 mod lineage;
 mod repair;
 mod space;
@@ -61,6 +63,7 @@ pub fn encode_frame(message: &Message, out: &mut BytesMut) {
         }
         Message::Repair(message) => write_frame(Kind::Repair, out, |out| repair::put(message, out)),
         Message::Space(note) => write_frame(Kind::Space, out, |out| space::put(*note, out)),
+        Message::Health(note) => write_frame(Kind::Health, out, |out| health::put(*note, out)),
         Message::Summary(summary) => {
             write_frame(Kind::Summary, out, |out| lineage::put_summary(summary, out))
         }
@@ -81,6 +84,7 @@ pub fn frame_len(message: &Message) -> usize {
         Message::LeaseAnswer(_) => 9,
         Message::Repair(message) => repair::payload_len(message),
         Message::Space(note) => space::payload_len(*note),
+        Message::Health(note) => health::payload_len(*note),
         Message::HashAsk(_) => 24,
         Message::HashAnswer(HashAnswer { outcome: HashOutcome::Hash(_), .. }) => 37,
         Message::HashAnswer(_) => 17,
@@ -111,6 +115,7 @@ pub fn decode(frame: &Frame) -> Result<Message, FrameError> {
         Kind::HashAnswer => Message::HashAnswer(hash::take_answer(&mut fields)?),
         Kind::Repair => Message::Repair(repair::take(&mut fields)?),
         Kind::Space => Message::Space(space::take(&mut fields)?),
+        Kind::Health => Message::Health(health::take(&mut fields)?),
         Kind::Summary => Message::Summary(lineage::take_summary(&mut fields)?),
     };
     fields.end()?;
@@ -273,8 +278,21 @@ fn take_answer(fields: &mut Fields) -> Result<LeaseAnswer, FrameError> {
     Ok(LeaseAnswer { number, outcome })
 }
 
+/// The reasons of a refused change, in the order of their numbers.
+fn refusal_reasons() -> impl Iterator<Item = Rejection> {
+    ChangeRefused::REASONS.into_iter().chain([Rejection::Unhealthy])
+}
+
+/// A refusal for a peer before protocol 10, which knows only one reason for too few voters.
+pub(super) fn with_older_reason(mut refused: ChangeRefused) -> Message {
+    if refused.why == Rejection::Unhealthy {
+        refused.why = Rejection::NotEnoughStarted;
+    }
+    Message::ChangeRefused(refused)
+}
+
 fn put_refused(refused: ChangeRefused, out: &mut BytesMut) {
-    let reason = ChangeRefused::REASONS.iter().position(|why| *why == refused.why);
+    let reason = refusal_reasons().position(|why| why == refused.why);
     out.put_u64_le(refused.sequence);
     out.put_u64_le(refused.incarnation.0);
     out.put_u8(reason.map_or(0, |reason| reason as u8 + 1));
@@ -283,8 +301,8 @@ fn put_refused(refused: ChangeRefused, out: &mut BytesMut) {
 fn take_refused(fields: &mut Fields) -> Result<ChangeRefused, FrameError> {
     let (sequence, incarnation) = (fields.u64()?, Incarnation(fields.u64()?));
     let reason = usize::from(fields.u8()?).checked_sub(1);
-    let why = reason.and_then(|reason| ChangeRefused::REASONS.get(reason));
-    Ok(ChangeRefused { sequence, incarnation, why: *why.ok_or(fields.bad("reason"))? })
+    let why = reason.and_then(|reason| refusal_reasons().nth(reason));
+    Ok(ChangeRefused { sequence, incarnation, why: why.ok_or(fields.bad("reason"))? })
 }
 
 fn put_transfer(transfer: &Transfer, out: &mut BytesMut) {

@@ -53,6 +53,9 @@ pub enum Kind {
     /// `Message::Space`, from protocol 8 on
     #[doc(hidden)]
     Space = 27,
+    /// `Message::Health`, from protocol 10 on
+    #[doc(hidden)]
+    Health = 28,
 }
 
 impl Kind {
@@ -75,6 +78,7 @@ impl Kind {
             Repair,
             Space,
             Summary,
+            Health,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == number)

@@ -339,6 +339,9 @@ impl Link {
                 let plain = RaftMessage { proof: None, ..raft.clone() };
                 codec::encode_frame(&Message::Raft(plain), &mut self.output);
             }
+            Message::ChangeRefused(refused) if self.protocol < 10 => {
+                codec::encode_frame(&codec::with_older_reason(*refused), &mut self.output);
+            }
             _ => codec::encode_frame(message, &mut self.output),
         }
         Ok(())
@@ -517,6 +520,7 @@ fn protocol_of(message: &Message) -> u16 {
         Message::HashAsk(_) | Message::HashAnswer(_) => 2,
         Message::Repair(_) => 6,
         Message::Space(_) | Message::Summary(_) => 8,
+        Message::Health(_) => 10,
     }
 }
 

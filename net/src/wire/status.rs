@@ -66,6 +66,7 @@ fn code_of(rejection: Rejection) -> Code {
         | Rejection::Timeout
         | Rejection::Unhealthy
         | Rejection::Fenced
+        | Rejection::Withdrawn
         | Rejection::TimeoutLeaderFail
         | Rejection::TimeoutConnectionLost
         | Rejection::TimeoutWaitAppliedIndex => Code::Unavailable,

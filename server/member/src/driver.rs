@@ -103,7 +103,7 @@ pub struct Driver {
     postponed: bool,
     /// The earliest time for the next warning about a failed checkpoint.
     next_checkpoint_warning: Instant,
-    next_room_warning: Instant,
+    room: room::Room,
     restored: bool,
     full: bool,
     next_retry: Instant,
@@ -143,7 +143,7 @@ impl Driver {
             failure: None,
             postponed: false,
             next_checkpoint_warning: now,
-            next_room_warning: now,
+            room: room::Room::default(),
             restored: false,
             full: false,
             next_retry: now + RETRY,
@@ -320,6 +320,7 @@ impl Driver {
     fn receive(&mut self, now: Instant, from: MemberId, message: Message) -> Result<(), Fault> {
         match message {
             Message::Transfer(_) | Message::Repair(_) if !self.node.listens_to(from) => {}
+            Message::Transfer(transfer) if self.declines(now, from, &transfer) => {}
             Message::Transfer(transfer) => {
                 let (ops, transfers) = (&mut self.ops, &mut self.transfers);
                 let events = self.engine.transfer(from, transfer, ops, transfers);
@@ -516,6 +517,7 @@ impl Driver {
             }
             Effect::Replace { meta } => self.engine.replace_state(&meta, &mut self.ops),
             Effect::Discard { at } => self.engine.discard(at, &mut self.ops),
+            Effect::DiscardState => self.discard_state(),
             Effect::Membership(membership) => {
                 if membership.members.len() == 1
                     && let Err(error) = old_copy::lift(&*self.disk)

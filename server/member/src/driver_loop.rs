@@ -30,6 +30,7 @@ use crate::driver::{Driver, DriverInput, DriverOrder, Publication, Reply, TurnOu
 use crate::edge::Edge;
 use crate::further_edge::EdgeMailboxes;
 use crate::peers::Peers;
+use crate::reception::Readiness;
 use crate::router::{MailboxAccess, Router};
 use crate::services::EdgeServices;
 use crate::telemetry::observer::{Observer, TurnTimes};
@@ -136,6 +137,9 @@ pub struct DriverLoop<R: Runtime> {
     pub runtime: R,
     /// A stopping member sets this, and the loop advances it after each turn.
     pub log_end: Rc<Cell<LogEnd>>,
+    /// Decides whether new client connections are greeted.
+    #[doc(hidden)]
+    pub ready: Readiness,
 }
 
 #[doc(hidden)]
@@ -284,6 +288,7 @@ impl<R: Runtime> Surroundings for LoopTurn<'_, R> {
     }
 
     fn after_routing(&mut self, output: &TurnOutput, edge_warnings: &[String]) {
+        self.parts.ready.follow(&output.status);
         let observer = &self.parts.observer;
         output.warnings.iter().for_each(|warning| observer.warn(warning));
         edge_warnings.iter().for_each(|warning| observer.warn_of_edge(warning));

@@ -14,6 +14,7 @@ use holdfast_core::api::advice::Finding;
 use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response as core;
+use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_core::machine;
 use holdfast_core::message::PeerHello;
 use holdfast_core::store::{Fault, View};
@@ -200,6 +201,7 @@ impl<R: Runtime> Member<R> {
             observer: self.observer.clone(),
             archive: self.archive.clone(),
             log_end: self.log_end.clone(),
+            ready: self.readiness(),
             runtime: self.runtime.clone(),
         };
         let end = DriverEnd { fault: self.fault.clone(), stopped: self.stopped.clone() };
@@ -333,10 +335,9 @@ impl<R: Runtime> Member<R> {
         loop {
             let status = self.sessions.borrow().view().status();
             // A supervisor ends a member that never becomes ready, and the etcds may need its vote.
-            if status.withdrawal == Some(Finding::Stalled) {
+            if status.withdrawal == Some(Withdrawal::Finding(Finding::Stalled)) {
                 return;
             }
-            self.ready.set_fenced(status.fence.is_some());
             let op = Op::Publish {
                 member: self.config.boot.member,
                 name: self.config.name.clone(),

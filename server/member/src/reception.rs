@@ -14,8 +14,9 @@
 //! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
 //! connections nothing; (4) an HTTP/2 connection gets no byte before the member is ready, as in etcd,
 //! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
-//! get an answer; (5) a member that has withdrawn is silent, too, until a call arrives. Go's gRPC sends
-//! none before the server's first bytes, but `holdfast ctl` does.
+//! get an answer; (5) a member that is fenced or has withdrawn (`core/src/node/health.rs`) greets a
+//! connection only when a call arrives. Go's gRPC sends no call before the greeting, and so takes the
+//! member for dead. `holdfast ctl` sends one.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.

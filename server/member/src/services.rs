@@ -224,7 +224,7 @@ impl EdgeServices {
             self.end_long_lived(why);
         }
         // Clients do not repeat a refused write at another member. They must leave the connection.
-        if !std::mem::replace(&mut self.is_withdrawn, status.withdrawal.is_some())
+        if !std::mem::replace(&mut self.is_withdrawn, status.refusal().is_some())
             && self.is_withdrawn
         {
             self.context.calls.streams().drain_present();
@@ -248,6 +248,11 @@ impl EdgeServices {
     fn begin(&mut self, call: Call) {
         let Call { stream, method, metadata, message, .. } = call;
         if let Some(rejection) = self.refusal(method, &metadata) {
+            // The connection may have been on its way to this edge when the member withdrew. A health
+            // check only makes the member greet `holdfast ctl`.
+            if self.is_withdrawn && method != Method::HealthCheck {
+                self.context.calls.streams().drain_connection_of(stream);
+            }
             return self.context.end(stream, wire::status_of(rejection));
         }
         let requires_leader = metadata.require_leader;

@@ -371,6 +371,10 @@ impl Metrics {
                 | Fact::Unrepaired { .. }
                 | Fact::HandsOverForRoom { .. }
                 | Fact::Yields { .. }
+                | Fact::Withdrawn { .. }
+                | Fact::ServesAgain
+                | Fact::StateDiscarded { .. }
+                | Fact::HandOverRefused { .. }
                 | Fact::Spared { .. }
                 | Fact::DamageLeft { .. }
                 | Fact::Found(_)

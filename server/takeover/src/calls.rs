@@ -89,6 +89,7 @@ pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
         | Message::HashAnswer(_)
         | Message::ChangeRefused(_)
         | Message::Space(_)
+        | Message::Health(_)
         | Message::Summary(_)
         | Message::Repair(_) => {}
     }

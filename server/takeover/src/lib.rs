@@ -57,7 +57,6 @@ use holdfast_member::driver::{Driver, DriverInput};
 use holdfast_member::identity::Hex;
 use holdfast_member::member::Member;
 use holdfast_member::peers::Peers;
-use holdfast_member::reception::Readiness;
 use holdfast_member::services::EdgeServices;
 use holdfast_member::takeover::EtcdLinks;
 use holdfast_net::runtime::Runtime;
@@ -95,7 +94,6 @@ pub struct Takeover {
     services: Rc<RefCell<EdgeServices>>,
     /// Starts a turn of the driver.
     wake: Arc<Notify>,
-    ready: Readiness,
     /// This member's data differ from an etcd's, and the core has not been told yet.
     has_new_difference: Cell<bool>,
     pace: Cell<pace::Round>,
@@ -131,7 +129,6 @@ impl Takeover {
             peers: Rc::downgrade(&member.peers),
             services: member.sessions.clone(),
             wake: member.wake.clone(),
-            ready: member.readiness(),
             has_new_difference: Cell::default(),
             pace: Cell::default(),
             is_mixed: Cell::new(false),
@@ -363,7 +360,6 @@ impl EtcdLinks for Attached {
     fn after_turn(&self, driver: &mut Driver) {
         let takeover = &self.0;
         takeover.set_mixed(driver.node().is_mixed());
-        takeover.ready.set_withdrawn(driver.output.status.withdrawal.is_some());
         if takeover.has_new_difference.take() {
             driver.step(takeover.runtime.now(), Input::DiffersFromEtcd);
         }

@@ -4,6 +4,7 @@ mod descriptors;
 mod disk_driver;
 mod during_repair;
 mod faults;
+mod left_behind;
 mod member_folder;
 mod moved_folders;
 mod repair;

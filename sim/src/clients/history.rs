@@ -133,6 +133,7 @@ pub fn outcome_of_rejection(rejection: Rejection) -> Outcome {
         | Rejection::NoSpace
         | Rejection::TooManyRequests
         | Rejection::NoAnswerMemory
+        | Rejection::Withdrawn
         | Rejection::Stopped => Outcome::Unknown,
         _ => Outcome::Rejected(rejection),
     }

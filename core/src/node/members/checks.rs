@@ -1,7 +1,9 @@
-//! The checks of a membership change before it is proposed, as etcd makes them.
+//! The checks of a membership change before it is proposed.
 //!
 //! Most of them apply only with `--strict-reconfig-check`. They keep an operator from removing or
-//! adding members in an order that would cost the cluster its majority.
+//! adding members in an order that would cost the cluster its majority. The asked member counts its
+//! connections, as etcd does. The leader then counts the voters that work, because a member with a full
+//! disk or a fence stays connected.
 //!
 //! Worked example: of three voters one is down. Removing a running one is refused, because only one
 //! of the two that are left would be running. Removing the one that is down is allowed.
@@ -12,9 +14,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::super::NodeConfig;
-use crate::api::membership::Membership;
+use crate::api::membership::{MemberChange, Membership};
 use crate::api::rejection::Rejection;
 use crate::api::response::Member;
+use crate::api::withdrawal::Trouble;
 use crate::id::{Index, MemberId};
 use crate::machine;
 use crate::raft::Raft;
@@ -125,6 +128,46 @@ pub(super) fn promotion(
     let known = machine::membership(view);
     let (started, needed) = (started(known.voters()) + 1, quorum(known.voters().count() + 1));
     if started < needed { Err(not_enough_started(started, needed)) } else { Ok(()) }
+}
+
+/// The leader's check that the voters that work are a majority after a change. A new member does not
+/// work yet, and a new learner counts as a voter, as in etcd.
+///
+/// # Errors
+/// They are too few.
+pub(super) fn working_majority(change: &MemberChange, raft: &Raft) -> Result<(), ChangeError> {
+    let mut voters = raft.voters();
+    let mut rejection = Rejection::Unhealthy;
+    let added = match change {
+        MemberChange::Add { .. } if voters.len() > 1 => 1,
+        MemberChange::Promote { id } if !voters.contains(id) => {
+            voters.push(*id);
+            if !raft.works(*id) {
+                rejection = Rejection::LearnerNotReady;
+            }
+            0
+        }
+        MemberChange::Remove { id } if voters.len() > 1 && voters.contains(id) => {
+            // Only a majority of the others can commit the removal of a silent voter. A full voter
+            // acknowledges it.
+            let is_silent = !raft.keeps_up(*id) && raft.trouble(*id) != Some(Trouble::DiskFull);
+            if is_silent && !raft.is_new_leader() {
+                return Ok(());
+            }
+            voters.retain(|voter| voter != id);
+            0
+        }
+        _ => return Ok(()),
+    };
+    let needed = quorum(voters.len() + added);
+    let (working, idle): (Vec<_>, Vec<_>) = voters.into_iter().partition(|id| raft.works(*id));
+    if working.len() >= needed {
+        return Ok(());
+    }
+    let idle: Vec<String> = idle.into_iter().map(|id| raft.why_idle(id)).collect();
+    let (working, idle) = (working.len(), idle.join(", "));
+    let reason = format!("{working} voters could acknowledge a put, {needed} are needed: {idle}");
+    Err(ChangeError { rejection, reason })
 }
 
 fn quorum(voters: usize) -> usize {

@@ -77,9 +77,13 @@ impl Node {
         (finding.consequence() == Consequence::Fenced).then_some(finding)
     }
 
-    pub(in crate::node) fn withdrawal(&self) -> Option<Finding> {
+    pub(in crate::node) fn withdrawal_beside_etcd(&self) -> Option<Finding> {
         let finding = self.findings.present.as_ref()?.finding;
         (finding.consequence() == Consequence::Withdraws).then_some(finding)
+    }
+
+    pub(in crate::node) fn has_finding(&self) -> bool {
+        self.findings.present.is_some()
     }
 
     /// Keeps the laws. Called before a turn votes or proposes.
@@ -102,7 +106,6 @@ impl Node {
             out.facts.push(Fact::Found(found));
         }
         self.raft.set(Condition::Fenced, self.fence().is_some());
-        self.raft.set(Condition::Withdrawn, self.withdrawal().is_some());
         if self.fence().is_some() && !was_fenced {
             self.raft.resign(self.raft.commit());
         }
@@ -198,6 +201,8 @@ impl Node {
             voters.iter().filter(is_up).count(),
             voters.len()
         );
+        let troubled = voters.iter().filter(|id| self.raft.trouble(**id).is_some());
+        troubled.for_each(|id| seen += &format!(", but {}", self.raft.why_idle(*id)));
         if self.comparisons.peers.values().any(|compared| compared.relation == Relation::Conflicts)
         {
             seen += ", and one of them has other entries where another has committed ones";

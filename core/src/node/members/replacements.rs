@@ -18,7 +18,7 @@
 //!  1. A member is removed only while a process claims its place. Silence alone removes nobody.
 //!  2. The claims have lasted for two election timeouts. The member was not connected in that time,
 //!     and has sent nothing.
-//!  3. A majority of the voters is connected, without the member.
+//!  3. A majority of the voters works, without the member (`raft/fitness.rs`).
 //!  4. One replacement ends before the next one begins. Only an unfinished successor may itself be
 //!     replaced.
 //!  5. If a peer URL has TLS, a claim counts only with a peer certificate.
@@ -225,9 +225,7 @@ impl Replacements {
             self.heard(old);
             return Err(CONNECTED);
         }
-        let is_up = |id: MemberId| id == now.node.member || now.members.is_connected(id);
-        let healthy = now.known.voters().filter(|voter| is_up(voter.id)).count();
-        if healthy <= now.known.voters().count() / 2 {
+        if !now.raft.has_working_majority() {
             return Err(NO_MAJORITY);
         }
         Ok(self.claims.get(&old).is_some_and(|Claimed { first, last }| {
@@ -265,7 +263,7 @@ impl Replacements {
 
     /// Whether a learner has recorded its birth, and is less than an election timeout behind.
     fn has_caught_up(&mut self, id: MemberId, now: &Situation<'_>) -> bool {
-        let runs = now.members.is_connected(id) && now.known.births.contains_key(&id);
+        let runs = now.raft.works(id) && now.known.births.contains_key(&id);
         self.goal.take_if(|(_, until)| *until < now.node.now);
         let until = now.node.now + now.node.limits.election_timeout;
         let (goal, _) = *self.goal.get_or_insert((now.raft.commit(), until));
@@ -324,7 +322,7 @@ fn is_pending(member: &Member) -> bool {
 }
 
 const CONNECTED: &str = "the old member is still connected";
-const NO_MAJORITY: &str = "no majority of the voters is connected";
+const NO_MAJORITY: &str = "no majority of the voters can acknowledge a put";
 const ONE_AT_A_TIME: &str = "the learner of an earlier replacement has no vote yet: start that \
                              member, or remove it";
 const CLAIMS_ENDED: &str = "the process without data has stopped asking";

@@ -40,6 +40,10 @@ pub(super) enum StateHealth {
     Lost {
         least: Index,
     },
+    /// The member has removed its files, and needs a state that includes the entry `least`.
+    Discarded {
+        least: Index,
+    },
     /// A snapshot is being put to use.
     Replacing,
 }
@@ -65,7 +69,7 @@ impl StateHealth {
         match self {
             // A part of the blocked entry may be applied. The engine takes only later snapshots then.
             StateHealth::Blocked { at, .. } => Some(at.index.next()),
-            StateHealth::Lost { least } => Some(least),
+            StateHealth::Lost { least } | StateHealth::Discarded { least } => Some(least),
             StateHealth::Usable | StateHealth::Replacing => None,
         }
     }
@@ -75,7 +79,9 @@ impl StateHealth {
         let what = match self {
             StateHealth::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),
             StateHealth::Lost { .. } => "the state on this disk is damaged".into(),
-            StateHealth::Usable | StateHealth::Replacing => return None,
+            StateHealth::Usable | StateHealth::Discarded { .. } | StateHealth::Replacing => {
+                return None;
+            }
         };
         Some(format!(
             "{what}, so this member applies no entries until another member has sent its data. \
@@ -136,7 +142,7 @@ impl Node {
     }
 
     /// Sends a peer the checkpoint, or makes a later one for its next question.
-    pub(super) fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
+    pub(in crate::node) fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
         let is_known = self.raft.voters().contains(&to) || self.raft.learners().contains(&to);
         let is_busy = !self.may(Duty::SaveState) || self.raft.is_installing();
         if !is_known || is_busy || self.repairs.shipping.contains(&to) {
@@ -185,6 +191,12 @@ impl Node {
         self.repairs.health = StateHealth::Replacing;
         self.raft.set(Condition::ReplacesState, true);
         true
+    }
+
+    /// The state up to `applied` is discarded (`health/discarding.rs`).
+    pub(in crate::node) fn await_state_after(&mut self, applied: Index) {
+        self.repairs.health = StateHealth::Discarded { least: applied.next() };
+        self.raft.set(Condition::LacksState, true);
     }
 
     /// A snapshot has become the state.

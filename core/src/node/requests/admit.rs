@@ -48,7 +48,7 @@ impl Node {
                 self.requests.answer(id, Ok(response));
             }
             Ask::TransferLeadership | Ask::MoveLeader { .. } => {
-                self.hand_over(&ask);
+                self.hand_over(now, &ask);
                 // The answer does not depend on the state, so its header has revision 0.
                 let (revision, term) = (Revision(0), self.raft.term());
                 let response = Response { revision, term, body: Body::TransferLeadership };
@@ -127,12 +127,13 @@ impl Node {
 
     /// Gives the leadership to the member that `ask` names, or to one that is up to date. A member
     /// that is about to stop also saves its state if a restart would otherwise replay much.
-    fn hand_over(&mut self, ask: &Ask) {
-        self.proposer.propose_gathered(&mut self.raft);
+    fn hand_over(&mut self, now: Instant, ask: &Ask) {
         if let Ask::MoveLeader { to } = ask {
-            return self.raft.move_leader(*to);
+            let node = NodeContext::new(now, &self.config, &self.raft);
+            return self.leadership.want_heir(&node, *to);
         }
-        self.raft.hand_over(Index(0), &[]);
+        self.proposer.propose_gathered(&mut self.raft);
+        self.raft.abdicate(Index(0));
         if self.replay_bytes() >= REPLAYED_BYTES {
             self.checkpoints.want();
         }
@@ -164,6 +165,14 @@ impl Node {
                 return;
             };
             bytes += next;
+        }
+    }
+
+    /// Fails all open requests, as the end of the process would. Their commands may still take effect.
+    pub(in crate::node) fn fail_open_requests(&mut self) {
+        while let Some((id, _)) = self.requests.first_late(Instant::NEVER) {
+            self.space.forget(id.sequence);
+            self.requests.answer(id, Err(Rejection::Stopped));
         }
     }
 

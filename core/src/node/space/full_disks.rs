@@ -1,15 +1,15 @@
 //! Decides whether a full disk stops the writers of all members, or only leaves its member behind.
 //!
-//! A member with a full disk tells its leader once per heartbeat. The leader counts the voters *with
-//! room*: they answer it, report no full disk, and need no snapshot. While these are a majority, the
-//! full member is *spared*.
+//! A member with a full disk tells its leader once per heartbeat. While the voters that work
+//! (`raft/fitness.rs`) are a majority, the full member is *spared*. Leaves out its clients
+//! (`node/health.rs`).
 //!
 //! Laws:
 //!  1. A spared member takes no entry that needs space. The rest of its log stays free for votes, and
 //!     for the alarm and the deletes that it must acknowledge if another member fails.
 //!  2. Without such a majority, the leader raises NOSPACE for each full voter, and full members take
-//!     all entries. The leader clears these alarms when the majority is back. The full member cannot
-//!     do either, because it may be too far behind to see its alarm.
+//!     all entries. With the majority back, any leader clears the alarm of each member that does
+//!     not work. Such a member may be down, or too far behind to see its alarm.
 //!  3. A spared leader hands over to a voter with room. If nobody takes over, it raises its alarm.
 //!  4. A leader before peer protocol 8 does not answer. A full voter then takes all entries, and raises
 //!     its own alarm. A learner's disk never causes an alarm.
@@ -26,8 +26,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::api::status::Role;
+use crate::api::withdrawal::Trouble;
 use crate::entry::{Entry, EntryKind, codec};
-use crate::id::{Index, MemberId};
+use crate::id::MemberId;
 use crate::message::{Message, RaftKind, RaftMessage, SpaceNote};
 use crate::node::Node;
 use crate::node::fact::Fact;
@@ -75,11 +76,8 @@ pub(in crate::node) struct FullDisks {
     /// When a full leader has last tried to hand over, and how often.
     hand_over: Option<(Instant, usize)>,
     reports: BTreeMap<MemberId, Report>,
-    /// When this member, as a leader, has last found each peer active.
-    active: BTreeMap<MemberId, Instant>,
-    leads_since: Option<Instant>,
-    /// The result of the last count. It is valid only on a leader with reports or a full disk.
-    has_majority: bool,
+    /// The peers that do not work while a majority does, as this leader has found at the last tick.
+    left_out: Vec<MemberId>,
 }
 
 impl FullDisks {
@@ -88,37 +86,42 @@ impl FullDisks {
         self.standing == Standing::Raising
     }
 
-    /// Whether a leader may clear the alarm of a peer, if `stored` bytes are stored (law 2).
-    pub(super) fn may_clear(&self, peer: MemberId, stored: u64) -> bool {
-        let report = self.reports.get(&peer);
-        self.has_majority && report.is_some_and(|report| stored < report.clear_below_bytes)
+    /// Law 1.
+    pub(super) fn refuses_growth(&self) -> bool {
+        matches!(self.standing, Standing::Undecided | Standing::Spared)
+    }
+
+    /// Whether a leader may clear the alarm of a peer, if `stored` bytes are stored (law 2). The
+    /// leader's own bound, `below`, stands for that of a peer that has reported none.
+    pub(super) fn may_clear(&self, peer: MemberId, stored: u64, below: u64) -> bool {
+        let below = self.reports.get(&peer).map_or(below, |report| report.clear_below_bytes);
+        self.left_out.contains(&peer) && stored < below
     }
 }
 
 impl Node {
-    /// Once per heartbeat: a leader notes which peers are active, and a full follower reports.
-    pub(in crate::node) fn tick_full_disks(&mut self, now: Instant, out: &mut Output) {
-        let disks = &mut self.space.full_disks;
-        if self.raft.role() != Role::Leader {
-            disks.leads_since = None;
+    /// Once per heartbeat: a leader notes which peers it goes on without, and a full follower reports.
+    pub(in crate::node) fn tick_full_disks(&mut self, out: &mut Output) {
+        let (disks, raft) = (&mut self.space.full_disks, &self.raft);
+        disks.left_out.clear();
+        if raft.role() != Role::Leader {
             return self.report_full_disk(out);
         }
-        disks.active.extend(self.raft.active_peers().map(|peer| (peer, now)));
-        disks.active.retain(|peer, _| self.raft.matched(*peer).is_some());
-        // The report of a silent peer stays, so that its alarm can be cleared. A peer counts as active
-        // for up to an election timeout after its last message.
-        let patience = self.config.limits.election_timeout * 2;
-        disks.reports.retain(|peer, report| {
-            self.raft.matched(*peer).is_some()
-                && disks.active.get(peer).is_none_or(|active| *active <= report.at + patience)
-        });
+        disks.reports.retain(|peer, _| raft.matched(*peer).is_some() && !raft.works(*peer));
+        if self.machine.raised().no_space && raft.has_working_majority() {
+            let is_left_out = |id: &MemberId| {
+                raft.trouble(*id).is_some() || !raft.is_new_leader() && !raft.works(*id)
+            };
+            disks
+                .left_out
+                .extend(raft.voters().into_iter().chain(raft.learners()).filter(is_left_out));
+        }
     }
 
     /// Follows changes of the disk, the leader and the majority. Called in every turn.
     pub(in crate::node) fn tend_full_disks(&mut self, now: Instant, out: &mut Output) {
         let (is_full, leads) = (self.space.is_disk_full(), self.raft.role() == Role::Leader);
         let disks = &mut self.space.full_disks;
-        disks.leads_since = leads.then(|| disks.leads_since.unwrap_or(now));
         if !is_full && disks.standing != Standing::HasRoom {
             disks.hand_over = None;
             if let Some(leader) = disks.reported_to.take() {
@@ -149,13 +152,17 @@ impl Node {
         note: SpaceNote,
         out: &mut Output,
     ) {
-        let disks = &mut self.space.full_disks;
+        let (disks, trouble) = (&mut self.space.full_disks, self.raft.trouble(from));
         match note {
-            SpaceNote::HasRoom => drop(disks.reports.remove(&from)),
+            SpaceNote::HasRoom => {
+                disks.reports.remove(&from);
+                self.raft.set_trouble(from, trouble.filter(|it| *it != Trouble::DiskFull));
+            }
             SpaceNote::Full { clear_below_bytes } if self.raft.matched(from).is_some() => {
                 disks.reports.insert(from, Report { at: now, clear_below_bytes });
-                let is_spared =
-                    self.is_beside_etcd() || self.is_majority(&self.voters_with_room(now));
+                // A member before peer protocol 10 has no other report.
+                self.raft.set_trouble(from, trouble.or(Some(Trouble::DiskFull)));
+                let is_spared = self.is_beside_etcd() || self.is_majority(&self.voters_with_room());
                 send(from, if is_spared { SpaceNote::Spared } else { SpaceNote::Needed }, out);
             }
             SpaceNote::Spared | SpaceNote::Needed if disks.reported_to == Some(from) => {
@@ -168,14 +175,17 @@ impl Node {
     }
 
     /// Cuts an append before its first new entry that needs space (law 1). `None` if no entry is
-    /// left. The leader sends the rest again.
-    pub(in crate::node) fn without_growth(&self, mut message: RaftMessage) -> Option<RaftMessage> {
-        let standing = self.space.full_disks.standing;
+    /// left. The leader pauses, and sends the rest again later.
+    pub(in crate::node) fn without_growth(
+        &mut self,
+        mut message: RaftMessage,
+    ) -> Option<RaftMessage> {
         if message.kind == RaftKind::Append
-            && matches!(standing, Standing::Undecided | Standing::Spared)
+            && self.space.refuses_growth()
             && let Some(first) = (message.entries.iter())
                 .position(|entry| !self.raft.has_entry(entry.at) && needs_space(entry))
         {
+            self.note_dropped(&message);
             message.entries.truncate(first);
             return (first > 0).then_some(message);
         }
@@ -205,9 +215,8 @@ impl Node {
 
     /// Hands over if this disk is full, or raises NOSPACE if no majority has room (laws 2 and 3).
     fn lead_with_full_disks(&mut self, now: Instant, out: &mut Output) {
-        let with_room = self.voters_with_room(now);
+        let with_room = self.voters_with_room();
         let has_majority = self.is_majority(&with_room);
-        self.space.full_disks.has_majority = has_majority;
         if self.space.is_disk_full() {
             let is_spared = has_majority && self.hand_over_for_room(now, with_room, out);
             self.space.full_disks.reported_to = None;
@@ -232,8 +241,7 @@ impl Node {
         let pause = self.config.limits.election_timeout * HAND_OVER_TIMEOUTS;
         let last = self.space.full_disks.hand_over;
         let attempts = last.map_or(0, |(_, attempts)| attempts);
-        // A full peer reports to a new leader before it acknowledges an entry.
-        heirs.retain(|heir| self.raft.matched(*heir) > Some(Index(0)));
+        heirs.retain(|heir| self.raft.works(*heir));
         heirs.sort_by_key(|heir| Reverse(self.raft.matched(*heir)));
         if !heirs.is_empty() && last.is_none_or(|(at, _)| now >= at + pause) {
             let to = heirs[attempts % heirs.len()];
@@ -247,21 +255,16 @@ impl Node {
 
     /// A new leader counts each connected voter for one election timeout, so that an election does not
     /// cause an alarm.
-    fn voters_with_room(&self, now: Instant) -> Vec<MemberId> {
-        let (disks, timeout) = (&self.space.full_disks, self.config.limits.election_timeout);
-        let is_active = |voter: MemberId| {
-            let since = disks.leads_since.unwrap_or(now);
-            let last = disks.active.get(&voter).map_or(since, |active| since.max(*active));
-            now <= last + timeout && !self.members.is_lost(voter)
+    fn voters_with_room(&self) -> Vec<MemberId> {
+        let is_awaited = |voter| {
+            self.raft.is_new_leader()
+                && self.raft.trouble(voter).is_none()
+                && !self.members.is_lost(voter)
         };
         let mut voters = self.raft.voters();
         voters.retain(|voter| match *voter == self.config.member {
             true => !self.space.is_disk_full(),
-            false => {
-                is_active(*voter)
-                    && !self.reports_full_disk(now, *voter)
-                    && !self.raft.needs_snapshot(*voter)
-            }
+            false => self.raft.works(*voter) || is_awaited(*voter),
         });
         voters
     }
@@ -278,7 +281,9 @@ impl Node {
     fn set_standing(&mut self, standing: Standing, out: &mut Output) {
         let disks = &mut self.space.full_disks;
         disks.standing = standing;
-        let is_spared = standing == Standing::Spared;
+        // The disk of a member that only keeps room for a snapshot need not be full.
+        let is_told = disks.is_shown_as_spared || !self.space.awaits_snapshot;
+        let is_spared = standing == Standing::Spared && is_told;
         if std::mem::replace(&mut disks.is_shown_as_spared, is_spared) != is_spared {
             out.facts.push(Fact::Spared { is_spared });
         }

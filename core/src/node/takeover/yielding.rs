@@ -64,20 +64,17 @@ impl Node {
 
     /// Keeps the laws. Called once per heartbeat.
     pub(in crate::node) fn tend_yielding(&mut self, now: Instant, out: &mut Output) {
-        let yields = self.differs_from_etcd() || self.withdrawal().is_some();
+        let yields = self.differs_from_etcd() || self.withdrawal_beside_etcd().is_some();
         self.raft.set(Condition::Yields, yields);
-        let repeats = self.withdrawal().is_some();
+        let repeats = self.withdrawal_beside_etcd().is_some();
         self.yielding.offered_to.retain(|_, again| yields && !(repeats && now > *again));
         let least = std::mem::replace(&mut self.yielding.committed_at_tick, self.raft.commit());
         if !yields || self.raft.role() != Role::Leader {
             return self.yielding.next_offer = now;
         }
-        let voters = self.raft.voters();
-        let heirs = self.raft.active_peers().filter(|id| {
-            let is_fit = voters.contains(id)
-                && self.members.is_connected(*id)
-                && self.raft.matched(*id) >= Some(least);
-            is_fit && (self.is_etcd(*id) || !self.yielding.offered_to.contains_key(id))
+        let heirs = self.raft.heirs(least).into_iter().filter(|id| {
+            self.raft.works(*id)
+                && (self.is_etcd(*id) || !self.yielding.offered_to.contains_key(id))
         });
         let heir = heirs.max_by_key(|id| (self.is_etcd(*id), self.raft.matched(*id), *id));
         if let Some(to) = heir.filter(|_| now >= self.yielding.next_offer) {

@@ -332,6 +332,7 @@ impl Member {
             Effect::Membership(known) => self.admission.set_membership(known),
             Effect::Halt(_) => reaction.has_halted = true,
             Effect::Purge { .. } | Effect::Discard { .. } => {}
+            Effect::DiscardState => unreachable!("each snapshot has room"),
             Effect::Fetch { .. } => unreachable!("the whole log fits into memory"),
         }
         None

@@ -68,6 +68,15 @@ impl Streams {
         self.refusing_until.set(self.now() + REFUSING_TIME);
     }
 
+    /// Like [`Streams::drain`], for the connection of one open call.
+    #[doc(hidden)]
+    pub fn drain_connection_of(&self, stream: StreamId) {
+        self.with_owner(stream, |shared, _| {
+            shared.draining.set(true);
+            shared.ring();
+        });
+    }
+
     /// Whether a call was refused lately.
     #[inline]
     pub(in crate::grpc) fn is_refusing(&self) -> bool {

@@ -8,7 +8,7 @@ use holdfast_core::id::Index;
 
 use super::{Fields, FrameError, put_len, put_position};
 
-const POINT_BYTES: usize = 24;
+pub(super) const POINT_BYTES: usize = 24;
 pub(super) const PROOF_BYTES: usize = 2 * POINT_BYTES;
 
 const FLAG_KEYS: u8 = 1;
@@ -49,11 +49,11 @@ pub(super) fn take_summary(fields: &mut Fields) -> Result<Summary, FrameError> {
     Ok(Summary { lineage, committed, last, has_keys, wants_answer })
 }
 
-fn put_point(point: Point, out: &mut BytesMut) {
+pub(super) fn put_point(point: Point, out: &mut BytesMut) {
     put_position(point.at, out);
     out.put_u64_le(point.fingerprint.map_or(0, NonZeroU64::get));
 }
 
-fn take_point(fields: &mut Fields) -> Result<Point, FrameError> {
+pub(super) fn take_point(fields: &mut Fields) -> Result<Point, FrameError> {
     Ok(Point { at: fields.position()?, fingerprint: NonZeroU64::new(fields.u64()?) })
 }

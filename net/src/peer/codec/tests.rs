@@ -2,11 +2,12 @@
 
 use super::super::frame::FrameReader;
 use super::*;
+use holdfast_core::api::withdrawal::Trouble;
 use holdfast_core::history::lineage::{Lineage, Point, Proof, Summary};
 use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::message::HashAsk;
-use holdfast_core::message::SpaceNote;
 use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer, Repair};
+use holdfast_core::message::{HealthNote, HealthReport, SpaceNote};
 use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::store::Record;
 use proptest::collection::vec;
@@ -95,8 +96,8 @@ fn raft() -> impl Strategy<Value = RaftMessage> {
 }
 
 fn refused() -> impl Strategy<Value = ChangeRefused> {
-    (any::<(u64, u64)>(), 0..ChangeRefused::REASONS.len()).prop_map(|((sequence, run), why)| {
-        let (incarnation, why) = (Incarnation(run), ChangeRefused::REASONS[why]);
+    (any::<(u64, u64)>(), 0..refusal_reasons().count()).prop_map(|((sequence, run), why)| {
+        let (incarnation, why) = (Incarnation(run), refusal_reasons().nth(why).unwrap());
         ChangeRefused { sequence, incarnation, why }
     })
 }
@@ -184,6 +185,22 @@ fn space_note() -> impl Strategy<Value = SpaceNote> {
     ]
 }
 
+fn health_note() -> impl Strategy<Value = HealthNote> {
+    (0..6, any::<(u64, u64, bool)>(), 0..=Trouble::ALL.len()).prop_map(|(tag, drawn, trouble)| {
+        let ((number, other, flag), trouble) = (drawn, Trouble::ALL.get(trouble).copied());
+        let (at, fingerprint) = (Position::new(other, number), std::num::NonZeroU64::new(other));
+        let state = holdfast_core::history::lineage::Point { at, fingerprint };
+        [
+            HealthNote::Report(HealthReport { trouble, drops_entries: flag, kept_bytes: number }),
+            HealthNote::Verdict { has_majority: flag, commit: Index(number) },
+            HealthNote::AskToDiscard { number, state },
+            HealthNote::MayDiscard { number },
+            HealthNote::AskWhole { number, state },
+            HealthNote::IsWhole { number },
+        ][tag as usize]
+    })
+}
+
 fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
         3 => raft().prop_map(Message::Raft),
@@ -204,6 +221,7 @@ fn message() -> impl Strategy<Value = Message> {
         3 => repair().prop_map(Message::Repair),
         1 => summary().prop_map(Message::Summary),
         1 => space_note().prop_map(Message::Space),
+        2 => health_note().prop_map(Message::Health),
     ]
 }
 
@@ -258,6 +276,7 @@ proptest! {
             Kind::HashAnswer,
             Kind::Repair,
             Kind::Space,
+            Kind::Health,
         ];
         for kind in kinds {
             let frame = Frame { kind, payload: payload.clone().freeze() };

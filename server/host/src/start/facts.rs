@@ -64,6 +64,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::HashAsked { .. } | Fact::HashTold { .. } | Fact::Compacted { .. } => {
             debug!("{fact}");
         }
+        Fact::ServesAgain => info!("{fact}"),
         Fact::Yields { to } => {
             warn!(to = format!("{:x}", to.0), "this leader is unfit, so it hands over")
         }
@@ -71,6 +72,9 @@ pub(super) fn log(own: Own, fact: &Fact) {
         | Fact::LeadershipOffered { .. }
         | Fact::HandsOverForRoom { .. }
         | Fact::Spared { .. }
+        | Fact::Withdrawn { .. }
+        | Fact::StateDiscarded { .. }
+        | Fact::HandOverRefused { .. }
         | Fact::ChangeRefused { .. }
         | Fact::Removed
         | Fact::MatchedLowered { .. }

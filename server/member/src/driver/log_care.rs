@@ -44,6 +44,8 @@ pub(super) struct LogCare {
     saved: Option<Position>,
     /// The wanted content of `data/peers`.
     peers: KnownPeers,
+    /// Its content at the last look.
+    saved_peers: Option<KnownPeers>,
     running: Option<Operation>,
     /// The earliest time for the next operation, after a failure.
     next_attempt: Instant,
@@ -65,6 +67,7 @@ enum Operation {
 struct Checked {
     log: FileCheck,
     missing_of_state: Vec<FileName>,
+    saved_peers: Option<KnownPeers>,
     has_repaired_peers: bool,
 }
 
@@ -73,6 +76,7 @@ impl LogCare {
         LogCare {
             saved,
             peers,
+            saved_peers: None,
             running: None,
             next_attempt: now,
             next_check: now + CHECK_PERIOD,
@@ -92,6 +96,10 @@ impl LogCare {
         if self.misplacement.is_some() {
             self.held.extend(ops.extract_if(.., must_wait));
         }
+    }
+
+    pub(super) fn are_peers_saved(&self) -> bool {
+        self.saved_peers.as_ref() == Some(&self.peers)
     }
 
     pub(super) fn set_peers(&mut self, peers: KnownPeers, now: Instant) {
@@ -146,8 +154,10 @@ impl Driver {
                     log.perform(&*disk);
                     let missing_of_state = missing(&*disk, needed);
                     // After an error, the next look tries again.
-                    let has_repaired_peers = peers.keep(&*disk).unwrap_or(false);
-                    Checked { log, missing_of_state, has_repaired_peers }
+                    let kept = peers.keep(&*disk).ok();
+                    let (saved_peers, has_repaired_peers) =
+                        (kept.map(|_| peers), kept == Some(true));
+                    Checked { log, missing_of_state, saved_peers, has_repaired_peers }
                 });
                 drop(sender.send((disk.misplacement(), checked)));
                 DiskOp::Finished(Ok(()))
@@ -180,6 +190,7 @@ impl Driver {
     }
 
     fn files_checked(&mut self, checked: Checked) {
+        self.log_care.saved_peers = checked.saved_peers;
         self.engine.files_missing(&checked.missing_of_state);
         for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
             if had_entries {

@@ -103,7 +103,8 @@ impl Driver {
         self.repairs.has_lost_entries &= self.node.virtual_tail().is_some();
         let (damage, is_short) = (self.engine.damage(), self.repairs.has_lost_entries);
         let places = damage.places + usize::from(is_short) + self.repairs.log.1.len();
-        let lacks_data = damage.lacks_values || is_short || self.engine.lacks_state();
+        let has_lost_state = self.engine.lacks_state() && !self.engine.has_discarded_state();
+        let lacks_data = damage.lacks_values || is_short || has_lost_state;
         let state = (places, damage.lacks_values, lacks_data);
         let before = std::mem::replace(&mut self.repairs.reported, state);
         if has_mended || before.1 != damage.lacks_values {

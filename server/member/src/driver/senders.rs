@@ -118,6 +118,8 @@ fn is_open(message: &Message) -> bool {
         },
         // A member with a full disk may lack the entry that adds its leader.
         Message::Space(SpaceNote::Spared | SpaceNote::Needed) => true,
+        // The core takes reports and requests only from members, and answers only from its leader.
+        Message::Health(_) => true,
         Message::Repair(Repair::AskEntries { .. }) | Message::Summary(_) => true,
         // The entries that add the sender may be among those that this member has lost.
         Message::Repair(Repair::Entries { .. })
@@ -144,8 +146,8 @@ mod tests {
     use holdfast_core::id::{Incarnation, LeaseId, RevSub, Revision, Term};
     use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer};
     use holdfast_core::message::{
-        ChangeRefused, HashAnswer, HashAsk, HashOutcome, LeaseAnswer, LeaseAsk, LeaseOutcome,
-        RaftMessage,
+        ChangeRefused, HashAnswer, HashAsk, HashOutcome, HealthNote, LeaseAnswer, LeaseAsk,
+        LeaseOutcome, RaftMessage,
     };
     use holdfast_net::peer::frame::Kind;
 
@@ -171,6 +173,7 @@ mod tests {
                 closed(Message::ChangeRefused(ChangeRefused { sequence: 1, incarnation, why }))
             }
             Kind::Summary => vec![(Message::Summary(Default::default()), true)],
+            Kind::Health => vec![(Message::Health(HealthNote::IsWhole { number }), true)],
             Kind::Space => {
                 let all = [
                     (SpaceNote::Full { clear_below_bytes: 1 }, false),

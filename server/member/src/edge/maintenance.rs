@@ -20,7 +20,7 @@ pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
         None => vec![Rejection::NoLeader.text().to_string()],
     };
     errors.extend(status.fence.map(|finding| format!("fenced: {}", finding.message())));
-    errors.extend(status.withdrawal.map(|finding| finding.message().to_owned()));
+    errors.extend(status.withdrawal.map(|withdrawal| withdrawal.message()));
     errors.extend(machine::alarms(snapshot).iter().map(Alarm::to_string));
     // Compaction frees space at once, so a defragmentation has nothing to return.
     StatusAnswer { status, db_size: stored, db_size_in_use: stored, quota, errors }

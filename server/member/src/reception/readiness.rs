@@ -6,13 +6,13 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use holdfast_core::api::status::Status;
 use tokio::sync::Notify;
 
 /// Whether a member serves the calls of clients. All clones share the answer.
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     is_ready: Rc<Cell<bool>>,
-    is_fenced: Rc<Cell<bool>>,
     is_withdrawn: Rc<Cell<bool>>,
     changed: Rc<Notify>,
 }
@@ -32,16 +32,10 @@ impl Readiness {
         self.is_ready.get()
     }
 
-    /// A member that is fenced before it is ready refuses calls, so that its clients learn the reason.
-    pub(crate) fn set_fenced(&self, is_fenced: bool) {
-        self.is_fenced.set(is_fenced);
-        if is_fenced {
-            self.changed.notify_waiters();
-        }
-    }
-
-    /// A member that has withdrawn refuses calls, too. But clients shall not choose it.
-    pub fn set_withdrawn(&self, is_withdrawn: bool) {
+    /// Takes the status after a turn. A member that is fenced or has withdrawn refuses calls, so that its
+    /// operator learns the reason. But clients shall not choose it.
+    pub fn follow(&self, status: &Status) {
+        let is_withdrawn = status.refusal().is_some();
         if self.is_withdrawn.replace(is_withdrawn) != is_withdrawn {
             self.changed.notify_waiters();
         }
@@ -49,7 +43,7 @@ impl Readiness {
 
     /// Whether a new connection gets the server's first bytes without asking.
     pub(crate) fn greets(&self) -> bool {
-        self.answers() && !self.is_withdrawn.get()
+        self.is_ready() && !self.is_withdrawn.get()
     }
 
     pub(crate) async fn changed(&self) {
@@ -58,7 +52,7 @@ impl Readiness {
 
     /// Whether calls get an answer now.
     pub(crate) fn answers(&self) -> bool {
-        self.is_ready() || self.is_fenced.get() || self.is_withdrawn.get()
+        self.is_ready() || self.is_withdrawn.get()
     }
 
     /// Returns when calls get an answer.

@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 use holdfast_border::report::{Addition, Question, Report, Withheld};
-use holdfast_core::api::advice::Finding;
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
+use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_core::machine::guard::Act;
 use holdfast_core::takeover::Mixed;
 use holdfast_net::call::{Method, StreamId};
@@ -103,10 +103,10 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
         }
         Err(rejection) => {
             // A member that has withdrawn knows no new token.
-            let rejection = match (rejection, context.edge.status().withdrawal) {
-                (Rejection::InvalidAuthToken, Some(_)) => Rejection::Stopped,
-                _ => rejection,
-            };
+            let status = context.edge.status();
+            let is_outdated =
+                rejection == Rejection::InvalidAuthToken && status.withdrawal.is_some();
+            let rejection = status.refusal().filter(|_| is_outdated).unwrap_or(rejection);
             context.record_end(stream, &call, Some(Err(rejection)));
             context.calls.log_if_slow(stream, &call, None);
             context.end(stream, wire::status_of(rejection));
@@ -120,7 +120,7 @@ fn with_report(status: &Payload, context: &CallContext) -> Payload {
     let report = Report {
         is_mixed: mixed.is_some(),
         is_downgrading: mixed.is_some_and(|mixed| mixed.downgrade.is_some()),
-        withdrawal: context.edge.status().withdrawal.map_or("", Finding::message).to_owned(),
+        withdrawal: context.edge.status().withdrawal.map(Withdrawal::message).unwrap_or_default(),
         ..context.reports.comparisons.lock().expect("nothing panics with the lock").clone()
     };
     extended(status, &Addition { report: Some(report) })

@@ -121,10 +121,10 @@ impl Probe for MemberProbe {
         {
             return Err(format!("this member is fenced: {}", finding.message()));
         }
-        if let Some(finding) =
+        if let Some(withdrawal) =
             self.services.borrow().view().status().withdrawal.filter(|_| !serializable)
         {
-            return Err(finding.message().to_owned());
+            return Err(withdrawal.message());
         }
         if !serializable && !self.ready.is_ready() {
             return Err(format!("this member does not serve clients yet: {}", self.why_unready()));

@@ -15,14 +15,14 @@ use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Cluster, Server, ctl, delete, get, has_all, put, range, run, util};
 
-const MAY_NOT_MOUNT: &str = "this user may not mount a small file system";
+pub(super) const MAY_NOT_MOUNT: &str = "this user may not mount a small file system";
 
 /// A small file system, which is unmounted when it is dropped.
-struct Small(PathBuf);
+pub(super) struct Small(PathBuf);
 
 impl Small {
     /// Mounts the file system. `None` if this user may not.
-    fn mount(at: &Path, mebibytes: u32) -> Option<Small> {
+    pub(super) fn mount(at: &Path, mebibytes: u32) -> Option<Small> {
         fs::create_dir_all(at).expect("is made");
         let size = format!("size={mebibytes}m,mode=0700");
         let mut mount = Command::new("mount");
@@ -38,14 +38,14 @@ impl Drop for Small {
 }
 
 /// A put whose value cannot be compressed.
-fn noise(key: &str, bytes: usize) -> pb::PutRequest {
+pub(super) fn noise(key: &str, bytes: usize) -> pb::PutRequest {
     let mut rng = Rng::new(1);
     let mut value = vec![0; bytes];
     value.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&rng.next().to_le_bytes()));
     pb::PutRequest { value: value.into(), ..put(key, "") }
 }
 
-async fn compact(kv: &mut KvClient) {
+pub(super) async fn compact(kv: &mut KvClient) {
     let header = kv.range(get("none")).await.expect("is read").into_inner().header;
     let revision = header.expect("it has one").revision;
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
@@ -64,7 +64,7 @@ async fn churn(kv: &mut KvClient, bytes: usize, compactions: usize) {
 }
 
 /// Waits until a member has applied all that `kv` has.
-async fn catches_up(cluster: &Cluster, at: usize, kv: &mut KvClient) {
+pub(super) async fn catches_up(cluster: &Cluster, at: usize, kv: &mut KvClient) {
     kv.put(put("last", "")).await.expect("is put");
     let (mut own, begun) = (KvClient::new(cluster.channel(at).await), Instant::now());
     while !own.range(get("last")).await.is_ok_and(|answer| answer.into_inner().count == 1) {

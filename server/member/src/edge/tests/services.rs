@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use holdfast_core::api::advice::Finding;
+use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_net::call::{Call, FromClient, Metadata, Method};
 use holdfast_net::grpc::{Services, Streams};
 use holdfast_net::proto::etcdserverpb as pb;
@@ -66,7 +67,7 @@ fn a_call_is_refused_for_the_first_reason_that_holds_for_its_method() {
         let mut services = services();
         let mut status = services.view().status();
         status.fence = fenced.then_some(Finding::Contradicted);
-        status.withdrawal = withdrawn.then_some(Finding::Stalled);
+        status.withdrawal = withdrawn.then_some(Withdrawal::Finding(Finding::Stalled));
         status.role = if learner { Role::Learner } else { Role::Follower };
         status.leader = (!leaderless).then_some(MemberId(2));
         services.edge().turned(status, &[]);

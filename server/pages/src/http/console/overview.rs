@@ -92,7 +92,7 @@ impl Overview {
         let ends = self.metrics.tls.iter().map(|(_, tallies)| tallies.ends.load(Relaxed));
         json!({
             "fence": edge.status().fence.map(Finding::message),
-            "withdrawal": edge.status().withdrawal.map(Finding::message),
+            "withdrawal": edge.status().withdrawal.map(|it| it.message()),
             "is_disk_full": self.metrics.is_spared(),
             "certificate_end": ends.filter(|end| *end > 0).min().map(|end| end.saturating_mul(1000)),
             "id": hex(self.config.boot.member), "version": env!("CARGO_PKG_VERSION"),

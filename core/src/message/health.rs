@@ -1,0 +1,47 @@
+//! The messages of a member that cannot follow the log (`node/health.rs`), and those with which it
+//! may give up its state (`node/health/discarding.rs`).
+//!
+//! Worked example: n3 sends a `Report` of its full disk to n1 and n2 once per heartbeat. The leader n1
+//! answers each with a `Verdict`.
+
+use crate::api::withdrawal::Trouble;
+use crate::history::lineage::Point;
+use crate::id::Index;
+
+/// A report, a question or an answer. Each may be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealthNote {
+    Report(HealthReport),
+    /// The leader's answer to a report of trouble.
+    Verdict {
+        /// Whether the voters that work are a majority.
+        has_majority: bool,
+        commit: Index,
+    },
+    /// Asks the leader whether the sender may give up its state, which ends at `state`.
+    AskToDiscard {
+        number: u64,
+        state: Point,
+    },
+    MayDiscard {
+        number: u64,
+    },
+    /// The leader asks whether the receiver has a whole state that includes `state`.
+    AskWhole {
+        number: u64,
+        state: Point,
+    },
+    IsWhole {
+        number: u64,
+    },
+}
+
+/// The default says that all is well again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HealthReport {
+    pub trouble: Option<Trouble>,
+    /// The sender has dropped entries of its leader, and would drop them again.
+    pub drops_entries: bool,
+    /// The bytes of the records in the sender's state, readable or not.
+    pub kept_bytes: u64,
+}

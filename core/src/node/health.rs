@@ -1,0 +1,206 @@
+//! Makes a member that cannot follow the log no worse than a dead one, for its peers and its clients.
+//!
+//! Such a member has a [`Trouble`]. It reports the trouble to all peers once per heartbeat, so that no
+//! count of working voters includes it (`raft/fitness.rs`). It also *withdraws*: it fails its open
+//! requests, refuses new ones, and greets no connection (`server/member/src/reception.rs`).
+//!
+//! Leaves out the alarm of a full disk (`space/full_disks.rs`), and how a member without room gets a
+//! snapshot (`health/discarding.rs`).
+//!
+//! Laws:
+//!  1. A member withdraws only while a leader confirms that a majority works without it. So a lone
+//!     member, and one that the majority needs, take the deletes that free their disks. A leader before
+//!     peer protocol 10 confirms nothing.
+//!  2. A member needs no confirmation if it is fenced, was removed, or has discarded its state, because
+//!     it could serve nobody. The same holds beside an etcd (`takeover/yielding.rs`).
+//!  3. After its trouble has ended, a member stays away until it is at most an election timeout behind.
+//!  4. A member that is only cut off has no trouble, and behaves as in etcd.
+//!
+//! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 work, and n3 sends its
+//! clients away. n2 fails. The next answer of n1 names no majority, and n3 takes deletes again.
+
+pub(super) mod discarding;
+
+use super::Node;
+use super::fact::Fact;
+use super::output::{Effect, Output};
+use crate::api::advice::Finding;
+use crate::api::duties::Condition;
+use crate::api::status::Role;
+use crate::api::withdrawal::{Trouble, Withdrawal};
+use crate::id::{Index, MemberId, Term};
+use crate::message::{HealthNote, HealthReport, Message, RaftKind, RaftMessage};
+use crate::store::Store;
+use crate::time::Instant;
+use discarding::Discarding;
+
+/// Election timeouts for which a confirmation counts (law 1). It must outlast an election, or clients
+/// would return at each change of the leader.
+const CONFIRMED_TIMEOUTS: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    pub withdrawal: Option<Withdrawal>,
+    /// The member was fenced or withdrawn at the end of the last turn.
+    refuses_clients: bool,
+    /// The last report, without its size.
+    told: HealthReport,
+    pub is_report_due: bool,
+    /// The last term in which this member has dropped entries of its leader.
+    dropped_in: Option<Term>,
+    /// The end of the log when a snapshot last found no room.
+    no_room_at: Option<Index>,
+    confirmed_until: Instant,
+    /// The entry that this member must apply (law 3), and when a later one takes its place.
+    goal: (Index, Instant),
+    pub discarding: Discarding,
+}
+
+impl Node {
+    /// Keeps the laws. Called at the end of each turn, before its answers leave.
+    pub(super) fn review_health(&mut self, now: Instant, store: &impl Store, out: &mut Output) {
+        let trouble = self.own_trouble(now);
+        self.raft.set_trouble(self.config.member, trouble);
+        if trouble.is_some()
+            && self.raft.role() == Role::Leader
+            && let Some(has_majority) = self.verdict()
+        {
+            self.take_verdict(now, has_majority, self.raft.commit());
+        }
+        self.report_health(trouble, store, out);
+        let withdrawal = self.withdrawal_for(now, trouble);
+        let before = std::mem::replace(&mut self.health.withdrawal, withdrawal);
+        match (before, withdrawal) {
+            _ if before == withdrawal => {}
+            (_, Some(Withdrawal::Trouble(trouble))) => out.facts.push(Fact::Withdrawn { trouble }),
+            (Some(Withdrawal::Trouble(_)), None) if self.fence().is_none() => {
+                out.facts.push(Fact::ServesAgain);
+            }
+            _ => {}
+        }
+        self.raft.set(Condition::Withdrawn, withdrawal.is_some());
+        let refuses = withdrawal.is_some() || self.fence().is_some();
+        let is_new = !std::mem::replace(&mut self.health.refuses_clients, refuses) && refuses;
+        // A removed member may still have to answer the client that has asked for the removal.
+        if is_new && !self.members.is_leaving() {
+            self.fail_open_requests();
+        }
+    }
+
+    fn own_trouble(&mut self, now: Instant) -> Option<Trouble> {
+        let health = &mut self.health;
+        health.no_room_at.take_if(|at| *at != self.raft.last().index);
+        // Clients that wait longer for the disk would have no time left to try another member.
+        let patience = self.config.limits.request_timeout / 2;
+        let is_behind = matches!(health.withdrawal, Some(Withdrawal::Trouble(_)))
+            && now < health.confirmed_until
+            && self.applier.published().applied.index < health.goal.0;
+        let troubles = [
+            (Trouble::Fenced, self.fence().is_some()),
+            (Trouble::LacksState, self.lacks_state()),
+            (Trouble::DiskFull, self.space.is_disk_full()),
+            (Trouble::NoRoomForSnapshot, self.health.no_room_at.is_some()),
+            (
+                Trouble::DiskHangs,
+                self.appends.oldest().is_some_and(|batch| now.since(batch.since) > patience),
+            ),
+            (Trouble::CatchesUp, is_behind),
+        ];
+        troubles.into_iter().find_map(|(trouble, holds)| holds.then_some(trouble))
+    }
+
+    fn withdrawal_for(&self, now: Instant, trouble: Option<Trouble>) -> Option<Withdrawal> {
+        let finding = self.members.is_leaving().then_some(Finding::Removed);
+        let trouble = trouble.filter(|trouble| match trouble {
+            Trouble::Fenced => false,
+            // A member that has started without its state has never greeted a client, and lets calls wait.
+            Trouble::LacksState => self.space.awaits_snapshot,
+            _ => now < self.health.confirmed_until,
+        });
+        let finding = finding.or(self.withdrawal_beside_etcd());
+        finding.map(Withdrawal::Finding).or(trouble.map(Withdrawal::Trouble))
+    }
+
+    /// Tells all peers of a change at once, and repeats a report once per heartbeat.
+    fn report_health(&mut self, trouble: Option<Trouble>, store: &impl Store, out: &mut Output) {
+        let would_drop = self.has_too_many_entries() || self.space.refuses_growth();
+        self.health.dropped_in.take_if(|term| !would_drop || *term < self.raft.term());
+        let drops_entries = self.health.dropped_in.is_some();
+        let report = HealthReport { trouble, drops_entries, kept_bytes: 0 };
+        let is_new = std::mem::replace(&mut self.health.told, report) != report;
+        let is_due = std::mem::take(&mut self.health.is_report_due);
+        // The peers would take the report of a clone for one of its original.
+        let may_be_clone = self.fence() == Some(Finding::Elsewhere);
+        if (is_new || is_due && report != HealthReport::default()) && !may_be_clone {
+            let note =
+                HealthNote::Report(HealthReport { kept_bytes: store.kept_bytes(), ..report });
+            self.members.connected().for_each(|peer| send(peer, note, out));
+        }
+    }
+
+    /// This member drops a message, or the last entries of it.
+    pub(super) fn note_dropped(&mut self, message: &RaftMessage) {
+        if message.kind == RaftKind::Append {
+            self.health.dropped_in = self.health.dropped_in.max(Some(message.term));
+        }
+    }
+
+    pub(super) fn receive_health_note(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        note: HealthNote,
+        out: &mut Output,
+    ) {
+        let is_of_leader = self.raft.leader() == Some(from);
+        match note {
+            HealthNote::Report(report) => self.take_report(from, report, out),
+            HealthNote::AskToDiscard { number, state } => {
+                self.take_discard_request(now, (from, number), state, out);
+            }
+            HealthNote::IsWhole { number } => self.count_whole_voter(now, from, number, out),
+            _ if !is_of_leader => {}
+            HealthNote::Verdict { has_majority, commit } => {
+                self.take_verdict(now, has_majority, commit);
+            }
+            HealthNote::AskWhole { number, state } if self.has_whole(state) => {
+                send(from, HealthNote::IsWhole { number }, out);
+            }
+            HealthNote::AskWhole { .. } => {}
+            HealthNote::MayDiscard { number } => self.health.discarding.permit(number),
+        }
+    }
+
+    fn take_report(&mut self, from: MemberId, report: HealthReport, out: &mut Output) {
+        self.raft.set_trouble(from, report.trouble);
+        self.raft.set_paused(from, report.drops_entries);
+        if self.raft.matched(from).is_none() || report.trouble.is_none() {
+            return;
+        }
+        if let Some(has_majority) = self.verdict() {
+            send(from, HealthNote::Verdict { has_majority, commit: self.raft.commit() }, out);
+        }
+        if report.trouble == Some(Trouble::DiskFull) {
+            self.health.discarding.note_full_peer(from, report.kept_bytes);
+        }
+    }
+
+    /// Whether a majority works. `None` while a new leader may only lack the answers.
+    fn verdict(&self) -> Option<bool> {
+        let has_majority = self.raft.has_working_majority();
+        (has_majority || !self.raft.is_new_leader()).then_some(has_majority)
+    }
+
+    fn take_verdict(&mut self, now: Instant, has_majority: bool, commit: Index) {
+        let (health, timeout) = (&mut self.health, self.config.limits.election_timeout);
+        health.confirmed_until =
+            if has_majority { now + timeout * CONFIRMED_TIMEOUTS } else { now };
+        if now >= health.goal.1 {
+            health.goal = (commit, now + timeout);
+        }
+    }
+}
+
+fn send(to: MemberId, note: HealthNote, out: &mut Output) {
+    out.effects.push(Effect::Send { to, message: Message::Health(note) });
+}

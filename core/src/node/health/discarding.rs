@@ -1,0 +1,217 @@
+//! Brings back a member that is left behind, and has no room for two states.
+//!
+//! A member with a full disk misses the deletes that would free it. So the leader sends it a snapshot
+//! once the data are an eighth smaller than the member's. If a snapshot fits only in place of the
+//! member's state, the member asks the leader whether it may *discard* that state.
+//!
+//! Leaves out the files (`storage/src/engine/discard.rs`), and whether the snapshot would fit
+//! (`server/member/src/driver/room.rs`).
+//!
+//! Laws:
+//!  1. The leader permits the step only if a majority of the voters, without that member, confirms a
+//!     whole state that includes the member's. Each of them compares the fingerprints. A member before
+//!     peer protocol 10 confirms nothing.
+//!  2. One member lacks its state at a time. A member that asks confirms nothing for another one.
+//!  3. Any finding, differing data or the alarm CORRUPT forbids asking, confirming and permitting.
+//!  4. The log stays, and with it the term, the vote and the last entry. So the member votes as before.
+//!
+//! Worked example: n3 has 90 MB up to 500@2, and 10 MB are free. An operator deletes all but 15 MB. The
+//! leader n1 offers its snapshot, and n3 asks. n1 and n2 have applied 500@2 with the same fingerprint,
+//! so n1 permits the step. n3 removes its files, and takes the next offer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::send;
+use crate::api::withdrawal::Trouble;
+use crate::history::lineage::Point;
+use crate::id::{MemberId, Term};
+use crate::message::HealthNote;
+use crate::node::Node;
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
+use crate::store::Store;
+use crate::time::Instant;
+
+/// Election timeouts for which a member asks after a snapshot has found no room. The leader then leaves
+/// as many to the member for its report that it lacks its state (law 2).
+const REQUEST_TIMEOUTS: u32 = 2;
+
+#[derive(Debug, Default)]
+pub(in crate::node) struct Discarding {
+    own: Option<OwnRequest>,
+    survey: Option<Survey>,
+    /// The peers that have reported a full disk since the last tick, and the bytes that they keep.
+    full_peers: BTreeMap<MemberId, u64>,
+    /// A snapshot would help a full peer if this leader's files had no unreadable records.
+    pub wants_reclaim: bool,
+}
+
+/// This member's request to discard its state.
+#[derive(Clone, Copy, Debug)]
+struct OwnRequest {
+    number: u64,
+    state: Point,
+    until: Instant,
+    is_permitted: bool,
+}
+
+/// The leader's questions to the voters about one request.
+#[derive(Debug)]
+struct Survey {
+    /// The asking member, and the number of its request.
+    request: (MemberId, u64),
+    state: Point,
+    term: Term,
+    number: u64,
+    whole: BTreeSet<MemberId>,
+    /// No other request counts before this time.
+    until: Instant,
+}
+
+impl Discarding {
+    pub(super) fn permit(&mut self, number: u64) {
+        if let Some(own) = self.own.as_mut().filter(|own| own.number == number) {
+            own.is_permitted = true;
+        }
+    }
+
+    pub(super) fn note_full_peer(&mut self, peer: MemberId, kept_bytes: u64) {
+        self.full_peers.insert(peer, kept_bytes);
+    }
+}
+
+impl Node {
+    /// A snapshot has found no room. `fits_in_place` says that it would fit in place of the state.
+    pub(in crate::node) fn snapshot_lacks_room(&mut self, now: Instant, fits_in_place: bool) {
+        self.health.no_room_at = Some(self.raft.last().index);
+        let until = now + self.config.limits.election_timeout * REQUEST_TIMEOUTS;
+        let state = self.raft.point(self.applier.published().applied.index);
+        let own = &mut self.health.discarding.own;
+        *own = state.filter(|_| fits_in_place).map(|state| match *own {
+            Some(own) if own.state == state => OwnRequest { until, ..own },
+            _ => OwnRequest { number: now.0, state, until, is_permitted: false },
+        });
+    }
+
+    /// Once per heartbeat: a member repeats its request, and a leader sends the snapshots that help.
+    pub(in crate::node) fn tick_discarding(
+        &mut self,
+        now: Instant,
+        store: &impl Store,
+        out: &mut Output,
+    ) {
+        self.health.discarding.own.take_if(|own| now >= own.until);
+        if let (Some(OwnRequest { number, state, .. }), Some(leader)) =
+            (self.health.discarding.own, self.raft.leader())
+            && leader != self.config.member
+            && self.is_undisputed()
+        {
+            send(leader, HealthNote::AskToDiscard { number, state }, out);
+        }
+        self.health.discarding.wants_reclaim = false;
+        for (peer, kept_bytes) in std::mem::take(&mut self.health.discarding.full_peers) {
+            let is_left_behind = !self.raft.keeps_up(peer) && !self.raft.is_new_leader();
+            let helpful_bytes = kept_bytes - kept_bytes / 8;
+            match self.raft.matched(peer).filter(|_| is_left_behind && !self.is_mixed()) {
+                Some(matched) if store.kept_bytes() < helpful_bytes => {
+                    self.offer_state(peer, matched.next(), out);
+                }
+                Some(_) if self.machine.stored_bytes() < helpful_bytes => {
+                    self.health.discarding.wants_reclaim = true;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Discards the state if that is permitted. Called at the end of a turn, so that the state does not
+    /// change before the driver acts.
+    pub(in crate::node) fn discard_if_permitted(&mut self, out: &mut Output) {
+        let Some(own) = self.health.discarding.own.take_if(|own| own.is_permitted) else { return };
+        let is_at_rest = !self.applier.has_committed() && !self.raft.is_installing();
+        if is_at_rest && self.applier.published().applied == own.state.at && self.is_undisputed() {
+            out.effects.push(Effect::DiscardState);
+        }
+    }
+
+    /// The driver has discarded the state.
+    pub(in crate::node) fn state_discarded(&mut self, out: &mut Output) {
+        let at = self.applier.published().applied;
+        self.await_state_after(at.index);
+        // Further entries would take the room of the snapshot.
+        self.space.awaits_snapshot = true;
+        out.facts.push(Fact::StateDiscarded { at });
+    }
+
+    /// Asks the voters about a peer's request, unless another request counts (law 2).
+    pub(super) fn take_discard_request(
+        &mut self,
+        now: Instant,
+        request: (MemberId, u64),
+        state: Point,
+        out: &mut Output,
+    ) {
+        let is_busy = self.health.discarding.survey.as_ref().is_some_and(|it| now < it.until);
+        if is_busy || self.raft.matched(request.0).is_none() || !self.may_permit(state) {
+            return;
+        }
+        let (term, number, own) = (self.raft.term(), now.0, self.config.member);
+        let until = now + self.config.limits.election_timeout / 2;
+        let survey = Survey { request, state, term, number, whole: BTreeSet::new(), until };
+        self.health.discarding.survey = Some(survey);
+        for voter in self.raft.voters().into_iter().filter(|id| ![own, request.0].contains(id)) {
+            send(voter, HealthNote::AskWhole { number, state }, out);
+        }
+        self.count_whole_voter(now, own, number, out);
+    }
+
+    /// Takes a voter's confirmation, and permits the request if it completes a majority (law 1).
+    pub(super) fn count_whole_voter(
+        &mut self,
+        now: Instant,
+        voter: MemberId,
+        number: u64,
+        out: &mut Output,
+    ) {
+        let term = self.raft.term();
+        let is_open = |it: &mut Survey| (it.term, it.number) == (term, number) && now < it.until;
+        let Some(mut survey) = self.health.discarding.survey.take_if(is_open) else { return };
+        let (voters, (member, number)) = (self.raft.voters(), survey.request);
+        survey.whole.extend(voters.iter().find(|id| **id == voter && voter != member));
+        let whole = voters.iter().filter(|id| survey.whole.contains(id) && self.raft.works(**id));
+        if whole.count() > voters.len() / 2 && self.may_permit(survey.state) {
+            survey.until = now + self.config.limits.election_timeout * REQUEST_TIMEOUTS;
+            survey.whole.clear();
+            send(member, HealthNote::MayDiscard { number }, out);
+        }
+        self.health.discarding.survey = Some(survey);
+    }
+
+    fn may_permit(&self, state: Point) -> bool {
+        let mut members = self.raft.voters().into_iter().chain(self.raft.learners());
+        self.has_whole(state)
+            && !self.raft.change_pending()
+            && members.all(|id| self.raft.trouble(id) != Some(Trouble::LacksState))
+    }
+
+    /// Whether this member has a whole state that includes a peer's, and means to keep it.
+    pub(super) fn has_whole(&self, state: Point) -> bool {
+        state.fingerprint.is_some()
+            && self.raft.point(state.at.index) == Some(state)
+            && self.applier.published().applied.index >= state.at.index
+            && self.raft.trouble(self.config.member).is_none()
+            && self.health.discarding.own.is_none()
+            && !self.has_damage()
+            && self.is_undisputed()
+    }
+
+    /// Law 3. A virtual tail also shows that the disk has lost something.
+    fn is_undisputed(&self) -> bool {
+        !self.has_finding()
+            && !self.auditor.knows_difference()
+            && !self.machine.raised().corrupt
+            && self.virtual_tail().is_none()
+            && !self.lacks_state()
+            && !self.members.is_leaving()
+    }
+}

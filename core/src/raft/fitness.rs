@@ -1,0 +1,126 @@
+//! Decides which members *work*, which means that they can acknowledge a put. Also pauses the entries
+//! for a member that would drop them.
+//!
+//! A connection shows nothing, because a member with a full disk or a fence stays connected. The checks
+//! of membership changes, replacements, handovers and alarms all ask [`Raft::works`].
+//!
+//! Leaves out the quorums of elections, commits and reads. The crate `raft` counts every voter that
+//! answers, so a full voter still acknowledges deletes.
+//!
+//! Laws:
+//!  1. A peer works if it reports no trouble, and *keeps up*: within the last election timeout it has
+//!     acknowledged new entries, or has answered with all committed ones. Only the leader knows that.
+//!  2. A report counts for an election timeout, and not after its connection has ended.
+//!  3. A leader sends a peer no entries while the peer reports that it drops them. The crate would
+//!     send them again for each answer to a heartbeat, and each linearizable read causes a heartbeat.
+//!
+//! Worked example: n3 is fenced, and answers nothing. Its next report ends its count at once. A fenced
+//! member of an older release sends no report, and counts for one more election timeout.
+
+use std::collections::BTreeMap;
+
+use super::Raft;
+use crate::api::status::Role;
+use crate::api::withdrawal::Trouble;
+use crate::id::{Index, MemberId, Term};
+
+/// What this member knows of the members' fitness. Its times are ticks, so a pause of this process
+/// counts against no peer.
+#[derive(Debug, Default)]
+pub(super) struct Fitness {
+    ticks: usize,
+    /// The last term in which this member has led, and its first tick as the leader.
+    led_since: (Term, usize),
+    /// The term and the tick at which each peer has last kept up.
+    kept_up: BTreeMap<MemberId, (Term, usize)>,
+    troubles: BTreeMap<MemberId, (Trouble, usize)>,
+    /// The tick of the last report of each peer that drops entries.
+    paused: BTreeMap<MemberId, usize>,
+}
+
+impl Raft {
+    /// Whether a member can acknowledge a put (law 1).
+    pub(crate) fn works(&self, member: MemberId) -> bool {
+        self.trouble(member).is_none() && self.keeps_up(member)
+    }
+
+    pub(crate) fn keeps_up(&self, member: MemberId) -> bool {
+        let last = self.fitness.kept_up.get(&member);
+        member == self.raw.id()
+            || last.is_some_and(|(term, _)| *term == self.term() && self.role() == Role::Leader)
+    }
+
+    /// The trouble that a member has reported. It may be this member.
+    pub(crate) fn trouble(&self, member: MemberId) -> Option<Trouble> {
+        self.fitness.troubles.get(&member).map(|(trouble, _)| *trouble)
+    }
+
+    /// Whether the voters that work are a majority.
+    pub(crate) fn has_working_majority(&self) -> bool {
+        let voters = self.voters();
+        voters.iter().filter(|voter| self.works(**voter)).count() > voters.len() / 2
+    }
+
+    /// Whether this member has led for less than an election timeout. A peer that does not keep up may
+    /// then only lack the time.
+    pub(crate) fn is_new_leader(&self) -> bool {
+        let (term, since) = self.fitness.led_since;
+        term != self.term() || self.fitness.ticks - since < self.election_ticks
+    }
+
+    /// Says for the log why a member does not work.
+    pub(crate) fn why_idle(&self, member: MemberId) -> String {
+        let why = self.trouble(member).map_or("acknowledges no entries", Trouble::words);
+        format!("{member} {why}")
+    }
+
+    /// Takes the trouble of a member, or its end.
+    pub(crate) fn set_trouble(&mut self, member: MemberId, trouble: Option<Trouble>) {
+        let Fitness { troubles, ticks, .. } = &mut self.fitness;
+        match trouble.filter(|_| self.raw.progress(member).is_some()) {
+            Some(trouble) => troubles.insert(member, (trouble, *ticks)),
+            None => troubles.remove(&member),
+        };
+    }
+
+    /// Pauses or resumes the entries for a peer (law 3).
+    pub(crate) fn set_paused(&mut self, peer: MemberId, is_paused: bool) {
+        if is_paused && self.matched(peer).is_some() {
+            self.fitness.paused.insert(peer, self.fitness.ticks);
+            self.raw.pause(peer);
+        } else if self.fitness.paused.remove(&peer).is_some() && self.role() == Role::Leader {
+            self.raw.resume(peer);
+        }
+    }
+
+    /// A peer has answered in this leader's term. Its log had matched up to `before`.
+    pub(super) fn note_answer(&mut self, peer: MemberId, before: Index) {
+        let least = before.next().min(self.commit()).max(Index(1));
+        if self.matched(peer) >= Some(least) {
+            self.fitness.kept_up.insert(peer, (self.term(), self.fitness.ticks));
+        }
+    }
+
+    pub(super) fn forget_fitness(&mut self, peer: MemberId) {
+        self.fitness.kept_up.remove(&peer);
+        self.fitness.troubles.remove(&peer);
+    }
+
+    /// Forgets what is older than an election timeout.
+    pub(super) fn tick_fitness(&mut self) {
+        let (term, leads, timeout) =
+            (self.term(), self.role() == Role::Leader, self.election_ticks);
+        let fitness = &mut self.fitness;
+        fitness.ticks += 1;
+        let now = fitness.ticks;
+        if leads && fitness.led_since.0 != term {
+            fitness.led_since = (term, now);
+        }
+        fitness.kept_up.retain(|_, (_, at)| now - *at <= timeout);
+        fitness.troubles.retain(|_, (_, at)| now - *at <= timeout);
+        let outdated = fitness.paused.iter().filter(|(_, at)| now - **at > timeout);
+        for peer in outdated.map(|(peer, _)| *peer).collect::<Vec<_>>() {
+            self.set_paused(peer, false);
+        }
+    }
+}
