@@ -497,12 +497,13 @@ impl Node {
         #[rustfmt::skip]
         let Node {
             applier, leases, checkpoints, unsaved, space, members, proposer, publication, stall,
+            health,
             // `installed` updates these in a fixed order, because they depend on each other.
             raft: _, appends: _, repairs: _, machine: _, config: _, mode: _, disputes: _,
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            yielding: _, health: _,
+            yielding: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
@@ -510,6 +511,7 @@ impl Node {
         unsaved.state_replaced();
         space.state_is_durable();
         space.awaits_snapshot = false;
+        health.no_room_at = None;
         members.state_replaced();
         proposer.state_replaced();
         publication.is_due = true;

@@ -13,7 +13,7 @@ pub enum Trouble {
     DiskFull = 3,
     NoRoomForSnapshot = 4,
     DiskHangs = 5,
-    /// Another trouble has ended, and the member is still behind.
+    /// Another trouble has just ended, or the member is still behind.
     CatchesUp = 6,
 }
 

@@ -14,7 +14,7 @@ pub enum HealthNote {
     Report(HealthReport),
     /// The leader's answer to a report of trouble.
     Verdict {
-        /// Whether the voters that work are a majority.
+        /// Whether the voters that work and serve clients are a majority.
         has_majority: bool,
         commit: Index,
     },

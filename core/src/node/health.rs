@@ -8,15 +8,17 @@
 //! snapshot (`health/discarding.rs`).
 //!
 //! Laws:
-//!  1. A member withdraws only while a leader confirms that a majority works without it. So a lone
+//!  1. A member withdraws only while a leader confirms that a majority serves without it. So a lone
 //!     member, and one that the majority needs, take the deletes that free their disks. A leader before
 //!     peer protocol 10 confirms nothing.
 //!  2. A member needs no confirmation if it is fenced, was removed, or has discarded its state, because
 //!     it could serve nobody. The same holds beside an etcd (`takeover/yielding.rs`).
-//!  3. After its trouble has ended, a member stays away until it is at most an election timeout behind.
+//!  3. After its trouble has ended, a member stays away until it is at most an election timeout behind,
+//!     and for [`CALM_TIMEOUTS`]. A nearly full disk fills and frees itself every second, and each
+//!     withdrawal fails the open calls.
 //!  4. A member that is only cut off has no trouble, and behaves as in etcd.
 //!
-//! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 work, and n3 sends its
+//! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 serve, and n3 sends its
 //! clients away. n2 fails. The next answer of n1 names no majority, and n3 takes deletes again.
 
 pub(super) mod discarding;
@@ -38,6 +40,9 @@ use discarding::Discarding;
 /// would return at each change of the leader.
 const CONFIRMED_TIMEOUTS: u32 = 3;
 
+/// Election timeouts without trouble before a member serves clients again (law 3).
+const CALM_TIMEOUTS: u32 = 2;
+
 #[derive(Debug, Default)]
 pub(super) struct Health {
     pub withdrawal: Option<Withdrawal>,
@@ -49,8 +54,9 @@ pub(super) struct Health {
     /// The last term in which this member has dropped entries of its leader.
     dropped_in: Option<Term>,
     /// The end of the log when a snapshot last found no room.
-    no_room_at: Option<Index>,
+    pub no_room_at: Option<Index>,
     confirmed_until: Instant,
+    calm_from: Instant,
     /// The entry that this member must apply (law 3), and when a later one takes its place.
     goal: (Index, Instant),
     pub discarding: Discarding,
@@ -65,7 +71,9 @@ impl Node {
             && self.raft.role() == Role::Leader
             && let Some(has_majority) = self.verdict()
         {
-            self.take_verdict(now, has_majority, self.raft.commit());
+            // A full leader raises its alarm if nobody takes over, and must then take the deletes.
+            let is_needed = self.space.is_raising_alarm();
+            self.take_verdict(now, has_majority && !is_needed, self.raft.commit());
         }
         self.report_health(trouble, store, out);
         let withdrawal = self.withdrawal_for(now, trouble);
@@ -94,7 +102,7 @@ impl Node {
         let patience = self.config.limits.request_timeout / 2;
         let is_behind = matches!(health.withdrawal, Some(Withdrawal::Trouble(_)))
             && now < health.confirmed_until
-            && self.applier.published().applied.index < health.goal.0;
+            && (now < health.calm_from || self.applier.published().applied.index < health.goal.0);
         let troubles = [
             (Trouble::Fenced, self.fence().is_some()),
             (Trouble::LacksState, self.lacks_state()),
@@ -104,9 +112,12 @@ impl Node {
                 Trouble::DiskHangs,
                 self.appends.oldest().is_some_and(|batch| now.since(batch.since) > patience),
             ),
-            (Trouble::CatchesUp, is_behind),
         ];
-        troubles.into_iter().find_map(|(trouble, holds)| holds.then_some(trouble))
+        let trouble = troubles.into_iter().find_map(|(trouble, holds)| holds.then_some(trouble));
+        if trouble.is_some() {
+            self.health.calm_from = now + self.config.limits.election_timeout * CALM_TIMEOUTS;
+        }
+        trouble.or(is_behind.then_some(Trouble::CatchesUp))
     }
 
     fn withdrawal_for(&self, now: Instant, trouble: Option<Trouble>) -> Option<Withdrawal> {
@@ -185,9 +196,11 @@ impl Node {
         }
     }
 
-    /// Whether a majority works. `None` while a new leader may only lack the answers.
+    /// Whether a majority serves clients. `None` while a new leader may only lack the answers.
     fn verdict(&self) -> Option<bool> {
-        let has_majority = self.raft.has_working_majority();
+        let voters = self.raft.voters();
+        let serves = |id: &&MemberId| self.raft.works(**id) && self.raft.trouble(**id).is_none();
+        let has_majority = voters.iter().filter(serves).count() > voters.len() / 2;
         (has_majority || !self.raft.is_new_leader()).then_some(has_majority)
     }
 

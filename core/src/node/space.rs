@@ -106,6 +106,11 @@ impl Space {
         self.has_no_room || self.is_checkpoint_stuck || self.awaits_snapshot
     }
 
+    /// Whether this member raises the alarm for its own full disk.
+    pub fn is_raising_alarm(&self) -> bool {
+        self.full_disks.is_raising()
+    }
+
     /// Whether this member drops the entries that need space.
     pub fn refuses_growth(&self) -> bool {
         self.full_disks.refuses_growth()

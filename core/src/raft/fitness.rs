@@ -8,7 +8,7 @@
 //! answers, so a full voter still acknowledges deletes.
 //!
 //! Laws:
-//!  1. A peer works if it reports no trouble, and *keeps up*: within the last election timeout it has
+//!  1. A peer works if it has no trouble except that it catches up, and *keeps up*: within the last election timeout it has
 //!     acknowledged new entries, or has answered with all committed ones. Only the leader knows that.
 //!  2. A report counts for an election timeout, and not after its connection has ended.
 //!  3. A leader sends a peer no entries while the peer reports that it drops them. The crate would
@@ -41,7 +41,7 @@ pub(super) struct Fitness {
 impl Raft {
     /// Whether a member can acknowledge a put (law 1).
     pub(crate) fn works(&self, member: MemberId) -> bool {
-        self.trouble(member).is_none() && self.keeps_up(member)
+        matches!(self.trouble(member), None | Some(Trouble::CatchesUp)) && self.keeps_up(member)
     }
 
     pub(crate) fn keeps_up(&self, member: MemberId) -> bool {
