@@ -90,6 +90,7 @@ mod turn;
 use applier::{Applier, StagedSnapshot};
 use auditor::Auditor;
 use checkpoints::Checkpoints;
+pub use checkpoints::KeptLog;
 use checkpoints::unsaved::Unsaved;
 use health::Health;
 use leadership::Leadership;
@@ -136,6 +137,7 @@ pub struct NodeConfig {
 pub struct Recovered {
     pub boot: Boot,
     pub losses: Losses,
+    pub kept: KeptLog,
     /// The log has begun after a checkpoint, as it does after a restore. A restore by a build with a
     /// peer protocol below 5 leaves no other sign.
     pub log_began_late: bool,
@@ -145,7 +147,8 @@ pub struct Recovered {
 
 impl Recovered {
     pub fn intact(boot: Boot) -> Recovered {
-        Recovered { boot, losses: Losses::default(), log_began_late: false, lost_membership: None }
+        let (losses, kept) = Default::default();
+        Recovered { boot, losses, kept, log_began_late: false, lost_membership: None }
     }
 }
 
@@ -228,11 +231,11 @@ impl Node {
         store: &impl Store,
         now: Instant,
     ) -> Result<Node, Fault> {
-        let Recovered { boot, losses, log_began_late, lost_membership } = recovered;
+        let Recovered { boot, losses, kept, log_began_late, lost_membership } = recovered;
         check_forced_start(&boot)?;
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
-        let checkpoints = Checkpoints::new(boot.checkpoint.clone());
+        let mut checkpoints = Checkpoints::new(boot.checkpoint.clone());
         let appends = Appends::new(last_seq, boot.last(), boot.hard_state.commit);
         let (boot, forced) =
             boot.forced(config.member, config.incarnation, config.started.is_some());
@@ -240,6 +243,7 @@ impl Node {
         let placement = Placement::new(now, disputes.listed(), config.advertised.as_ref());
         disputes.name_urls(placement.urls_in_doubt());
         let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;
+        checkpoints.resume(&kept, &config.limits, &mut raft);
         raft.start(losses.tail, losses.lacks_state)?;
         let retry_after = config.limits.election_timeout / 2;
         let mut node = Node {

@@ -13,15 +13,15 @@
 //!  4. If a checkpoint that reclaims sparse files fails, the next one only removes dead files. If
 //!     that fails too, the next one reclaims nothing. The same follows if merging small files
 //!     fails. So neither a full disk nor a damaged file keeps the log from being shortened.
+//!  5. A restart keeps the old entries that the last checkpoint has kept for followers.
 //!
 //! A compaction makes old revisions unreadable at once. It finds deleted keys in the index, and
 //! reads no file. Checkpoints give the space back: when `garbage_bytes` are unreadable, or a third
 //! of the stored data if that is more, and at once on a full disk.
 //!
 //! Price: old log entries are kept for followers by number (`--snapshot-catchup-entries`) and by
-//! size (`checkpoints/recent.rs`), not by age. After its restart a leader sends a snapshot to every
-//! follower that needs entries from before the checkpoint. More entries stay while a follower gets a
-//! snapshot (`checkpoints/receivers.rs`).
+//! size (`checkpoints/recent.rs`), not by age. More entries stay while a follower gets a snapshot
+//! (`checkpoints/receivers.rs`), but a restart forgets such followers.
 //!
 //! Worked example, a checkpoint every 1,000 entries and `catchup_entries` of 100: when the
 //! checkpoint at 2,000 is durable, the log drops all entries up to 1,900. A member that is alone
@@ -42,6 +42,15 @@ use recent::RecentEntries;
 
 /// Smallest size of an entry in the log: a block for its head and one for its bytes.
 const LOG_ENTRY_BYTES: u64 = 8192;
+
+/// The entries up to the checkpoint that a starting member still has on its disk.
+#[derive(Clone, Debug, Default)]
+pub struct KeptLog {
+    /// The entry before the first one, and then the first entry of each later term.
+    pub terms: Vec<Position>,
+    /// The last entry and the bytes of each batch, oldest first.
+    pub batches: Vec<(Index, u64)>,
+}
 
 #[derive(Debug)]
 pub(super) struct Checkpoints {
@@ -120,6 +129,19 @@ impl Checkpoints {
             reclaim: Reclaim::Nothing,
             next_reclaim: None,
         }
+    }
+
+    /// Offers followers the old entries that a start has found (law 5).
+    pub fn resume(&mut self, kept: &KeptLog, limits: &Limits, raft: &mut Raft) {
+        if let Some(bytes_max) = limits.catchup_bytes {
+            for (last, bytes) in &kept.batches {
+                self.recent.push(*last, bytes + LOG_ENTRY_BYTES, bytes_max);
+            }
+        }
+        let entries = if raft.is_alone() { 0 } else { limits.catchup_entries };
+        let upto = Index(self.ordered.0.saturating_sub(entries)).max(self.recent.after());
+        raft.log_mut().extend_back(&kept.terms);
+        raft.log_mut().purge(upto);
     }
 
     pub fn is_under_way(&self) -> bool {
@@ -276,7 +298,7 @@ impl Checkpoints {
         let mut dropped = Index(raft.log().first().0 - 1);
         if state.limits.catchup_bytes.is_some() {
             upto = upto.max(self.recent.after()).max(dropped).min(at.index);
-            // After a restart the disk still has entries before the first one that Raft knows.
+            // After a restart the disk may have entries before the first one that Raft knows.
             dropped = Index(0);
         }
         self.purge((dropped, upto), state, raft, out);

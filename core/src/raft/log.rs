@@ -105,6 +105,14 @@ impl Log {
         log
     }
 
+    /// Lets a new log begin before its checkpoint. `terms` has the entry before the first one on the
+    /// disk, and then the first entry of each later term.
+    pub(crate) fn extend_back(&mut self, terms: &[Position]) {
+        let older = terms.iter().filter(|at| at.index < self.checkpoint.at.index);
+        self.terms.splice(..0, older.map(|at| (at.index.0, at.term.0)));
+        self.first = self.terms[0].0 + 1;
+    }
+
     pub fn last(&self) -> Position {
         let index = self.cached + self.entries.len() as u64 - 1;
         Position::new(index, self.term_of(index).expect("the last entry's term is known"))
@@ -214,6 +222,9 @@ impl Log {
         let from = fetch.request.from.0;
         if entries.first().is_some_and(|entry| entry.index == from) && from >= first {
             fetches.arrived = entries;
+        } else if entries.is_empty() {
+            // The driver has dropped them to make room. The crate would ask for them for ever.
+            self.unreadable = self.unreadable.max(from);
         }
         fetch.contexts
     }
@@ -413,6 +424,22 @@ mod tests {
         log.unreadable(wanted.number, Index(3));
         assert_eq!(log.entries(2, 5, None, GetEntriesContext::empty(true)), compacted);
         assert_eq!(log.entries(4, 5, None, GetEntriesContext::empty(true)).map(|e| e.len()), Ok(1));
+    }
+
+    #[test]
+    fn entries_before_the_checkpoint_are_fetched_as_long_as_the_disk_has_them() {
+        let checkpoint = SnapshotMeta { at: Position::new(9, 3), ..Default::default() };
+        let mut log = Log::new(checkpoint, HardState::default(), vec![entry(10, 4)]);
+        log.extend_back(&[Position::new(4, 1), Position::new(7, 3), Position::new(10, 4)]);
+        let terms = [3, 4, 6, 7, 9, 10].map(|index| log.term(index).ok());
+        assert_eq!(terms, [None, Some(1), Some(1), Some(3), Some(3), Some(4)]);
+        let read = |log: &Log, low| log.entries(low, 11, None, GetEntriesContext::empty(true));
+        let compacted = Err(Error::Store(StorageError::Compacted));
+        assert_eq!(read(&log, 4), compacted);
+        assert_eq!(read(&log, 5), Err(Error::Store(StorageError::LogTemporarilyUnavailable)));
+        let wanted = log.take_wanted().pop().expect("the entries 5 to 9 are on disk");
+        log.fetched(wanted.number, Vec::new());
+        assert_eq!(read(&log, 5), compacted);
     }
 
     #[test]

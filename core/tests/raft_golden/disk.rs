@@ -7,6 +7,7 @@ use holdfast_core::entry::{Append, Entry, HardState};
 use holdfast_core::id::{Index, MemberId, Position, Term, WalSeq};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::node::KeptLog;
 use holdfast_core::raft::Boot;
 
 /// A checkpoint or a staged snapshot: a state and its description.
@@ -108,6 +109,11 @@ impl Disk {
             last_seq: self.last_seq,
             force_new: false,
         }
+    }
+
+    /// The entries before the checkpoint. The first one only gives the term before the others.
+    pub fn kept(&self) -> KeptLog {
+        KeptLog { terms: self.entries.iter().map(|entry| entry.at).collect(), batches: Vec::new() }
     }
 
     /// The disk loses the last `count` entries, although it has called them durable.

@@ -207,7 +207,7 @@ impl World {
         let boot = Boot { force_new, ..slot.disk.boot() };
         let lacks_state = self.stateless.take_if(|damaged| *damaged == id).is_some();
         let losses = Losses { lacks_state, ..Losses::default() };
-        let recovered = Recovered { losses, ..Recovered::intact(boot) };
+        let recovered = Recovered { losses, kept: slot.disk.kept(), ..Recovered::intact(boot) };
         let node = Node::start(config, recovered, &slot.store, slot.now);
         match node {
             Err(fault) if force_new => return self.lines.push(format!("{id} refuses: {fault}")),

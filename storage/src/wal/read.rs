@@ -8,6 +8,7 @@
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
+use holdfast_core::node::KeptLog;
 use holdfast_core::store::Fault;
 
 use super::Wal;
@@ -66,6 +67,16 @@ impl Wal {
     /// The entry before the first one whose term is known, then the first entry of each later term.
     pub fn terms(&self) -> Vec<Position> {
         self.terms.runs()
+    }
+
+    /// Describes the entries up to the checkpoint at `upto` that the log can still read.
+    pub fn kept(&self, upto: Index) -> KeptLog {
+        let Some(first) = self.first_index() else { return KeptLog::default() };
+        let mut terms = self.terms.clone();
+        terms.forget(Index(first.0 - 1));
+        let spans = self.spans.iter().take_while(|span| span.last <= upto);
+        let batches = spans.map(|span| (span.last, span.body_len.into())).collect();
+        KeptLog { terms: terms.runs(), batches }
     }
 
     /// The segments that [`Wal::purge`] would give up for `upto`, the oldest first: the last entry

@@ -87,6 +87,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     };
     wal.keep_birth(&*disk, engine.birth())?;
     let (checkpoint, _) = engine.checkpoint();
+    let kept = wal.kept(checkpoint.at.index);
     let boot = Boot {
         checkpoint,
         hard_state: recovered.hard_state,
@@ -108,7 +109,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     engine.publish();
     let log_began_late = engine.log_restart() != Position::default();
     let lost_membership = engine.lacks_state().then(|| KnownPeers::recall(&*disk, engine.birth()));
-    let found = Recovered { boot, losses, log_began_late, lost_membership };
+    let found = Recovered { boot, losses, kept, log_began_late, lost_membership };
     let node = Node::start(node, found, &engine, now)?;
     let (incarnation, notes) = (config.incarnation, recovered.notes);
     let member = config.member;
