@@ -299,7 +299,7 @@ pub enum LeaseOutcome {
 }
 
 /// A piece of a snapshot transfer between two storage engines. The receiver confirms each piece.
-/// A lost piece is sent again after a timeout.
+/// A piece is sent again only if the answer to a probe shows that it is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transfer {
     /// The sender has a checkpoint for the receiver.
@@ -328,6 +328,8 @@ pub enum Transfer {
         /// … and the offset in it. `file` is the number of files once the snapshot is verified.
         offset: u64,
     },
+    /// The sender has heard nothing for a while, and asks for a `Have`.
+    Probe { number: u64 },
     /// The receiver does not need the snapshot, or the sender gives up.
     Stop { number: u64 },
 }

@@ -4,6 +4,8 @@ pub mod arena;
 pub mod ascending;
 #[doc(hidden)]
 pub mod fair_queue;
+#[doc(hidden)]
+pub mod loss_probe;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 pub mod rng;

@@ -91,6 +91,7 @@ fn damaged(message: Transfer, how: u8) -> Transfer {
         Transfer::Have { number, file, offset } => {
             Transfer::Have { number, file: file ^ how as u32, offset: offset ^ (how << 8) }
         }
+        Transfer::Probe { number } => Transfer::Probe { number: number ^ how },
         Transfer::Stop { number } => Transfer::Stop { number: number ^ how },
     }
 }

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Only the receiver knows how much has arrived. The sender keeps a window of chunks in flight from the
-//! last `Have` on, and repeats the first one if no answer comes. Lost, repeated and reordered
-//! messages cost only time.
+//! last `Have` on. If no answer comes, it sends a `Probe`, and repeats only the chunk that the receiver
+//! then asks for again. Lost, repeated and reordered messages cost only time.
 //!
 //! Files keep their names, because their ids are unique across members. So a file that the
 //! receiver already has is not sent, and a new offer continues with the files of an interrupted

@@ -93,6 +93,7 @@ pub fn frame_len(message: &Message) -> usize {
             1 + 8 + 8 + meta_len(meta) + 4 + names.sum::<usize>()
         }
         Message::Transfer(Transfer::Chunk { data, .. }) => 1 + 8 + 4 + 8 + 4 + data.len(),
+        Message::Transfer(Transfer::Probe { .. }) => 1 + 8 + 4 + 8 + 4,
         Message::Transfer(Transfer::Have { .. }) => 1 + 8 + 4 + 8,
         Message::Transfer(Transfer::Stop { .. }) => 1 + 8,
     };
@@ -305,6 +306,10 @@ fn take_refused(fields: &mut Fields) -> Result<ChangeRefused, FrameError> {
     Ok(ChangeRefused { sequence, incarnation, why: why.ok_or(fields.bad("reason"))? })
 }
 
+/// A probe travels as an empty chunk of this file. No offer has so many files, and receivers of every
+/// protocol answer such a chunk with the place that they need.
+const PROBED_FILE: u32 = u32::MAX;
+
 fn put_transfer(transfer: &Transfer, out: &mut BytesMut) {
     match transfer {
         Transfer::Offer { number, meta, term, files } => {
@@ -324,6 +329,10 @@ fn put_transfer(transfer: &Transfer, out: &mut BytesMut) {
             out.put_u32_le(*file);
             out.put_u64_le(*offset);
             put_bytes(data, out);
+        }
+        Transfer::Probe { number } => {
+            let (number, data) = (*number, Default::default());
+            put_transfer(&Transfer::Chunk { number, file: PROBED_FILE, offset: 0, data }, out);
         }
         Transfer::Have { number, file, offset } => {
             out.put_u8(3);
@@ -346,10 +355,10 @@ fn take_transfer(fields: &mut Fields) -> Result<Transfer, FrameError> {
             let term = Term(fields.u64()?);
             Transfer::Offer { number, meta: take_meta(fields)?, term, files: take_files(fields)? }
         }
-        2 => {
-            let (file, offset) = (fields.u32()?, fields.u64()?);
-            Transfer::Chunk { number, file, offset, data: fields.bytes()? }
-        }
+        2 => match (fields.u32()?, fields.u64()?, fields.bytes()?) {
+            (PROBED_FILE, 0, data) if data.is_empty() => Transfer::Probe { number },
+            (file, offset, data) => Transfer::Chunk { number, file, offset, data },
+        },
         3 => Transfer::Have { number, file: fields.u32()?, offset: fields.u64()? },
         4 => Transfer::Stop { number },
         _ => return Err(fields.bad("transfer tag")),

@@ -67,22 +67,26 @@ impl Engine {
     ) -> Vec<EngineEvent> {
         match message {
             Transfer::Have { number, file, offset } => {
-                self.sender.have(from, number, FilePosition { file, offset }, &mut self.events);
+                let position = FilePosition { file, offset };
+                let lost = self.sender.have(from, number, position, &mut self.events);
+                self.outbox.extend(lost.map(|chunk| (from, chunk)));
                 self.sender.start_reads(&mut self.operations, ops);
             }
             Transfer::Stop { number } => {
                 self.sender.stopped(from, number, &mut self.events);
                 self.receiver.stopped(from, number);
             }
-            Transfer::Offer { .. } | Transfer::Chunk { .. } => self.receive(from, message),
+            Transfer::Offer { .. } | Transfer::Chunk { .. } | Transfer::Probe { .. } => {
+                self.receive(from, message);
+            }
         }
         self.pump(ops);
         self.outgoing(out);
         self.take_events()
     }
 
-    /// Call this every half second. It repeats messages that a receiver has not answered for a
-    /// whole period, and gives up after too many repetitions. It also submits a waiting superblock
+    /// Call this every half second. It probes a receiver that has not answered for a whole
+    /// period, and gives up after too many probes. It also submits a waiting superblock
     /// again, gives up snapshots that the log has overtaken, frees memory and files that readers
     /// have released, and begins to fill a cache that they miss.
     pub fn tend(
@@ -153,7 +157,11 @@ impl Engine {
         let busy = self.phase.has_install() || self.fault.get().is_some();
         let (receiver, mut context) = self.receiving();
         match message {
-            Transfer::Offer { number, .. } | Transfer::Chunk { number, .. } if busy => {
+            Transfer::Offer { number, .. }
+            | Transfer::Chunk { number, .. }
+            | Transfer::Probe { number }
+                if busy =>
+            {
                 context.stop(from, number);
             }
             message => receiver.message(from, message, &mut context),

@@ -124,7 +124,7 @@ impl Receiver {
         Receiver { created, manifests, last_entry, ..Receiver::default() }
     }
 
-    /// Handles an offer of a snapshot, or a chunk of one.
+    /// Handles an offer of a snapshot, a chunk of one, or a probe.
     pub(crate) fn message(&mut self, from: MemberId, message: Transfer, context: &mut Context<'_>) {
         self.quiet = 0;
         match message {
@@ -150,12 +150,20 @@ impl Receiver {
                     None => context.stop(from, number),
                 };
             }
-            Transfer::Chunk { number, file, offset, data } => {
-                let known = self.incoming.as_ref();
-                match known.is_some_and(|known| known.from == from && known.number == number) {
-                    true => self.chunk(FilePosition { file, offset }, data, context),
-                    false => context.stop(from, number),
-                }
+            Transfer::Chunk { number, .. } | Transfer::Probe { number }
+                if self
+                    .incoming
+                    .as_ref()
+                    .is_none_or(|it| (it.from, it.number) != (from, number)) =>
+            {
+                context.stop(from, number);
+            }
+            Transfer::Chunk { file, offset, data, .. } => {
+                self.chunk(FilePosition { file, offset }, data, context);
+            }
+            Transfer::Probe { .. } => {
+                self.hold(context);
+                self.advance(context);
             }
             Transfer::Have { .. } | Transfer::Stop { .. } => {}
         }

@@ -3,12 +3,16 @@
 //! Laws:
 //!  1. The chunks in flight follow each other in one file, from the receiver's last `Have` on. The
 //!     receiver may skip the next file.
-//!  2. The *window* limits their number. It is one chunk, plus what the receiver has lately confirmed
-//!     in a tenth of a second. Heartbeats share the connection, so a slow link must get a small window.
-//!  3. The window is one chunk for a receiver before protocol 9, which drops chunks that come early.
-//!  4. If no answer comes, the first chunk is repeated. The later ones count as lost.
+//!  2. Heartbeats share the connection, so a slow link must get small chunks. A chunk begins with a
+//!     sixteenth of the configured size. It grows to what the receiver has lately confirmed in a sixth of
+//!     a second, and is halved after each period without a confirmation.
+//!  3. The *window* limits the number of chunks in flight. It is two chunks, plus what the receiver has
+//!     lately confirmed in a tenth of a second. It is one chunk for a receiver before protocol 9, which
+//!     drops chunks that come early.
+//!  4. If no answer comes, a probe is sent. The first chunk is repeated only if the answer to a probe
+//!     asks for it ([`LossProbe`]). The later ones count as lost then.
 //!
-//! Price: the window does not grow if a round trip takes more than a tenth of a second.
+//! Price: chunks do not grow if a round trip takes more than a third of a second.
 //!
 //! Worked example: chunks have 1 MiB, file 2 has 2.5 MiB, and the window is 4. `Have 2, 1 MiB` is
 //! answered with a whole chunk and a half one.
@@ -19,6 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use holdfast_core::id::{MemberId, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
+use holdfast_core::support::loss_probe::LossProbe;
 use holdfast_core::support::rng::Rng;
 
 use super::{PIECE_BYTES_MAX, WINDOW_CHUNKS_MAX};
@@ -28,11 +33,15 @@ use crate::operation_queue::OperationQueue;
 use crate::state_files::checked::{CheckedReader, StateFile};
 use crate::values::sealed::Source;
 
-/// A transfer ends when a message was repeated this often without an answer.
+/// A transfer ends after this many probes or offers without an answer.
 const TRIES_MAX: u32 = 20;
 
-/// The window is this part of what was confirmed between two calls of [`Sender::retry`].
+/// The window and a chunk are these parts of what was confirmed between two calls of [`Sender::retry`].
 const WINDOWS_PER_PERIOD: usize = 5;
+const CHUNKS_PER_PERIOD: usize = 3;
+
+/// The smallest chunk is this part of the largest one.
+const CHUNK_RANGE: usize = 16;
 
 /// A position in the files of a transfer. Positions are in the order in which the files are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,8 +70,10 @@ struct Shipment {
     wanted: Option<FilePosition>,
     in_flight: VecDeque<Bytes>,
     window_chunks: usize,
-    /// The chunks that were confirmed in this period.
-    confirmed_chunks: usize,
+    chunk_bytes: usize,
+    /// The bytes that were confirmed in this period.
+    confirmed_bytes: usize,
+    loss: LossProbe,
     /// The disk operation that reads a chunk, and the start of that chunk.
     reading: Option<(u64, FilePosition)>,
     quiet: Quiet,
@@ -82,7 +93,7 @@ fn lock(reader: &Mutex<ChunkReader>) -> MutexGuard<'_, ChunkReader> {
     reader.lock().expect("reading a chunk does not panic")
 }
 
-/// The periods since the last answer, and the repetitions since then.
+/// The periods since a chunk has left or was asked for, and the probes since the last answer.
 #[derive(Debug, Default)]
 struct Quiet {
     periods: u32,
@@ -93,7 +104,7 @@ impl Sender {
     /// No transfers. Their numbers are drawn from `numbers`, so that they differ from those of
     /// other runs.
     pub(crate) fn new(chunk_bytes: usize, numbers: Rng) -> Sender {
-        let chunk_bytes = (chunk_bytes / BLOCK * BLOCK).clamp(BLOCK, PIECE_BYTES_MAX);
+        let chunk_bytes = whole_blocks(chunk_bytes).min(PIECE_BYTES_MAX);
         Sender { chunk_bytes, numbers, shipments: BTreeMap::new(), buffering: BTreeSet::new() }
     }
 
@@ -128,7 +139,9 @@ impl Sender {
             wanted: None,
             in_flight: VecDeque::new(),
             window_chunks: 1,
-            confirmed_chunks: 0,
+            chunk_bytes: whole_blocks(self.chunk_bytes / CHUNK_RANGE),
+            confirmed_bytes: 0,
+            loss: LossProbe::default(),
             reading: None,
             quiet: Quiet::default(),
         };
@@ -136,29 +149,36 @@ impl Sender {
         offer
     }
 
-    /// Handles a `Have`: the other member has everything before `position`.
+    /// Handles a `Have`: the other member has everything before `position`. Returns a chunk to send
+    /// again.
     pub(crate) fn have(
         &mut self,
         from: MemberId,
         number: u64,
         position: FilePosition,
         events: &mut Vec<EngineEvent>,
-    ) {
-        let Some(shipment) = self.shipments.get_mut(&number).filter(|it| it.to == from) else {
-            return;
-        };
+    ) -> Option<Transfer> {
+        let shipment = self.shipments.get_mut(&number).filter(|it| it.to == from)?;
         // Any answer proves that the member is alive. It repeats its `Have` while it verifies the
         // files.
-        shipment.quiet = Quiet::default();
+        shipment.quiet.tries = 0;
         let Some(file) = shipment.files.get(position.file as usize) else {
             self.shipments.remove(&number);
-            return events.push(EngineEvent::Shipped { to: from, complete: true });
+            events.push(EngineEvent::Shipped { to: from, complete: true });
+            return None;
         };
         let is_chunk =
             position.offset < file.file().len && position.offset.is_multiple_of(BLOCK as u64);
-        if is_chunk && Some(position) > shipment.wanted {
-            shipment.confirm(position);
+        if !is_chunk || Some(position) < shipment.wanted {
+            return None;
         }
+        shipment.quiet.periods = 0;
+        if Some(position) == shipment.wanted {
+            return shipment.take_denial().map(|data| position.chunk(number, data));
+        }
+        shipment.loss.await_next();
+        shipment.confirm(position);
+        None
     }
 
     /// Begins to read the next chunk of each transfer whose window has room.
@@ -173,7 +193,7 @@ impl Sender {
             if has_room && let Some(position) = shipment.next_chunk() {
                 let token = Token { owner: Owner::Check, ..operations.token() };
                 shipment.reading = Some((token.number, position));
-                ops.push((token, shipment.read(position, self.chunk_bytes)));
+                ops.push((token, shipment.read(position)));
             }
         }
     }
@@ -222,9 +242,8 @@ impl Sender {
     ) {
         let mut given_up = Vec::new();
         for (number, shipment) in &mut self.shipments {
-            let more = std::mem::take(&mut shipment.confirmed_chunks) / WINDOWS_PER_PERIOD;
             let most = if self.buffering.contains(&shipment.to) { WINDOW_CHUNKS_MAX } else { 1 };
-            shipment.window_chunks = (1 + more).min(most);
+            shipment.adapt(self.chunk_bytes, most);
             if shipment.reading.is_some() {
                 continue;
             }
@@ -235,7 +254,7 @@ impl Sender {
             shipment.quiet.tries += 1;
             match shipment.quiet.tries > TRIES_MAX {
                 true => given_up.push(*number),
-                false => out.push((shipment.to, shipment.repeat(*number))),
+                false => out.push((shipment.to, shipment.probe(*number))),
             }
         }
         given_up.into_iter().for_each(|number| self.end(number, events));
@@ -256,9 +275,21 @@ impl Shipment {
             && let Some(chunk) = self.in_flight.pop_front()
         {
             start.offset += chunk.len() as u64;
-            // The short ends of small files say nothing about the link's speed.
-            self.confirmed_chunks += usize::from(start.file == position.file);
+            self.confirmed_bytes += chunk.len();
         }
+    }
+
+    /// Follows the link's speed in the last period (laws 2 and 3).
+    fn adapt(&mut self, chunk_bytes_max: usize, window_chunks_max: usize) {
+        let confirmed = std::mem::take(&mut self.confirmed_bytes);
+        let bytes = match confirmed == 0 && !self.in_flight.is_empty() {
+            true => self.chunk_bytes / 2,
+            false => self.chunk_bytes.max(confirmed / CHUNKS_PER_PERIOD),
+        };
+        self.chunk_bytes =
+            whole_blocks(bytes.clamp(chunk_bytes_max / CHUNK_RANGE, chunk_bytes_max));
+        let more = confirmed / WINDOWS_PER_PERIOD / self.chunk_bytes;
+        self.window_chunks = (2 + more).min(window_chunks_max);
     }
 
     /// The start of the chunk behind those in flight, unless the file ends there.
@@ -268,9 +299,9 @@ impl Shipment {
         (offset < self.files[file as usize].file().len).then_some(FilePosition { file, offset })
     }
 
-    fn read(&self, position: FilePosition, chunk_bytes: usize) -> DiskOp {
+    fn read(&self, position: FilePosition) -> DiskOp {
         let file = self.files[position.file as usize].clone();
-        let part = position.offset..file.file().len.min(position.offset + chunk_bytes as u64);
+        let part = position.offset..file.file().len.min(position.offset + self.chunk_bytes as u64);
         let (reader, source) = (self.reader.clone(), self.source.clone());
         DiskOp::Compute(Job::new(move || {
             let ChunkReader { file: open, chunk } = &mut *lock(&reader);
@@ -281,14 +312,25 @@ impl Shipment {
         }))
     }
 
-    /// The message that the receiver has not answered (law 4).
-    fn repeat(&mut self, number: u64) -> Transfer {
-        self.in_flight.truncate(1);
-        match self.wanted.zip(self.in_flight.front()) {
-            Some((position, data)) => position.chunk(number, data.clone()),
-            None => self.offer.clone(),
-        }
+    /// The message for a silent receiver (law 4). Before its first answer, it may lack the offer.
+    fn probe(&mut self, number: u64) -> Transfer {
+        self.loss.probed();
+        if self.wanted.is_some() { Transfer::Probe { number } } else { self.offer.clone() }
     }
+
+    /// The receiver has asked for the first chunk in flight again. Returns that chunk if it is lost.
+    fn take_denial(&mut self) -> Option<Bytes> {
+        if !self.loss.denied() {
+            return None;
+        }
+        self.in_flight.truncate(1);
+        self.in_flight.front().cloned()
+    }
+}
+
+/// Rounds down, but not below one block.
+fn whole_blocks(bytes: usize) -> usize {
+    (bytes / BLOCK).max(1) * BLOCK
 }
 
 impl FilePosition {

@@ -126,6 +126,7 @@ fn transfer() -> impl Strategy<Value = Transfer> {
             file,
             offset
         }),
+        any::<u64>().prop_map(|number| Transfer::Probe { number }),
         any::<u64>().prop_map(|number| Transfer::Stop { number }),
     ]
 }

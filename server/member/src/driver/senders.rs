@@ -124,7 +124,10 @@ fn is_open(message: &Message) -> bool {
         // The entries that add the sender may be among those that this member has lost.
         Message::Repair(Repair::Entries { .. })
         | Message::Transfer(
-            Transfer::Offer { .. } | Transfer::Chunk { .. } | Transfer::Stop { .. },
+            Transfer::Offer { .. }
+            | Transfer::Chunk { .. }
+            | Transfer::Probe { .. }
+            | Transfer::Stop { .. },
         ) => true,
         Message::Repair(
             Repair::AskRecords { .. } | Repair::Records { .. } | Repair::AskState { .. },
@@ -195,6 +198,7 @@ mod tests {
                 let all = [
                     (Transfer::Offer { number, meta, term: Term(1), files }, true),
                     (Transfer::Chunk { number, file: 0, offset: 0, data }, true),
+                    (Transfer::Probe { number }, true),
                     (Transfer::Stop { number }, true),
                     (Transfer::Have { number, file: 0, offset: 0 }, false),
                 ];

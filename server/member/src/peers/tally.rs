@@ -95,7 +95,7 @@ impl PeerTally {
                 self.sending.stop(*number);
                 self.receiving.stop(*number);
             }
-            Transfer::Chunk { .. } => {}
+            Transfer::Chunk { .. } | Transfer::Probe { .. } => {}
         }
         None
     }

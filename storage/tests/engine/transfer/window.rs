@@ -1,5 +1,8 @@
 //! Tests of transfers with several chunks in flight.
 
+use std::collections::VecDeque;
+
+use holdfast_core::message::Transfer;
 use holdfast_core::support::rng::Rng;
 
 use super::{Pair, RECEIVER};
@@ -44,8 +47,8 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
 }
 
 #[test]
-fn only_a_fast_link_to_a_new_release_gets_a_window() {
-    for (buffers_chunks, round_trips, expected) in [(true, 25, 16), (true, 4, 1), (false, 25, 1)] {
+fn only_a_fast_link_to_a_new_release_gets_a_wide_window() {
+    for (buffers_chunks, round_trips, expected) in [(true, 25, 16), (true, 2, 2), (false, 25, 1)] {
         let rng = &mut Rng::new(1);
         let mut pair = sending(buffers_chunks, rng);
         assert_eq!(widest_window(&mut pair, round_trips, rng), expected, "{} chunks", pair.chunks);
@@ -62,4 +65,45 @@ fn a_window_survives_lost_and_repeated_messages() {
         widest_window(&mut pair, 15, rng)
     });
     assert!(widths.max() > Some(4));
+}
+
+#[test]
+fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
+    // The periods that a chunk occupies the link, the delay of each message, and the lost chunk.
+    for (busy, delay, lost) in [(3, 0, None), (9, 1, None), (0, 4, None), (3, 1, Some(5))] {
+        let rng = &mut Rng::new(1);
+        let mut pair = Pair::new(rng);
+        pair.rigs[0].engine.set_buffering(RECEIVER, true);
+        pair.ship(5);
+        let (mut queues, mut free, mut sent) = ([VecDeque::new(), VecDeque::new()], [0, 0], 0);
+        for period in 0..10_000 {
+            for (to, message) in std::mem::take(&mut pair.link) {
+                let (way, is_chunk) =
+                    (usize::from(to == RECEIVER), matches!(message, Transfer::Chunk { .. }));
+                free[way] = free[way].max(period) + if is_chunk { busy } else { 0 };
+                sent += u64::from(is_chunk);
+                if !is_chunk || Some(sent) != lost {
+                    queues[way].push_back((free[way] + delay, to, message));
+                }
+            }
+            for queue in &mut queues {
+                while let Some((_, to, message)) = queue.pop_front_if(|(at, ..)| *at <= period) {
+                    pair.deliver(to, message);
+                    while let Some(which) = pair.rigs.iter().position(|rig| !rig.ops.is_empty()) {
+                        pair.complete(which);
+                    }
+                }
+            }
+            let events = pair.rigs[0].tend(&mut pair.link);
+            pair.note(events);
+            if pair.shipped.is_some() {
+                break;
+            }
+        }
+        assert_eq!(pair.shipped, Some(true), "{busy} {delay}");
+        // The chunk behind a lost one may be sent again, too.
+        let repeated = pair.chunks - pair.places.len() as u64;
+        assert!(sent > 8 && repeated <= u64::from(lost.is_some()), "{busy} {delay}: {repeated}");
+        pair.install();
+    }
 }
