@@ -19,6 +19,8 @@
 //!     it would panic.
 //! 10. A snapshot is also used if its sender no longer leads. It contains only committed entries,
 //!     which every later leader has.
+//! 11. Entries are sent again only when a follower has shown that it lacks them
+//!     (`raft/raw/resending.rs`).
 //!
 //! The timeouts of rule 1 follow the order of the members' ids. The longest is less than twice the
 //! shortest, so in large clusters the last ones can be equal.

@@ -80,6 +80,8 @@ pub struct Log {
     pub(crate) switched: Index,
     /// No peer gets a snapshot, because this member's state may be wrong.
     pub(crate) withholds_snapshots: bool,
+    /// The crate gets no entries, so that its next append is empty (`raft/raw/resending.rs`).
+    pub(super) withholds_entries: bool,
 }
 
 impl Log {
@@ -100,6 +102,7 @@ impl Log {
             stale: Cell::new(false),
             switched: Index(0),
             withholds_snapshots: false,
+            withholds_entries: false,
         };
         log.append(&entries);
         log
@@ -306,6 +309,9 @@ impl Storage for Log {
         }
         if low < self.first || low < self.cached && low <= self.unreadable {
             return Err(Error::Store(StorageError::Compacted));
+        }
+        if self.withholds_entries {
+            return Ok(Vec::new());
         }
         if low < self.cached {
             return match self.arrived(low, high, bytes_max) {

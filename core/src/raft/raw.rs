@@ -1,4 +1,4 @@
-//! The only file that can reach the inner fields of the crate `raft`. Check both tables against each
+//! Only this module can reach the inner fields of the crate `raft`. Check both tables against each
 //! new release of the crate, because its documented interface promises none of this.
 //!
 //! | writes | in | reason |
@@ -10,6 +10,7 @@
 //! | `vote` | `vote_for_leader` | A member that has lost entries may have lost its vote of this term, too. |
 //! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
 //! | `state` and `pending_snapshot` of a peer | `pause`, `resume` | The crate stops sending entries only while it waits for the end of a snapshot. |
+//! | `paused`, `ins` and `state` of a peer | `raw/resending.rs` | The crate takes each answer to a heartbeat for a sign that entries were lost. |
 //! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
 //! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. |
 //!
@@ -35,6 +36,8 @@ use super::message;
 use crate::entry::Entry;
 use crate::id::{Index, MemberId, Position, Term};
 
+mod resending;
+
 /// The pending snapshot of a paused peer. No acknowledgement reaches it, so only [`Raw::resume`] ends
 /// the pause.
 const PAUSED: u64 = u64::MAX;
@@ -59,7 +62,11 @@ impl Raw {
     }
 
     pub fn step(&mut self, message: eraftpb::Message) -> raft::Result<()> {
-        self.0.step(message)
+        match message.get_msg_type() {
+            eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
+            eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
+            _ => self.0.step(message),
+        }
     }
 
     pub fn campaign(&mut self) -> raft::Result<()> {
