@@ -4,7 +4,8 @@
 //!
 //! The crate `raft` drops a request without notice if the leader has not committed an entry of its
 //! term yet. It also ignores a context that it has seen before. So a batch without an answer is
-//! asked again, and every attempt has a context of its own (member, incarnation, number).
+//! asked again, and every attempt has a context of its own (member, incarnation, number). An
+//! answer to an earlier attempt still counts, because on a slow link every answer is late.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,20 +59,14 @@ impl<T> Reads<T> {
     }
 
     /// Starts the next batch, and returns the context to ask the leader with. Returns `None` if no
-    /// reader waits, or if too many batches are under way. Readers of a batch that got no answer in
-    /// time join the next one.
+    /// reader waits, or if too many batches are under way. If no batch has got an answer in time, the
+    /// next one starts even without new readers, because its answer serves the earlier ones too.
     pub fn ask(&mut self, now: Instant) -> Option<Vec<u8>> {
-        let late: Vec<u64> = self
-            .asked
-            .iter()
-            .filter(|(_, batch)| now.since(batch.asked) >= self.retry_after)
-            .map(|(number, _)| *number)
-            .collect();
-        for number in late {
-            let batch = self.asked.remove(&number).expect("the number was just listed");
-            self.gathering.extend(batch.readers);
-        }
-        if self.gathering.is_empty() || self.asked.len() >= BATCHES_MAX {
+        let is_recent = |batch: &Batch<T>| now.since(batch.asked) < self.retry_after;
+        self.asked.retain(|_, batch| is_recent(batch) || !batch.readers.is_empty());
+        let recent = self.asked.values().filter(|batch| is_recent(batch)).count();
+        let is_overdue = recent == 0 && !self.asked.is_empty();
+        if self.gathering.is_empty() && !is_overdue || recent >= BATCHES_MAX {
             return None;
         }
         self.next += 1;
@@ -91,8 +86,8 @@ impl<T> Reads<T> {
     /// index. Earlier batches were asked earlier, so the index serves them too.
     pub fn answered(&mut self, context: &[u8], index: Index) {
         let Some(number) = self.number(context) else { return };
-        if !self.asked.contains_key(&number) {
-            return; // its readers have joined a later batch
+        if number > self.next || self.asked.range(..=number).next().is_none() {
+            return; // never asked, or its readers have an answer or have joined a later batch
         }
         let later = self.asked.split_off(&(number + 1));
         let done = std::mem::replace(&mut self.asked, later);
