@@ -9,6 +9,8 @@
 //!  1. At most [`AT_ONCE`] gaps are being fetched.
 //!  2. If patches hold more than [`PATCH_BYTES`], only files that have a patch get further ones. So
 //!     these files are rewritten first, which frees the memory.
+//!  3. A late answer counts, because the link may be slow. A peer that owes an answer gets only a
+//!     *probe*, which is a question for no records. It is asked again when it has answered the probe.
 //!
 //! Worked example: n2 answers that it has not applied `r40.0` yet. n3 sends the records.
 
@@ -65,6 +67,8 @@ struct Fetch {
     phase: Phase,
     /// The peers that this round has not asked yet.
     unasked: Vec<MemberId>,
+    /// The peers that owe an answer for the records from `next` on, with the numbers of their questions.
+    owing: BTreeMap<MemberId, u64>,
     rounds: u32,
     /// The records so far, their bytes, their end, and the latest compaction of their senders.
     records: Vec<Record>,
@@ -85,8 +89,8 @@ enum Phase {
     Rereading(u64),
     /// The next peer is to be asked.
     Asking,
-    /// A peer has these periods left for the question with this number.
-    Waiting(MemberId, u64, u32),
+    /// The next peer is asked after these periods, unless this one answers.
+    Waiting(MemberId, u32),
     Patched,
 }
 
@@ -127,6 +131,7 @@ impl Fetcher {
             place: gap.fault.place.clone(),
             phase: Phase::Pausing(0),
             unasked: Vec::new(),
+            owing: BTreeMap::new(),
             rounds: 0,
             records: Vec::new(),
             bytes: 0,
@@ -143,8 +148,8 @@ impl Fetcher {
         for gap in &mut self.gaps {
             gap.phase = match gap.phase {
                 Phase::Pausing(left) => Phase::Pausing(left.saturating_sub(1)),
-                Phase::Waiting(_, _, 0 | 1) => Phase::Asking,
-                Phase::Waiting(peer, number, left) => Phase::Waiting(peer, number, left - 1),
+                Phase::Waiting(_, 0 | 1) => Phase::Asking,
+                Phase::Waiting(peer, left) => Phase::Waiting(peer, left - 1),
                 phase => phase,
             };
         }
@@ -260,17 +265,28 @@ impl Fetcher {
         answer: RecordsAnswer,
         work: &mut Work,
     ) {
-        let is_asked = |gap: &&mut Fetch| matches!(gap.phase, Phase::Waiting(to, asked, _) if (to, asked) == (peer, number));
+        let is_asked = |gap: &&mut Fetch| {
+            let asked = gap.owing.get(&peer).filter(|_| gap.phase != Phase::Patched);
+            asked.is_some_and(|asked| [*asked, probe_number(*asked)].contains(&number))
+        };
         let Some(gap) = self.gaps.iter_mut().find(is_asked) else { return };
         let Some(file) = gap.file.upgrade() else { return };
         let (wanted, RecordsAnswer { records, below, compacted }) =
             (file.revisions(gap.number), answer);
-        gap.phase = Phase::Asking;
+        let is_probe = gap.owing.remove(&peer) != Some(number);
+        if matches!(gap.phase, Phase::Waiting(awaited, _) if awaited == peer) {
+            gap.phase = Phase::Asking;
+            gap.unasked.extend(is_probe.then_some(peer));
+        }
         let is_sound = (gap.next < below && below <= wanted.end)
             && records.iter().all(|record| (gap.next..below).contains(&record.at))
             && records.is_sorted_by(|one, next| one.at < next.at);
         if !is_sound {
             return;
+        }
+        gap.owing.clear();
+        if let Phase::Waiting(..) = gap.phase {
+            gap.phase = Phase::Asking;
         }
         // The last peer of the list is asked first. A silent peer must not delay each block.
         self.peers.sort_by_key(|other| *other == peer);
@@ -359,6 +375,11 @@ impl Fetcher {
     }
 }
 
+/// The number of the probes that follow a question (law 3).
+fn probe_number(question: u64) -> u64 {
+    !question
+}
+
 fn continue_search(mut search: Box<Search>, work: &mut Work) {
     work.run(move || {
         let result = search.step();
@@ -386,9 +407,13 @@ impl Fetch {
             self.phase = Phase::Pausing(self.rounds.min(PAUSE_PERIODS_MAX));
             return;
         };
-        let (from, below) = (self.next, file.revisions(self.number).end);
-        work.out.messages.push((peer, Repair::AskRecords { number, from, below }));
-        self.phase = Phase::Waiting(peer, number, ANSWER_PERIODS + self.rounds.min(REPORT_PERIODS));
+        let (number, below) = match self.owing.get(&peer) {
+            Some(asked) => (probe_number(*asked), self.next),
+            None => (number, file.revisions(self.number).end),
+        };
+        self.owing.entry(peer).or_insert(number);
+        work.out.messages.push((peer, Repair::AskRecords { number, from: self.next, below }));
+        self.phase = Phase::Waiting(peer, ANSWER_PERIODS + self.rounds.min(REPORT_PERIODS));
     }
 
     /// Puts a patch to use, unless the gap has one with more history.

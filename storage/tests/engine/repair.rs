@@ -137,3 +137,37 @@ fn only_a_sound_answer_to_the_question_fills_a_gap() {
         assert_eq!(rig.engine.damage().lacks_values, what != "sound", "{what}");
     }
 }
+
+#[test]
+fn a_peer_is_asked_again_only_if_it_answers_a_probe_first() {
+    for is_lost in [false, true] {
+        let mut rig = lacking(1);
+        let [Repair::AskRecords { mut number, .. }] = mend(&mut rig)[..] else {
+            panic!("one question")
+        };
+        let mut probes = Vec::new();
+        while probes.len() < 3 {
+            rig.tend(&mut Vec::new());
+            for message in mend(&mut rig) {
+                let Repair::AskRecords { number, from, below } = message else { panic!("a probe") };
+                assert_eq!(from, below, "a probe asks for no records");
+                probes.push(number);
+            }
+        }
+        if is_lost {
+            let mut asked = Vec::new();
+            for probe in probes {
+                rig.engine.repair_message(PEER, answer(probe, [], at(2)));
+                asked.extend(mend(&mut rig));
+            }
+            let [Repair::AskRecords { number: again, below, .. }] = asked[..] else {
+                panic!("one question for three answers")
+            };
+            assert_eq!(below, at(5));
+            number = again;
+        }
+        rig.engine.repair_message(PEER, answer(number, 2..5, at(5)));
+        mend(&mut rig);
+        assert!(!rig.engine.damage().lacks_values);
+    }
+}

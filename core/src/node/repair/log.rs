@@ -18,6 +18,8 @@
 //!  5. The tail is lowered to a committed command that this run has proposed. A leader has appended
 //!     that command after all acknowledgements of earlier runs. This law needs no answer from the
 //!     leader, so it also works under a leader of an older release.
+//!  6. A peer that owes entries is asked only for the end of its log. It is asked for the entries again
+//!     when such an answer shows that they are lost ([`LossProbe`]).
 //!
 //! An entry may also be left only in the checkpoint of a peer. That peer is asked for a snapshot.
 //!
@@ -34,6 +36,7 @@ use crate::message::repair::{Fragment, LogAnswer, Repair};
 use crate::node::Node;
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
+use crate::support::loss_probe::LossProbe;
 
 /// The overhead of one entry, which size limits add to the length of its data.
 const ENTRY_BYTES: usize = 32;
@@ -47,6 +50,7 @@ pub(super) struct LogRefill {
     fragments: Fragments,
     /// The last answer of each peer, without its entries.
     answers: BTreeMap<MemberId, LogAnswer>,
+    questions: BTreeMap<MemberId, Question>,
     /// Recovery has found a virtual tail, and the durable log has not reached it. If only a leader has
     /// named the tail, that leader sends the entries.
     is_short: bool,
@@ -54,9 +58,18 @@ pub(super) struct LogRefill {
     tried_from: Option<Position>,
 }
 
+/// The last question to a peer for its entries (law 6).
+#[derive(Debug, Default)]
+struct Question {
+    /// The first wanted entry, until the answer has come or is lost.
+    from: Option<Index>,
+    loss: LossProbe,
+}
+
 impl LogRefill {
     pub fn new(fragments: Fragments, is_short: bool) -> LogRefill {
-        LogRefill { fragments, answers: BTreeMap::new(), is_short, tried_from: None }
+        let (answers, questions) = Default::default();
+        LogRefill { fragments, answers, questions, is_short, tried_from: None }
     }
 }
 
@@ -67,18 +80,25 @@ impl Node {
     }
 
     /// Asks all peers for the end of their logs. Without a leader it asks for their entries, too.
-    pub(super) fn ask_for_entries(&self, out: &mut Output) {
+    pub(super) fn ask_for_entries(&mut self, out: &mut Output) {
         if self.lost_tail().is_none() {
             return;
         }
         let first = self.raft.last().index.next();
-        for peer in self.members.connected() {
+        for peer in self.members.connected().collect::<Vec<_>>() {
             let from = self.repairs.refill.answers.get(&peer).map_or(Some(first), |told| told.next);
             self.ask_peer(peer, from.filter(|_| self.raft.leader().is_none()), out);
         }
     }
 
-    fn ask_peer(&self, to: MemberId, from: Option<Index>, out: &mut Output) {
+    fn ask_peer(&mut self, to: MemberId, from: Option<Index>, out: &mut Output) {
+        let question = self.repairs.refill.questions.entry(to).or_default();
+        let from = from.filter(|_| question.from.is_none());
+        question.from = question.from.or(from);
+        match from {
+            Some(_) => question.loss.await_next(),
+            None => question.loss.probed(),
+        }
         let ask = Repair::AskEntries { number: self.config.incarnation.0, from };
         out.effects.push(Effect::Send { to, message: Message::Repair(ask) });
     }
@@ -142,6 +162,9 @@ impl Node {
             self.raft.lower_tail(answer.last);
         }
         let refill = &mut self.repairs.refill;
+        let question = refill.questions.entry(peer).or_default();
+        let is_lost = answer.from.is_none() && question.loss.denied() && question.from.is_some();
+        question.from.take_if(|from| is_lost || answer.from == Some(*from));
         for fragment in answer.fragments.drain(..) {
             let at = fragment.entry.at;
             let fits = fragment.prev_term <= at.term && (1..=term.0).contains(&at.term.0);
@@ -161,7 +184,7 @@ impl Node {
         let is_due = answer.from.is_some() && answer.from <= wanted;
         let goes_on = |next: &Index| *next <= tail.index;
         answer.next = if is_due { answer.next.filter(goes_on) } else { wanted };
-        let next = answer.next.filter(|next| Some(*next) > wanted);
+        let next = answer.next.filter(|next| is_lost || Some(*next) > wanted);
         refill.answers.insert(peer, answer);
         refill.tried_from = None;
         if next.is_some() && self.raft.leader().is_none() {

@@ -124,3 +124,42 @@ fn the_report_names_the_longest_log_only_when_all_voters_have_answered() {
     }
     assert!(report(&node).contains("after 5@1 with --force-new-cluster on member n3"));
 }
+
+#[test]
+fn a_peer_is_asked_for_entries_again_only_if_it_answers_a_later_question_first() {
+    let (mut node, peer, mut now) = (node(), MemberId(2), Instant(0));
+    node.members.connect(peer, Instant(0), &Default::default(), Term(3));
+    // A step is a round of questions, or an answer with its first and its next index.
+    for (answer, expected) in [
+        (None, vec![Some(4)]),
+        (None, vec![None]),
+        (None, vec![None]),
+        (Some((Some(4), Some(5))), vec![Some(5)]),
+        (Some((None, None)), vec![]),
+        (Some((None, None)), vec![]),
+        (None, vec![None]),
+        (Some((None, None)), vec![]),
+        (None, vec![None]),
+        (Some((None, None)), vec![Some(5)]),
+    ] {
+        let mut out = Output::default();
+        match answer {
+            None => {
+                now = now + config().limits.election_timeout;
+                node.tend_repairs(now, &mut out);
+            }
+            Some((from, next)) => {
+                let (from, next) = (from.map(Index), next.map(Index));
+                let answer = Box::new(LogAnswer { from, next, tail: TAIL, ..LogAnswer::default() });
+                node.receive_repair(peer, Repair::Entries { number: 1, answer }, &mut out);
+            }
+        }
+        let asked = out.effects.iter().filter_map(|effect| match effect {
+            Effect::Send { message: Message::Repair(Repair::AskEntries { from, .. }), .. } => {
+                Some(from.map(|from| from.0))
+            }
+            _ => None,
+        });
+        assert_eq!(asked.collect::<Vec<_>>(), expected, "{answer:?}");
+    }
+}
