@@ -292,7 +292,8 @@ impl Node {
     /// Takes one input, and adds effects to `out`: most of them at [`Input::Drained`].
     pub fn step(&mut self, now: Instant, input: Input, store: &mut impl Store, out: &mut Output) {
         match input {
-            Input::Wake => {}
+            Input::Arriving { peer } if self.listens_to(peer) => self.raft.arriving(peer),
+            Input::Wake | Input::Arriving { .. } => {}
             Input::WallClock { unix_ms } => self.take_wall_clock(unix_ms),
             Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse(&request),
             Input::Request(request) => self.take_request(now, request, store),

@@ -370,6 +370,17 @@ impl Raft {
         self.forget_fitness(peer);
     }
 
+    /// A long message from a peer is arriving, and heartbeats or their answers wait behind it. A leader
+    /// counts the peer as active. A follower of the peer acts as if a heartbeat had come, three times in
+    /// an election timeout. Neither confirms a read or an entry.
+    pub(crate) fn arriving(&mut self, peer: MemberId) {
+        if self.role() == Role::Leader {
+            self.raw.set_active(peer);
+        } else if self.leader() == Some(peer) && self.raw.elapsed() >= self.election_ticks / 3 {
+            self.receive(RaftMessage::new(RaftKind::Heartbeat, peer, self.raw.id(), self.term()));
+        }
+    }
+
     /// The leader's process has ended. A follower stops counting on it, so it grants votes to others
     /// at once. Returns whether this member may ask for votes itself.
     pub fn leader_ended(&mut self) -> bool {

@@ -193,6 +193,9 @@ impl World {
             Event::Arrive { from, to, connection, frame } => {
                 cluster.arrive((from, to), connection, &frame, cx);
             }
+            Event::ArrivePart { from, to, connection } => {
+                cluster.arrive_part((from, to), connection, cx);
+            }
             Event::Dial { a, b } => cluster.dial(a, b, cx),
             Event::Greet { at, peer, connection, hello } => {
                 cluster.greet((at, peer), connection, hello, cx);

@@ -40,6 +40,10 @@ pub enum Input {
     Ended {
         peer: MemberId,
     },
+    /// Bytes of a long message from a peer are arriving. Its later messages wait behind that one.
+    Arriving {
+        peer: MemberId,
+    },
     /// A peer has introduced itself, whether this member has accepted it or not.
     Met(Introduction),
     /// A process without data has asked to replace a member.

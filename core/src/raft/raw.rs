@@ -7,6 +7,7 @@
 //! | the role, by `become_follower` | `become_follower` | A removed leader must step down. A follower whose leader has ended must grant votes at once. |
 //! | `leader_id` | `forget_leader` | The crate takes the sender of any snapshot for the leader. It forgets a silent leader only by campaigning. |
 //! | `election_elapsed` | `set_elapsed` | The crate has no voter that votes and never campaigns. |
+//! | `recent_active` of a peer | `set_active` | The crate notices a peer only when a message is complete. |
 //! | `vote` | `vote_for_leader` | A member that has lost entries may have lost its vote of this term, too. |
 //! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
 //! | `state` and `pending_snapshot` of a peer | `pause`, `resume` | The crate stops sending entries only while it waits for the end of a snapshot. |
@@ -153,6 +154,12 @@ impl Raw {
 
     pub fn set_elapsed(&mut self, ticks: usize) {
         self.0.raft.election_elapsed = ticks;
+    }
+
+    pub fn set_active(&mut self, peer: MemberId) {
+        if let Some(progress) = self.0.raft.mut_prs().get_mut(peer.0) {
+            progress.recent_active = true;
+        }
     }
 
     pub fn vote_for_leader(&mut self) {

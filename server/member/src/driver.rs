@@ -300,6 +300,11 @@ impl Driver {
                 self.step(now, Input::Disconnected { peer });
             }
             DriverInput::Ended { peer } => self.step(now, Input::Ended { peer }),
+            // The sender of a snapshot may have lost its leadership, so its chunks delay no election.
+            DriverInput::Arriving { peer } if self.engine.is_receiving() => {
+                self.engine.arriving(peer, &mut self.transfers);
+            }
+            DriverInput::Arriving { peer } => self.step(now, Input::Arriving { peer }),
             DriverInput::Tell { to, message } => {
                 self.output.orders.push(DriverOrder::Send { to, message });
             }

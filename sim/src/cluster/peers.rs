@@ -17,10 +17,14 @@ use super::takeover::TakeoverWork;
 use crate::config::{member_id, place_of};
 use crate::context::Context;
 use crate::context::event::{Event, decode};
+use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 
 /// The interval at which two unconnected members try to connect.
 const REDIAL: Duration = Duration::from_millis(150);
+
+/// The interval at which a member notices the parts of a long message.
+const PART_PAUSE: Duration = Duration::from_millis(50);
 
 impl Cluster {
     /// Two members try to connect. The next try is scheduled, whether this one succeeds or not.
@@ -203,11 +207,41 @@ impl Cluster {
         // messages.
         let once = matches!(message, Message::Raft(raft) if raft.kind == RaftKind::Propose);
         let [first, again] = self.network.link(from, place).send(cx.now(), frame.len());
+        self.send_parts((from, place), first, frame.len(), cx);
         for when in [first, again.filter(|_| !once)].into_iter().flatten() {
             let (connection, frame) = (connection.number, frame.clone());
             cx.at(when, Event::Arrive { from, to: place, connection, frame });
         }
         true
+    }
+
+    /// Schedules the parts of a message that is complete at `end`, unless the message is lost.
+    fn send_parts(
+        &mut self,
+        (from, to): (usize, usize),
+        end: Option<Moment>,
+        bytes: usize,
+        cx: &mut Context,
+    ) {
+        let Some(end) = end else { return };
+        let connection = self.network.connection(from, to).number;
+        let takes = self.network.link(from, to).transfer_time(bytes);
+        for before in (1..).map(|part| PART_PAUSE * part).take_while(|before| *before < takes) {
+            let when = Moment(end.0 - before.as_nanos() as u64);
+            cx.at(when, Event::ArrivePart { from, to, connection });
+        }
+    }
+
+    pub(crate) fn arrive_part(
+        &mut self,
+        (from, to): (usize, usize),
+        connection: u64,
+        cx: &mut Context,
+    ) {
+        let is_open = self.network.connection(from, to).number == connection;
+        if is_open && self.members[to].process.is_some() {
+            self.hand_over(to, DriverInput::Arriving { peer: member_id(from) }, cx);
+        }
     }
 
     /// A message arrives. The member accepts it if it has received a greeting on the same

@@ -35,6 +35,12 @@ pub(crate) enum Event {
         connection: u64,
         frame: Bytes,
     },
+    /// A part of a long message arrives at a member.
+    ArrivePart {
+        from: usize,
+        to: usize,
+        connection: u64,
+    },
     /// Two members try to connect.
     Dial {
         a: usize,
@@ -156,6 +162,7 @@ impl Event {
             Event::Arrive { from, to, frame, .. } => {
                 (3, pair(*from, *to), u64::from(crc32fast::hash(frame)))
             }
+            Event::ArrivePart { from, to, .. } => (3, pair(*from, *to), u64::MAX),
             Event::Dial { a, b } => (4, pair(*a, *b), 0),
             Event::Greet { at, peer, hello, .. } => (5, pair(*at, *peer), hello.last.index.0),
             Event::Broken { at, peer, connection } => (6, pair(*at, *peer), *connection),

@@ -113,11 +113,14 @@ impl Link {
         (self.latest, self.busy_until) = (Moment(0), Moment(0));
     }
 
+    /// The time from the first to the last byte of a message.
+    pub(crate) fn transfer_time(&self, bytes: usize) -> Duration {
+        Duration::from_nanos(bytes as u64 * 1_000_000 / self.quality.bytes_per_ms.max(1))
+    }
+
     fn arrival(&mut self, now: Moment, bytes: usize) -> Moment {
+        self.busy_until = self.busy_until.max(now).after(self.transfer_time(bytes));
         let quality = &self.quality;
-        let transfer = bytes as u64 * 1_000_000 / quality.bytes_per_ms.max(1);
-        let start = self.busy_until.max(now);
-        self.busy_until = start.after(Duration::from_nanos(transfer));
         let mut delay = quality.delay;
         delay += Duration::from_nanos(self.rng.below(quality.jitter.as_nanos() as u64 + 1));
         let late = self.rng.below(10_000) < quality.tail;

@@ -85,6 +85,12 @@ impl Engine {
         self.take_events()
     }
 
+    /// A long message from a peer is arriving. If the peer is sending a snapshot, neither side gives up.
+    #[doc(hidden)]
+    pub fn arriving(&mut self, from: MemberId, out: &mut Vec<(MemberId, Transfer)>) {
+        out.extend(self.receiver.arriving(from).map(|have| (from, have)));
+    }
+
     /// Call this every half second. It probes a receiver that has not answered for a whole
     /// period, and gives up after too many probes. It also submits a waiting superblock
     /// again, gives up snapshots that the log has overtaken, frees memory and files that readers

@@ -169,6 +169,14 @@ impl Receiver {
         }
     }
 
+    /// A long message from a peer is arriving. Returns a sign of life for the sender of the snapshot,
+    /// whose probes wait behind that message.
+    pub(crate) fn arriving(&mut self, from: MemberId) -> Option<Transfer> {
+        let incoming = self.incoming.as_ref().filter(|incoming| incoming.from == from)?;
+        self.quiet = 0;
+        incoming.sign_of_life()
+    }
+
     /// Whether a snapshot is complete, or its sender was heard lately.
     pub(crate) fn is_active(&self) -> bool {
         let is_heard = self.quiet < QUIET_PERIODS || self.busy.is_some();
@@ -379,17 +387,12 @@ impl Receiver {
         self.order(order, op, context);
     }
 
-    /// While files are being read back, keeps a sender that repeats itself from giving up. A `Have`
-    /// at the end of a file requests no chunk.
+    /// While files are being read back, keeps the sender from giving up.
     fn hold(&self, context: &mut Context<'_>) {
         let Some(incoming) = self.incoming.as_ref() else { return };
         let is_checking = matches!(self.busy, Some((_, Order::Check(..))));
-        if let Some((last, before)) = incoming.files.split_last()
-            && (is_checking || matches!(incoming.phase, Phase::Verifying(_)))
-        {
-            let (number, file) = (incoming.number, before.len() as u32);
-            let have = Transfer::Have { number, file, offset: last.len };
-            context.outbox.push((incoming.from, have));
+        if is_checking || matches!(incoming.phase, Phase::Verifying(_)) {
+            context.outbox.extend(incoming.sign_of_life().map(|have| (incoming.from, have)));
         }
     }
 
@@ -574,6 +577,12 @@ impl Incoming {
 
     fn is_same(&self, other: &Incoming) -> bool {
         self.meta == other.meta && self.files == other.files
+    }
+
+    /// A `Have` at the end of a file, which requests no chunk.
+    fn sign_of_life(&self) -> Option<Transfer> {
+        let (last, before) = self.files.split_last()?;
+        Some(Transfer::Have { number: self.number, file: before.len() as u32, offset: last.len })
     }
 
     fn staged_event(&self) -> EngineEvent {

@@ -43,6 +43,8 @@ pub enum DriverInput {
     Disconnected { peer: MemberId },
     /// A peer's process has ended: its connections are closed, and its address refuses new ones.
     Ended { peer: MemberId },
+    /// Bytes of a long message from a peer are arriving. Its later messages wait behind that one.
+    Arriving { peer: MemberId },
     /// A message from an edge of this member to a peer. It may be lost.
     Tell { to: MemberId, message: Message },
     /// A disk operation has ended.
