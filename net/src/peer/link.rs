@@ -354,6 +354,13 @@ impl Link {
         }
     }
 
+    /// Sends a pong that no ping has asked for. Does nothing before the link is open.
+    pub fn pong(&mut self) {
+        if self.peer().is_some() {
+            write_frame(Kind::Pong, &mut self.output, |_| {});
+        }
+    }
+
     /// The number of bytes that [`Link::take_output`] would return. The owner limits its queue by
     /// it.
     pub fn output_len(&self) -> usize {

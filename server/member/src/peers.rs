@@ -17,6 +17,7 @@
 
 mod log;
 mod pages;
+mod pulse;
 mod registry;
 mod secure;
 mod strangers;
@@ -52,6 +53,7 @@ use crate::telemetry::observer::Observer;
 pub use log::log_activity;
 #[doc(hidden)]
 pub use pages::{Duplex, PeerPages};
+use pulse::Pulse;
 use secure::Unreached;
 use strangers::Strangers;
 pub use tally::{PeerTally, Shipments};
@@ -82,7 +84,7 @@ const STRANGERS_MAX: usize = 64;
 /// successors.
 const ACCEPTED_EACH: usize = 8;
 
-/// Maximum number of bytes in one write to a peer. Each write may take [`SILENCE`].
+/// Maximum number of bytes in one write to a peer. A write may end after any part of them.
 const WRITE_BYTES: usize = 256 << 10;
 
 const ONE_TOO_MANY: &str = "one connection too many was closed";
@@ -370,9 +372,8 @@ impl Peers {
         // The peer, once the other end has identified itself.
         let mut known: Option<Heard> = None;
         let mut link = self.link(Role::Acceptor, None);
-        let mut events = Vec::new();
-        let mut buffer = vec![0; READ_BYTES];
-        let (mut heard, mut is_first) = (true, true);
+        let (mut events, mut pulse) = (Vec::new(), Pulse::default());
+        let (mut buffer, mut heard, mut is_first) = (vec![0; READ_BYTES], true, true);
         let mut tick = pin!(runtime.sleep(SILENCE));
         loop {
             let read = tokio::select! {
@@ -396,6 +397,7 @@ impl Peers {
             }
             heard = true;
             link.receive(&buffer[..read], &mut events);
+            pulse.note_read(runtime.now(), &mut link, &events, self);
             let mut closed = self.heard_from(runtime, &mut link, &mut events, has_certificate);
             if known.is_none()
                 && let Some(peer) = link.peer()
@@ -698,12 +700,14 @@ async fn within<R: Runtime, T>(runtime: &R, work: impl Future<Output = T>) -> Op
 async fn write<R: Runtime>(
     runtime: &R,
     writer: &mut (impl AsyncWrite + Unpin),
-    bytes: &[u8],
+    mut bytes: &[u8],
 ) -> bool {
-    for piece in bytes.chunks(WRITE_BYTES) {
-        if !matches!(within(runtime, writer.write_all(piece)).await, Some(Ok(()))) {
+    while !bytes.is_empty() {
+        let piece = &bytes[..bytes.len().min(WRITE_BYTES)];
+        let Some(Ok(written @ 1..)) = within(runtime, writer.write(piece)).await else {
             return false;
-        }
+        };
+        bytes = &bytes[written..];
     }
     true
 }

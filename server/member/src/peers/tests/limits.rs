@@ -116,3 +116,43 @@ fn each_turn_gets_the_first_sixteen_claims_for_this_cluster() {
         }
     });
 }
+
+#[test]
+fn a_message_that_takes_a_minute_keeps_its_connection() {
+    // The sender's system takes little of the message, or all of it at once.
+    for buffer_bytes in [1 << 12, 1 << 21] {
+        on_pipes(async |pipes| {
+            let (one, two) = (peers(1, &Rc::default()), peers(2, &Rc::default()));
+            let ((near, from_one), (to_two, far)) =
+                (tokio::io::duplex(buffer_bytes), tokio::io::duplex(1 << 12));
+            pipes.ready.borrow_mut().push_back(near);
+            let (mut sent, mut answers) = tokio::io::split(from_one);
+            let (mut answered, mut delivered) = tokio::io::split(to_two);
+            pipes.spawn(async move { drop(tokio::io::copy(&mut answered, &mut answers).await) });
+            pipes.spawn(async move {
+                let mut bytes = [0; 1 << 11];
+                while let Ok(read @ 1..) = sent.read(&mut bytes).await {
+                    drop(delivered.write_all(&bytes[..read]).await);
+                    tokio::time::sleep(Duration::from_millis(120)).await;
+                }
+            });
+            one.update(&pipes, members(&[1, 2]));
+            let (listener, own) = (two.clone(), pipes.clone());
+            pipes.spawn(async move { listener.listen_to(&own, far).await });
+            pipes.sleep(Duration::from_secs(1)).await;
+
+            let data = vec![0; 1 << 20].into();
+            one.send(
+                TWO,
+                Message::Transfer(Transfer::Chunk { number: 1, file: 0, offset: 0, data }),
+            );
+            pipes.sleep(Duration::from_secs(70)).await;
+            assert_eq!(seen(&one), ["connected"], "{buffer_bytes}");
+            let mut inbox = Vec::new();
+            two.collect(&mut inbox);
+            let notices = inbox.iter().filter(|it| matches!(it, DriverInput::Arriving { .. }));
+            assert!(notices.count() > 400);
+            assert!(inbox.iter().any(|it| matches!(it, DriverInput::Message { .. })));
+        });
+    }
+}
