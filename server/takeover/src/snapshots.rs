@@ -41,7 +41,7 @@ use holdfast_storage::disk::{FileDisk, FileOptions};
 use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};
 use http::Method;
 use hyper::body::Incoming;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -55,7 +55,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// etcd reads a request for five minutes at most, and then flushes the file.
 const SENDING: Duration = Duration::from_secs(420);
 
-/// The longest time for which a request stays open. etcd's leader keeps its whole log in memory meanwhile.
+/// The longest time for which a request stays open after its last byte. etcd's leader keeps its whole log
+/// in memory meanwhile. The download itself has no limit, because the next one would be as slow.
 const RECEIVING: Duration = Duration::from_secs(900);
 
 /// The longest wait for the installation of complete files.
@@ -138,10 +139,11 @@ pub(super) async fn receive(
     }
     let ((sender, answers), takeover) = (mpsc::channel(64), takeover.clone());
     takeover.receiving.replace(Some(sender));
+    let (downloading, download_ended) = oneshot::channel();
     let task = spawn_local(async move {
         let (folder, began) = (takeover.scratch_folder(), Instant::now());
         info!("remote-snapshot-sender-id" = %Hex(from.0), "receiving database snapshot");
-        let done = match import(&takeover, release, body).await {
+        let done = match import(&takeover, release, body, downloading).await {
             Ok(imported) => install(&takeover, from, Arc::new(imported), answers).await,
             Err(why) => Err(why),
         };
@@ -158,13 +160,16 @@ pub(super) async fn receive(
         takeover.failed_snapshots.note(done.is_err());
         done
     });
+    _ = download_ended.await;
     within(RECEIVING, async { task.await.map_err(text)? }).await
 }
 
+/// Drops `downloading` when the body has ended.
 async fn import(
     takeover: &Takeover,
     release: Release,
     mut body: Incoming,
+    downloading: oneshot::Sender<()>,
 ) -> Result<Imported, String> {
     let mut reader = Reader::new(Kind::Messages, 0, 0);
     let message = loop {
@@ -179,6 +184,7 @@ async fn import(
     }
     let folder = takeover.scratch_folder();
     let file = download(takeover, &folder, reader.into_rest().into(), body).await?;
+    drop(downloading);
     let owner = EngineIdentity { cluster: takeover.config.boot.cluster, member: takeover.own() };
     let imported = takeover.apart(move |is_wanted| {
         // A crash loses nothing here, because etcd sends the snapshot again.
