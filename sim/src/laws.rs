@@ -88,6 +88,7 @@
 //! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
 //! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
 //! | F1 | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |
+//! | N1 | The bytes sent to a member stay within twice what it lacks. A slow link causes no election. | `world/slow_link.rs` |
 //! | O7 | Members with room take puts while only a minority of the voters, or a learner, has a full disk. | `world/damage/full_disk.rs` |
 //! | U1 | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |
 //! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. | `laws/http2/h1_one_answer.rs` |
@@ -505,10 +506,10 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 39] = [
+const LAWS_WITHOUT_CHECKER: [&str; 40] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
-    "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7",
+    "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "N1",
 ];
 
 pub struct Checkers {

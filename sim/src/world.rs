@@ -47,6 +47,7 @@ mod replacement;
 pub mod report;
 pub mod rot;
 mod scenario;
+mod slow_link;
 mod takeover;
 mod turn;
 mod two_histories;
@@ -83,6 +84,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
                 .chain(&replacement::LAWS)
                 .chain(&clumsy::LAWS)
                 .chain(&takeover::LAWS)
+                .chain([&slow_link::LAW])
                 .chain([&flood::LAW, &archive::rollback::LAW, &full_disk::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
@@ -91,6 +93,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             replacement::follow(&options, &mut report);
             clumsy::follow(&options, &mut report);
             flood::follow(&options, &mut report);
+            slow_link::follow(&options, &mut report);
             archive::rollback::follow(&options, &mut report);
             full_disk::follow(&options, &mut report);
             takeover::follow(&options, &mut report);

@@ -71,6 +71,8 @@ pub struct Link {
     cuts: u32,
     latest: Moment,
     busy_until: Moment,
+    /// The bytes of all messages so far, lost ones included.
+    sent_bytes: u64,
 }
 
 /// The arrival times of a message. It is lost, arrives once, or arrives twice.
@@ -79,10 +81,11 @@ pub type Arrivals = [Option<Moment>; 2];
 impl Link {
     /// Creates a link with a random generator of its own.
     pub fn new(rng: Rng, quality: Quality) -> Link {
-        Link { rng, quality, cuts: 0, latest: Moment(0), busy_until: Moment(0) }
+        Link { rng, quality, cuts: 0, latest: Moment(0), busy_until: Moment(0), sent_bytes: 0 }
     }
 
     pub fn send(&mut self, now: Moment, bytes: usize) -> Arrivals {
+        self.sent_bytes += bytes as u64;
         let first = self.arrival(now, bytes);
         let lost = self.rng.below(10_000) < self.quality.loss;
         let doubled = self.rng.below(10_000) < self.quality.duplicate;
@@ -183,6 +186,11 @@ impl Network {
     /// Whether either direction between two members is cut.
     pub fn is_cut(&self, a: usize, b: usize) -> bool {
         self.links[a * self.members + b].is_cut() || self.links[b * self.members + a].is_cut()
+    }
+
+    /// The bytes that all members have sent to this one.
+    pub(crate) fn bytes_to(&self, to: usize) -> u64 {
+        self.links.iter().skip(to).step_by(self.members).map(|link| link.sent_bytes).sum()
     }
 
     /// Sets the quality of every link.

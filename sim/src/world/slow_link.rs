@@ -1,0 +1,274 @@
+//! Short runs that count the bytes between members, for law N1.
+//!
+//! Every sixth seed gets one of these runs after its main run. The cluster has three voters, and its
+//! links lose nothing. The script knows which values a follower lacks. The links to that follower may
+//! carry [`FACTOR`] times these bytes, and [`ROUND_BYTES`] for each heartbeat and each read.
+//!
+//! Worked example: a follower lacks 1 MiB, and gets a snapshot at 80 KB/s. The follower must catch up,
+//! and its links may carry 2 MiB and the heartbeats.
+
+use std::time::Duration;
+
+use holdfast_core::api::query::Query;
+use holdfast_core::api::request::{KeyRange, Op, Put, Range};
+use holdfast_core::api::status::Role;
+use holdfast_core::id::{LeaseId, Term};
+use holdfast_core::limits::Limits;
+use holdfast_core::node::input::Input;
+use holdfast_member::auth::Credential;
+use holdfast_member::edge::{Arrival, CallQuery};
+use holdfast_storage::engine::Sizes;
+
+use super::RunOptions;
+use super::report::Report;
+use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
+use crate::cluster::slot::OWN_CALL;
+use crate::config::{SeedConfig, StorageMix};
+use crate::faults::links_around;
+use crate::faults::schedule::Direction;
+use crate::hardware::clock::Moment;
+use crate::hardware::network::Quality;
+use crate::laws::Seen;
+
+pub(super) const LAW: &str = "N1";
+const VOTERS: usize = 3;
+
+const FACTOR: u64 = 2;
+
+/// A heartbeat and an append without entries, with their frames.
+const ROUND_BYTES: u64 = 400;
+
+const PUTS: usize = 64;
+const VALUE_BYTES: usize = 16 << 10;
+
+/// The size of chunks, appends and large values. A slow link needs two to four seconds for it.
+const MESSAGE_BYTES: usize = 256 << 10;
+
+const READS: u64 = 400;
+const READ_PAUSE: Duration = Duration::from_millis(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Case {
+    /// A follower behind a slow link needs a snapshot.
+    Snapshot,
+    /// A follower behind a slow link needs entries, while each read at the leader causes a heartbeat.
+    Entries,
+    /// All links are slow, and one value takes longer than an election timeout.
+    LargeValues,
+    /// A follower lacks three entries, and the others restart from later checkpoints.
+    Restart,
+    /// A follower with a full disk drops its entries, while each read at the leader causes a heartbeat.
+    FullDisk,
+}
+
+const CASES: &[Case] =
+    &[Case::Snapshot, Case::Entries, Case::LargeValues, Case::Restart, Case::FullDisk];
+
+/// Counts the bytes that are sent to one member.
+struct Meter {
+    to: usize,
+    since: Moment,
+    bytes_before: u64,
+    reads: u64,
+}
+
+/// Does this run, if the seed has it, and adds the result to its report.
+pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+    let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
+    if options.seed % 6 != 5 || !is_wanted {
+        return;
+    }
+    let case = CASES[(options.seed / 6 % CASES.len() as u64) as usize];
+    let drawn = quiet(options.seed, VOTERS, 0);
+    let mut limits = Limits { entry_bytes_max: MESSAGE_BYTES, ..Limits::default() };
+    if case == Case::Snapshot {
+        (limits.checkpoint_entries, limits.catchup_entries) = (20, 5);
+    }
+    let storage =
+        StorageMix { chunk_bytes: MESSAGE_BYTES, sizes: Sizes::default(), ..drawn.storage };
+    let config = SeedConfig { archives: false, limits, storage, ..drawn };
+    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
+    if let Err(what) = scenario.count_bytes(case) {
+        scenario.world.cx.broke(LAW, what);
+    }
+    scenario.finish(&format!("the run that counts bytes ({case:?})"), report);
+}
+
+impl Scenario {
+    fn count_bytes(&mut self, case: Case) -> Verdict {
+        self.know_births(0..VOTERS)?;
+        self.write(0, "before")?;
+        let (leader, _) = self.leader_and_term().ok_or("no member leads")?;
+        let follower = (leader + 1) % VOTERS;
+        match case {
+            Case::Snapshot => self.catch_up_slowly(leader, follower, 0),
+            Case::Entries => self.catch_up_slowly(leader, follower, READS),
+            Case::LargeValues => self.put_large_values(leader, follower),
+            Case::Restart => self.catch_up_after_restarts(leader, follower),
+            Case::FullDisk => self.read_beside_a_full_disk(leader, follower),
+        }
+    }
+
+    fn catch_up_slowly(&mut self, leader: usize, follower: usize, reads: u64) -> Verdict {
+        let links = self.cut_all_links_of(follower);
+        let last = self.put_many_values(leader, "missed", PUTS)?;
+        self.slow_down_links_of(follower);
+        self.world.cluster.mend(&links);
+        let mut meter = self.meter(follower);
+        self.read_steadily(leader, reads, &mut meter);
+        self.await_key(&meter, &last, PUTS * VALUE_BYTES)
+    }
+
+    /// The second value crosses the link twice, because the follower forwards it.
+    fn put_large_values(&mut self, leader: usize, follower: usize) -> Verdict {
+        let before = self.leader_and_term();
+        (0..VOTERS).for_each(|member| self.slow_down_links_of(member));
+        self.cut_all_links_of((follower + 1) % VOTERS);
+        for (at, key) in [(leader, "large/direct"), (follower, "large/forwarded")] {
+            let meter = self.meter(follower);
+            self.propose_value(at, key, MESSAGE_BYTES);
+            self.await_key(&meter, key, MESSAGE_BYTES)?;
+            if self.leader_and_term() != before {
+                return Err(format!("m{leader} has lost its leadership while {key} was sent"));
+            }
+        }
+        Ok(())
+    }
+
+    fn catch_up_after_restarts(&mut self, leader: usize, follower: usize) -> Verdict {
+        let shared = self.put_many_values(leader, "shared", PUTS)?;
+        self.must_continue(0..VOTERS, &shared)?;
+        let links = self.cut_all_links_of(follower);
+        let last = self.put_many_values(leader, "missed", 3)?;
+        // The second round shows that the checkpoint after a restart keeps the entries, too.
+        for round in 0..2 {
+            self.write(leader, &format!("round/{round}"))?;
+            for member in (0..VOTERS).filter(|member| *member != follower) {
+                self.restart_from_checkpoint(member)?;
+            }
+        }
+        self.world.cluster.mend(&links);
+        let meter = self.meter(follower);
+        self.await_key(&meter, &last, 3 * VALUE_BYTES)
+    }
+
+    fn read_beside_a_full_disk(&mut self, leader: usize, follower: usize) -> Verdict {
+        let slot = &mut self.world.cluster[follower];
+        slot.disk.set_capacity(slot.disk.used());
+        slot.full = true;
+        self.world.cx.see(&Seen::Full { member: follower });
+        let last = self.put_many_values(leader, "missed", PUTS)?;
+        if self.has(follower, &last) {
+            return Err(format!("the disk of m{follower} has taken all puts"));
+        }
+        let mut meter = self.meter(follower);
+        self.read_steadily(leader, READS, &mut meter);
+        self.check_bytes(&meter, PUTS * VALUE_BYTES)
+    }
+
+    /// Saves the state, as a member does when it is told to stop. Then restarts the member.
+    fn restart_from_checkpoint(&mut self, member: usize) -> Verdict {
+        let slot = &mut self.world.cluster[member];
+        let now = slot.clock.read(self.world.cx.now());
+        let driver = &mut slot.process.as_mut().ok_or("a member is down")?.driver;
+        let applied = driver.output.status.applied;
+        driver.step(now, Input::CheckpointWanted);
+        self.wait(PATIENCE, "a checkpoint", |scenario| {
+            let process = scenario.world.cluster[member].process.as_ref();
+            process.is_some_and(|process| process.driver.engine().checkpoint().0.at >= applied)
+        })?;
+        self.world.faults().crash(member, false, Duration::from_millis(100));
+        self.wait(PATIENCE, "a start", |scenario| scenario.has(member, "before"))
+    }
+
+    fn leader_and_term(&self) -> Option<(usize, Term)> {
+        (0..VOTERS).find_map(|member| {
+            let status = self.world.cluster[member].status()?;
+            (status.role == Role::Leader).then_some((member, status.term))
+        })
+    }
+
+    /// Returns the links that were cut.
+    fn cut_all_links_of(&mut self, member: usize) -> Vec<(usize, usize)> {
+        let links = links_around(member, Direction::Both, &self.world.cluster);
+        self.world.cluster.cut(&links);
+        self.world.cluster.disconnect_all(member, &mut self.world.cx);
+        links
+    }
+
+    fn slow_down_links_of(&mut self, member: usize) {
+        let mut rng = self.world.cx.chance.fork(1);
+        let delay = Duration::from_millis(rng.between(20, 60));
+        let quality = Quality { delay, bytes_per_ms: rng.between(64, 128), ..Quality::calm() };
+        for (from, to) in links_around(member, Direction::Both, &self.world.cluster) {
+            self.world.cluster.network.link(from, to).set_quality(quality.clone());
+        }
+    }
+
+    /// Returns the last key.
+    fn put_many_values(
+        &mut self,
+        member: usize,
+        prefix: &str,
+        count: usize,
+    ) -> Result<String, String> {
+        let mut key = String::new();
+        for number in 0..count {
+            key = format!("{prefix}/{number}");
+            self.propose_value(member, &key, VALUE_BYTES);
+            self.wait(PATIENCE, &key, |scenario| scenario.has(member, &key))?;
+        }
+        Ok(key)
+    }
+
+    /// Sends a put whose value cannot be compressed.
+    fn propose_value(&mut self, member: usize, key: &str, bytes: usize) {
+        let rng = &mut self.world.cx.chance;
+        let put = Op::Put(Put {
+            key: key.to_owned().into(),
+            value: (0..bytes).map(|_| rng.below(256) as u8).collect(),
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        });
+        self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, put, inbox));
+    }
+
+    fn read_steadily(&mut self, member: usize, reads: u64, meter: &mut Meter) {
+        for _ in 0..reads {
+            let query = Query::Range(Range::of(KeyRange::from_wire("before".into(), "".into())));
+            let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
+            self.ask(Some(member), |edge, now, inbox| {
+                edge.take_query(now, asked, Arrival::default(), inbox);
+            });
+            self.run_for(READ_PAUSE);
+        }
+        meter.reads += reads;
+    }
+
+    fn meter(&self, to: usize) -> Meter {
+        let bytes_before = self.world.cluster.network.bytes_to(to);
+        Meter { to, since: self.world.cx.now(), bytes_before, reads: 0 }
+    }
+
+    /// Waits until the meter's member has a key, for which it needs `needed_bytes`.
+    fn await_key(&mut self, meter: &Meter, key: &str, needed_bytes: usize) -> Verdict {
+        let what = format!("{key} on m{}", meter.to);
+        let waited = self.wait(PATIENCE, &what, |scenario| scenario.has(meter.to, key));
+        self.check_bytes(meter, needed_bytes).and(waited)
+    }
+
+    fn check_bytes(&self, meter: &Meter, needed_bytes: usize) -> Verdict {
+        let (cx, to) = (&self.world.cx, meter.to);
+        let took = cx.now().since(meter.since);
+        let heartbeats = took.div_duration_f64(cx.config.limits.heartbeat).ceil() as u64;
+        let allowed = FACTOR * needed_bytes as u64 + (heartbeats + meter.reads) * ROUND_BYTES;
+        match self.world.cluster.network.bytes_to(to) - meter.bytes_before {
+            sent if sent > allowed => Err(format!(
+                "m{to} lacked {needed_bytes} bytes, and {sent} were sent to it in {took:?}"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
