@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::context::event::{Event, Phase};
 use crate::context::races::{Race, Trouble};
 use crate::hardware::clock::{Moment, RATE_TRUE};
+use crate::hardware::network::Quality;
 use crate::laws::Seen;
 use crate::traffic::Traffic;
 use crate::traffic::operator::Goal;
@@ -61,6 +62,8 @@ struct Active {
     member: usize,
     /// The links that it cuts, as sender and receiver.
     cuts: Vec<(usize, usize)>,
+    /// The links that it slows down.
+    slow_links: Vec<(usize, usize)>,
     /// Whether the member's disk is slow or full.
     disk: bool,
     /// Whether the rate of the member's clock was changed.
@@ -213,6 +216,7 @@ impl FaultHandler<'_> {
                 self.cluster[member].disk.set_slowdown(factor);
                 Active { member, disk: true, ..Active::default() }
             }
+            FaultKind::SlowLinks { target, bytes_per_ms } => self.slow_links(target, bytes_per_ms),
             FaultKind::FullDisk { target } => {
                 let member = resolve(target, self.cluster);
                 let slot = &mut self.cluster[member];
@@ -263,6 +267,16 @@ impl FaultHandler<'_> {
         }
     }
 
+    fn slow_links(&mut self, target: Target, bytes_per_ms: u64) -> Active {
+        let member = resolve(target, self.cluster);
+        let slow_links = links_around(member, Direction::Both, self.cluster);
+        let quality = Quality { bytes_per_ms, ..self.cx.config.peers.clone() };
+        for (from, to) in &slow_links {
+            self.cluster.network.link(*from, *to).set_quality(quality.clone());
+        }
+        Active { member, slow_links, ..Active::default() }
+    }
+
     pub(crate) fn end_fault(&mut self, place: usize) {
         let Some(active) = self.faults.active.remove(&place) else { return };
         let fault = self.faults.schedule[place];
@@ -273,6 +287,11 @@ impl FaultHandler<'_> {
             for (from, to) in &active.cuts {
                 self.cluster.disconnect(*from, *to, self.cx);
             }
+        }
+        // The messages that still wait have their times of arrival, so they end with their connections.
+        for (from, to) in active.slow_links {
+            self.cluster.network.link(from, to).set_quality(self.cx.config.peers.clone());
+            self.cluster.disconnect(from, to, self.cx);
         }
         let member = active.member;
         if active.disk {

@@ -116,6 +116,11 @@ pub enum FaultKind {
     FullDisk {
         target: Target,
     },
+    /// The links between a member and the others have little bandwidth.
+    SlowLinks {
+        target: Target,
+        bytes_per_ms: u64,
+    },
     /// A clock changes its rate.
     Drift {
         target: Target,
@@ -209,6 +214,7 @@ impl FaultKind {
             FaultKind::Flap { .. } => "flapping link",
             FaultKind::SlowDisk { .. } => "slow disk",
             FaultKind::FullDisk { .. } => "full disk",
+            FaultKind::SlowLinks { .. } => "slow links",
             FaultKind::Drift { .. } => "clock drift",
             FaultKind::Members(_) => "membership change",
             FaultKind::Wipe { .. } => "lost disk",
@@ -288,6 +294,7 @@ pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
         add_resets(&mut faults, swarm);
     }
     bad_disks::add(&mut faults, swarm);
+    add_slow_links(&mut faults, swarm);
     let (ordinal, lasts) = (faults.len() as u32, Duration::from_millis(20));
     faults.push(Fault { ordinal, at: end, lasts, kind: FaultKind::FinalPowerCut });
     faults
@@ -309,6 +316,19 @@ fn add_resets(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
         let (ordinal, kind) = (faults.len() as u32, FaultKind::Reset { a, b });
         faults.push(Fault { ordinal, at, lasts: Duration::ZERO, kind });
     }
+}
+
+/// Adds, in a fifth of the seeds, a member with slow links. A chunk or a large entry takes up to seconds.
+fn add_slow_links(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
+    let mut rng = RngPurpose::Quality.rng(swarm.seed).fork(1);
+    let chaos = swarm.chaos.as_nanos() as u64;
+    if !rng.chance(20) || swarm.members == 1 || chaos < 20_000_000_000 {
+        return;
+    }
+    let at = Moment(rng.between(5_000_000_000, chaos - 10_000_000_000));
+    let (target, bytes_per_ms) = (target(&mut rng, swarm), 4 << rng.below(5));
+    let (ordinal, lasts) = (faults.len() as u32, millis(&mut rng, 5_000, 15_000));
+    faults.push(Fault { ordinal, at, lasts, kind: FaultKind::SlowLinks { target, bytes_per_ms } });
 }
 
 /// Adds, in a quarter of the seeds, a member whose disk becomes an older copy of itself. It returns
