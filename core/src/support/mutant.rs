@@ -176,6 +176,10 @@ pub enum Bug {
     ContradictedMemberFollows = 423,
     LastCopyToldToGo = 424,
     EmptyMembersOutvote = 425,
+    ChunksRepeatedByTimer = 440,
+    EntriesRepeatedByHeartbeat = 441,
+    RestartForgetsOldEntries = 442,
+    FullMemberFlooded = 443,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

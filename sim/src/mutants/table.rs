@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 161] = [
+pub const MUTANTS: [Mutant; 165] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 175_000_000_000_869, "messages are sent before the log is flushed"),
@@ -371,6 +371,14 @@ pub const MUTANTS: [Mutant; 161] = [
     row(Bug::LastCopyToldToGo, "O4", 11, "a member of another history is only advised to replace itself"),
     // Two wiped members serve an empty store beside the member with the keys.
     row(Bug::EmptyMembersOutvote, "O5", 675, "empty members elect each other, and are not fenced"),
+    // A chunk takes seconds on a slow link, and its copies queue up behind it.
+    row(Bug::ChunksRepeatedByTimer, "N1", 5, "chunks of a snapshot have the full size, and are repeated when no answer comes"),
+    // A follower catches up over a slow link while clients read at the leader.
+    row(Bug::EntriesRepeatedByHeartbeat, "N1", 11, "each answer to a heartbeat lets a leader send unconfirmed entries again"),
+    // A follower that lacks three entries gets a whole snapshot.
+    row(Bug::RestartForgetsOldEntries, "N1", 23, "a restart forgets the entries before the checkpoint"),
+    // Clients read at the leader, and the full member drops the same entries again and again.
+    row(Bug::FullMemberFlooded, "N1", 29, "a leader sends entries to a member that reports that it drops them"),
 ];
 
 /// The bugs in code that only the madsim world runs.
