@@ -7,7 +7,7 @@
 //!    that can send but not receive disturbs elections.
 //!  - *Resets*: a connection breaks between two messages. Both ends notice it, at different times,
 //!    and all messages on their way are lost.
-//!  - *Limited bandwidth*: a snapshot delays the messages behind it.
+//!  - *Limited bandwidth*: a snapshot or a large entry delays the messages behind it.
 //!
 //! It leaves out corrupt messages. Frames have checksums (`net/peer`), and a wrong checksum ends
 //! the connection like a reset.
