@@ -427,6 +427,7 @@ impl Node {
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
             fence: self.fence(),
+            offers_rescue: self.offers_rescue(),
             withdrawal: self.health.withdrawal,
             may_accuse: !self.is_beside_etcd() && !self.differs_from_etcd(),
             is_beside_etcd: self.is_beside_etcd(),

@@ -16,7 +16,7 @@ macro_rules! rejections {
             pub const ALL: &'static [Rejection] = &[$(Rejection::$name,)*];
 
             /// etcd's text.
-            pub fn text(self) -> &'static str {
+            pub const fn text(self) -> &'static str {
                 match self { $(Rejection::$name => $text,)* }
             }
         }

@@ -37,6 +37,9 @@ pub struct Status {
     /// The reason for which the member is fenced, if it is.
     #[doc(hidden)]
     pub fence: Option<Finding>,
+    /// Whether the member is fenced, and still lets root save its data.
+    #[doc(hidden)]
+    pub offers_rescue: bool,
     /// The reason for which the member sends its clients to other members, if it does.
     #[doc(hidden)]
     pub withdrawal: Option<Withdrawal>,

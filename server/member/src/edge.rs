@@ -240,6 +240,9 @@ impl Edge {
 
     /// Ends the driver's turn.
     pub fn turned(&mut self, status: Status, facts: &[Fact]) {
+        if self.state.status().offers_rescue && !status.offers_rescue {
+            self.access.end_rescue();
+        }
         self.state.turned(status, facts);
         self.calls.observe(self.state.now(), &status);
         for fact in facts {

@@ -286,7 +286,8 @@ impl Mailbox {
 
     fn turned(&mut self, status: Status, compacted: Option<Revision>) {
         let told = std::mem::replace(&mut self.told, status);
-        let urgent = |it: Status| (it.term, it.leader, it.role, it.fence, it.withdrawal);
+        let urgent =
+            |it: Status| (it.term, it.leader, it.role, it.fence, it.offers_rescue, it.withdrawal);
         let news = urgent(told) != urgent(status);
         // Writes may wait for the end of a checkpoint.
         let has_saved = self.attentive && told.saving && told.unsaved_bytes > status.unsaved_bytes;

@@ -41,7 +41,7 @@ use bytes::Bytes;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
-use holdfast_core::api::status::Role;
+use holdfast_core::api::status::{Role, Status};
 use holdfast_core::time::Instant;
 use holdfast_core::watch::WatchStreamId;
 use holdfast_net::call::{Call, FromClient, GrpcStatus, Metadata, Method, StreamId};
@@ -196,12 +196,13 @@ impl EdgeServices {
     /// their connections accept them, because their clients cannot know yet that this member stops.
     pub fn stop(&mut self) {
         self.is_stopping = true;
-        self.end_long_lived(Rejection::Stopped);
+        self.end_long_lived(Rejection::Stopped, |_| false);
         self.context.wake();
     }
 
-    fn end_long_lived(&mut self, why: Rejection) {
-        let streams = self.context.calls.iter().filter(|(_, call)| is_long_lived(call.method));
+    fn end_long_lived(&mut self, why: Rejection, goes_on: impl Fn(Method) -> bool) {
+        let ends = |method| is_long_lived(method) && !goes_on(method);
+        let streams = self.context.calls.iter().filter(|(_, call)| ends(call.method));
         let streams: Vec<StreamId> = streams.map(|(stream, _)| stream).collect();
         for stream in streams {
             health::report_not_serving(stream, &mut self.context);
@@ -221,7 +222,7 @@ impl EdgeServices {
         self.context.calls.streams().set_now(now);
         let status = self.view().status();
         if let Some(why) = status.refusal() {
-            self.end_long_lived(why);
+            self.end_long_lived(why, |method| is_always_served(method, &status));
         }
         // Clients do not repeat a refused write at another member. They must leave the connection.
         if !std::mem::replace(&mut self.is_withdrawn, status.refusal().is_some())
@@ -280,7 +281,7 @@ impl EdgeServices {
         let status = self.view().status();
         if self.is_stopping && is_long_lived(method) {
             Some(Rejection::Stopped)
-        } else if status.refusal().is_some() && method != Method::Status {
+        } else if status.refusal().is_some() && !is_always_served(method, &status) {
             status.refusal()
         } else if matches!(metadata.client_api_version, Some(Err(()))) {
             Some(Rejection::InvalidClientApiVersion)
@@ -389,6 +390,14 @@ impl holdfast_net::grpc::Services for EdgeServices {
 
     fn batch_end(&mut self) {
         self.context.end_batch();
+    }
+}
+
+/// Whether a member that refuses its clients still answers a call.
+fn is_always_served(method: Method, status: &Status) -> bool {
+    match method {
+        Method::Snapshot | Method::Authenticate => status.offers_rescue,
+        _ => method == Method::Status,
     }
 }
 

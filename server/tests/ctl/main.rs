@@ -520,6 +520,9 @@ fn only_what_does_no_harm_twice_is_repeated() {
     let learner = || Status::failed_precondition("etcdserver: rpc not supported for learner");
     assert_eq!(after(learner(), false, true), Next::MoveOn);
     assert_eq!(after(learner(), true, false), Next::GiveUp);
+    let fenced = || Status::unavailable("etcdserver: this member is fenced, and its log says why");
+    assert_eq!(after(fenced(), false, true), Next::MoveOn);
+    assert_eq!(after(fenced(), false, false), Next::GiveUp);
     let expired = Status::unauthenticated("etcdserver: invalid auth token");
     assert_eq!(after(expired, false, true), Next::LogIn);
     let refused = Status::invalid_argument("etcdserver: key is not provided");

@@ -195,8 +195,12 @@ impl Disputes {
 
     /// Whether the state has no keys, although it has all entries that were committed at the start.
     pub fn is_empty(&self, state: Mark) -> bool {
-        state.revision <= Revision::EMPTY
-            && state.applied.index >= self.committed.max(self.checkpoint)
+        state.revision <= Revision::EMPTY && self.has_replayed(state)
+    }
+
+    /// Whether the state has all entries that were committed at the start.
+    pub fn has_replayed(&self, state: Mark) -> bool {
+        state.applied.index >= self.committed.max(self.checkpoint)
     }
 
     /// Law 6: whether this member must not help an empty log to win an election.

@@ -1,7 +1,8 @@
 //! Fences a member while an assumption is broken, and reports what the member has found.
 //!
 //! A fenced member does not vote, acknowledge, lead, serve or archive, and makes no checkpoint
-//! ([`crate::api::duties`]). It stays up, and still compares itself with its peers.
+//! ([`crate::api::duties`]). It stays up, and still compares itself with its peers. It may have the last copy of
+//! the data, so root can still save a snapshot of it.
 //!
 //! Leaves out the findings that end the process (`disputes.rs`), and what an operator can do
 //! ([`crate::api::advice`]).
@@ -75,6 +76,14 @@ impl Node {
     pub(in crate::node) fn fence(&self) -> Option<Finding> {
         let finding = self.findings.present.as_ref()?.finding;
         (finding.consequence() == Consequence::Fenced).then_some(finding)
+    }
+
+    /// A snapshot of an empty or partial state could overwrite a good backup. Such a state may also lack
+    /// the entry that has enabled authentication.
+    pub(in crate::node) fn offers_rescue(&self) -> bool {
+        self.fence().is_some_and(|finding| finding != Finding::Empty)
+            && !self.lacks_state()
+            && self.disputes.has_replayed(self.applier.published())
     }
 
     pub(in crate::node) fn withdrawal_beside_etcd(&self) -> Option<Finding> {

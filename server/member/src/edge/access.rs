@@ -6,6 +6,8 @@
 //! Laws:
 //!  1. While authentication is off, tokens and certificates are ignored.
 //!  2. A simple token is checked only after this member has applied the entry that assigned it.
+//!  3. A fenced member cannot write a login to the log, and its passwords may be outdated. So the token of
+//!     such a login holds only at this edge, and ends with the fence or with a change of users.
 //!
 //! Worked example: the token `abc….17` arrives at a member that has applied entry 15. Its call
 //! waits. Once entry 17 is applied, the token is bob's, or is invalid.
@@ -13,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_core::api::auth::{AuthState, TokenChange};
+use holdfast_core::api::auth::{AuthState, Secret, TokenChange};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Identity;
 use holdfast_core::id::Index;
@@ -25,10 +27,12 @@ use holdfast_core::time::Instant;
 use crate::auth::jwt::{Claims, Signer};
 use crate::auth::tokens::{self, SimpleTokens};
 use crate::auth::vault::Vault;
-use crate::auth::{AuthOptions, Credential, TokenOptions};
+use crate::auth::{AuthOptions, Credential, SIMPLE_TTL, TokenOptions};
 
 /// Number of signed tokens that are remembered as verified.
 const VERIFIED_MAX: usize = 1024;
+/// The most tokens of logins at a fenced member.
+const RESCUERS_MAX: usize = 64;
 /// The most bytes of a user's name in reports.
 const NAME_BYTES_MAX: usize = 128;
 
@@ -36,6 +40,8 @@ const NAME_BYTES_MAX: usize = 128;
 pub(super) struct Access {
     guard: Guard,
     pub tokens: Tokens,
+    /// The tokens of law 3.
+    rescuers: SimpleTokens,
     rules: Rules,
     /// Random bytes, the wall clock, and slow cryptography.
     pub vault: Box<dyn Vault>,
@@ -69,7 +75,8 @@ impl Access {
             }
             TokenOptions::Nothing => Tokens::Nothing,
         };
-        Access { guard: Guard::load(view), tokens, rules: Rules::of(view), vault, now: Instant(0) }
+        let (guard, rescuers) = (Guard::load(view), SimpleTokens::new(SIMPLE_TTL, RESCUERS_MAX));
+        Access { guard, tokens, rescuers, rules: Rules::of(view), vault, now: Instant(0) }
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
@@ -78,8 +85,12 @@ impl Access {
 
     /// Takes a new state, with the changes of tokens.
     pub(super) fn published(&mut self, view: &dyn View, changes: &[TokenChange], restored: bool) {
+        let before = self.guard.state();
         self.guard.refresh(view);
         self.rules = if restored { Rules::of(view) } else { self.rules.advanced(view) };
+        if self.guard.state() != before {
+            self.end_rescue();
+        }
         if let Tokens::Simple(simple) = &mut self.tokens {
             if restored {
                 simple.clear();
@@ -180,7 +191,28 @@ impl Access {
         }
     }
 
+    /// Whether a user may do all that root may.
+    pub(super) fn is_admin(&mut self, view: &dyn View, user: &str) -> bool {
+        let user = Bytes::copy_from_slice(user.as_bytes());
+        let who = Identity { user, auth_revision: self.state().revision };
+        self.guard.permit(view, &who, Act::Admin).is_ok()
+    }
+
+    /// Makes a token for a user who has logged in at a fenced member (law 3).
+    pub(super) fn admit_rescuer(&mut self, user: String) -> Secret {
+        let token = Secret::from(tokens::draw(&mut *self.vault).as_str());
+        self.rescuers.follow(self.now, &[TokenChange::Assigned { user, token: token.clone() }]);
+        token
+    }
+
+    pub(super) fn end_rescue(&mut self) {
+        self.rescuers.clear();
+    }
+
     fn holder(&mut self, token: &str, revision: u64) -> Option<Identity> {
+        if let Some(user) = self.rescuers.user(self.now, token) {
+            return Some(Identity { user, auth_revision: revision });
+        }
         match &mut self.tokens {
             Tokens::Simple(simple) => {
                 let user = simple.user(self.now, token)?;

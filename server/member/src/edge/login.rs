@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! Authenticate        read index → compare → propose → (sign) → answer
+//!   while fenced      compare → answer
 //! UserAdd, passwd     hash → propose → answer
 //! ```
 //!
@@ -228,11 +229,26 @@ impl PasswordHandler<'_> {
             Ok(Issue::Signed(signer)) => (Secret::default(), Some(signer)),
             Err(rejection) => return self.answers.refuse(checked.login.call, rejection),
         };
+        // The call of a cancelled login must get no answer (law 4).
+        if self.state.status().offers_rescue && !checked.is_cancelled {
+            return self.log_in_without_log(checked);
+        }
         let user = checked.login.name.clone();
         let op = AuthOp::Authenticate { user, token, checked: checked.revision };
         let purpose = RequestPurpose::Login(Box::new(Checked { signer, ..checked }));
         let ask = Ask::Propose(Op::Auth(op));
         self.requests.send(Identity::default(), ask, purpose, inbox);
+    }
+
+    /// Answers a login at a fenced member, with a token for the rescue of its data.
+    fn log_in_without_log(&mut self, checked: Checked) {
+        let Checked { login, revision, .. } = checked;
+        if revision != self.access.state().revision {
+            return self.check_password(login);
+        }
+        let token = self.access.admit_rescuer(login.name);
+        let body = AnswerBody::Auth(AuthReply::Authenticated { token, revision });
+        self.answers.answer(login.call, self.state.source().header, body);
     }
 
     /// The password hash of a user who may log in, and the current auth revision.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_storage::disk::rename_file;
 
 use super::member_folder::{files, text};
-use crate::rig::{Server, ctl, has_all, http_get, put, util};
+use crate::rig::{Server, ctl, has_all, http_get, put, run, util};
 
 /// Waits until `/readyz` succeeds, or until it fails.
 async fn becomes(server: &Server, is_ready: bool) {
@@ -90,4 +90,35 @@ async fn a_member_serves_only_while_all_its_folders_have_their_paths() {
     fs::remove_dir_all(&aside).expect("is removed");
     server.stop().await;
     assert!(!data.exists() && !server.said().contains("found damage"), "{}", server.said());
+}
+
+#[tokio::test]
+async fn root_rescues_the_data_of_a_member_whose_folder_was_deleted() {
+    let mut server = Server::start("deleted-folder", &["--snapshot-count=5"]).await;
+    let mut kv = server.kv().await;
+    for number in 0..20 {
+        kv.put(put(&format!("key-{number}"), &"v".repeat(100_000))).await.expect("it serves");
+    }
+    let (url, file) = (server.layout.client_url(0), text(&server.layout.dir.join("rescued.db")));
+    let save = |user: &[&str]| {
+        run("ctl", &[&["--endpoints", &url, "snapshot", "save", &file], user].concat())
+    };
+    let (is_saved, said) = save(&[]);
+    assert!(is_saved && !said.contains("fenced"), "{said}");
+    fs::remove_file(&file).expect("it was saved");
+    // After a start, the values are only in files.
+    server.stop().await;
+    server.restart().await;
+    ctl(&server, &["user", "add", "root:secret"]);
+    ctl(&server, &["auth", "enable"]);
+
+    fs::remove_dir_all(server.layout.member_dir(0)).expect("is removed");
+    becomes(&server, false).await;
+    for (user, why) in [(&[][..], "user name is empty"), (&["--user=root:guess"], "invalid user")] {
+        let (is_saved, said) = save(user);
+        assert!(!is_saved && said.contains(why), "{said}");
+    }
+    let (is_saved, said) = save(&["--user=root:secret"]);
+    assert!(is_saved && said.contains("Warning: this snapshot is from a fenced member"), "{said}");
+    has_all(&util(&["snapshot", "status", &file, "-w", "fields"]), &["\"Keys\" : 20\n"]);
 }

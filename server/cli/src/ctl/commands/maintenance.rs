@@ -228,10 +228,21 @@ async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit>
     Ok(version)
 }
 
+/// Opens the stream of a snapshot, and warns if the member is fenced.
 async fn open(client: &Client) -> Result<Answers<pb::SnapshotResponse>, Exit> {
     let interrupted = |failure: Failure| failure.exit(Exit::INTERRUPTED, str::to_owned);
+    // If this call fails, the snapshot either works or has a better message.
+    let status = client.patient().ask_once(&method::STATUS, &pb::StatusRequest {}).await;
+    let errors = status.map(|status| status.errors).unwrap_or_default();
     let request = tokio_stream::once(pb::SnapshotRequest {});
-    client.converse(&method::SNAPSHOT, request).await.map_err(interrupted)
+    let stream = client.converse(&method::SNAPSHOT, request).await.map_err(interrupted)?;
+    if let Some(why) = errors.iter().find_map(|error| error.strip_prefix("fenced: ")) {
+        complain(&format!(
+            "Warning: this snapshot is from a fenced member: {why}. It may lack writes of the \
+             cluster, or have writes that the cluster lacks\n"
+        ));
+    }
+    Ok(stream)
 }
 
 /// Passes a snapshot to `write`, on another thread. Returns the server's version, and the number

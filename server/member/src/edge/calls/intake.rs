@@ -76,16 +76,16 @@ impl Intake<'_> {
     /// The entry that assigns the caller's token, if a call must and may wait for it.
     fn awaited_entry(&self, by: &Credential) -> Option<Index> {
         let entry = self.access.waits_for(by).filter(|entry| *entry > self.state.applied())?;
-        let may_wait = self.state.status().withdrawal.is_none();
+        let may_wait = self.state.status().refusal().is_none();
         (may_wait && self.calls.waits.has_room_for_token()).then_some(entry)
     }
 
     /// Takes a query whose caller can be identified.
     pub(super) fn dispatch(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
         let CallQuery { call, query, by } = asked;
-        // The liveness probe reads, too. Its failure would end the process.
-        let is_exempt = || matches!(query, Query::Status) || by == Credential::System;
-        if let Some(why) = self.state.status().refusal().filter(|_| !is_exempt()) {
+        if let Some(why) = self.state.status().refusal()
+            && !self.is_always_served(&query, &by)
+        {
             return self.calls.answers.refuse(call, why);
         }
         let reading = |read| PendingRead { call, by: by.clone(), read };
@@ -148,6 +148,23 @@ impl Intake<'_> {
         self.pass_to_driver(&by, purpose, ask, inbox);
     }
 
+    /// Whether a member that refuses its clients still answers a query.
+    fn is_always_served(&mut self, query: &Query, by: &Credential) -> bool {
+        let offers_rescue = self.state.status().offers_rescue;
+        match query {
+            // The liveness probe reads, too. Its failure would end the process.
+            _ if *by == Credential::System => true,
+            Query::Status => true,
+            // This query checks the permission for a snapshot.
+            Query::Defragment => offers_rescue,
+            // Other users must try another member, because this one may not know their passwords.
+            Query::Auth(AuthQuery::Authenticate { name, .. }) => {
+                offers_rescue && self.access.is_admin(self.state.snapshot(), name)
+            }
+            _ => false,
+        }
+    }
+
     /// Takes a call of the Auth service.
     fn dispatch_auth(&mut self, caller: Caller, query: AuthQuery, inbox: &mut Vec<DriverInput>) {
         match query {
@@ -157,7 +174,7 @@ impl Intake<'_> {
                 // A login needs no credential, and may come with an expired token.
                 self.take_read(
                     PendingRead { call: caller.call, by: Credential::None, read },
-                    false,
+                    self.state.status().offers_rescue,
                 );
             }
             AuthQuery::UserAdd { name, password } => {

@@ -33,6 +33,8 @@ use crate::auth::{AuthOptions, Token, TokenOptions};
 use crate::edge::*;
 use crate::services::multi_step::{MultiStepCall, Step};
 
+mod operators;
+
 const MEMBER: MemberId = MemberId(1);
 
 pub(super) struct Rig {
@@ -682,52 +684,6 @@ fn reading_everything_takes_the_right_to_everything() {
 }
 
 /// Calls of operators that name no keys.
-#[test]
-fn operators_calls_take_roots_right_or_just_a_name() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
-    let root = rig.log_in("root", "r").expect("the right password");
-    let (id, peer_urls) = (MemberId(77), vec!["http://h:1".to_owned()]);
-    let kind = AlarmKind::NoSpace;
-    let of_root = [
-        Query::Write(Write::Alarm(AlarmOp::Raise { member: id, kind, automatic: false })),
-        Query::Write(Write::Alarm(AlarmOp::Clear { member: id, kind })),
-        Query::Write(Write::Alarm(AlarmOp::Nothing)),
-        Query::Write(Write::Compact { revision: 99, physical: false }),
-        Query::Write(Write::Compact { revision: 99, physical: true }),
-        Query::Defragment,
-        Query::Downgrade(Downgrade::Validate("3.6".into())),
-        Query::Downgrade(Downgrade::Enable("3.6".into())),
-        Query::Downgrade(Downgrade::Cancel),
-        Query::Hash,
-        Query::HashKv { revision: 0 },
-        Query::MoveLeader { to: id },
-        Query::Write(Write::MemberChange(MemberChange::Promote { id })),
-        Query::Write(Write::MemberChange(MemberChange::Update {
-            id,
-            peer_urls: peer_urls.clone(),
-        })),
-        Query::Write(Write::MemberChange(MemberChange::Remove { id })),
-        Query::Write(Write::MemberAdd { peer_urls, is_learner: true }),
-    ];
-    let of_anybody = [
-        Query::Status,
-        Query::Write(Write::AlarmList),
-        Query::Write(Write::Alarm(AlarmOp::List(kind))),
-        Query::MemberList { linearizable: false },
-        Query::MemberList { linearizable: true },
-    ];
-    let of_root = of_root.into_iter().map(|query| (query, Some(DENIED)));
-    for (query, bobs) in of_root.chain(of_anybody.into_iter().map(|query| (query, None))) {
-        let mut refusal = |by| {
-            let refused = rig.ask(by, query.clone()).err();
-            refused.filter(|refusal| [DENIED, Rejection::UserEmpty].contains(refusal))
-        };
-        let found = [&Credential::None, &bob, &root].map(&mut refusal);
-        assert_eq!(found, [Some(Rejection::UserEmpty), bobs, None], "{query:?}");
-    }
-}
-
 #[test]
 fn a_login_that_is_given_up_is_forgotten_by_the_vault() {
     let mut rig = Rig::populated(AuthOptions::default());

@@ -61,12 +61,13 @@ fn a_call_is_refused_for_the_first_reason_that_holds_for_its_method() {
     use Method::*;
     let streams = [Watch, LeaseKeepAlive, HealthWatch, Snapshot, RangeStream, Observe];
     let multi_step = [Lock, Unlock, Campaign, Proclaim, Leader, Resign];
-    for case in 0..1 << 7 {
-        let [stops, fenced, withdrawn, bad_version, learner, require_leader, leaderless] =
+    for case in 0..1 << 8 {
+        let [stops, fenced, is_whole, withdrawn, bad_version, learner, require_leader, leaderless] =
             std::array::from_fn(|bit| (case >> bit) & 1 == 1);
         let mut services = services();
         let mut status = services.view().status();
         status.fence = fenced.then_some(Finding::Contradicted);
+        status.offers_rescue = fenced && is_whole;
         status.withdrawal = withdrawn.then_some(Withdrawal::Finding(Finding::Stalled));
         status.role = if learner { Role::Learner } else { Role::Follower };
         status.leader = (!leaderless).then_some(MemberId(2));
@@ -79,16 +80,18 @@ fn a_call_is_refused_for_the_first_reason_that_holds_for_its_method() {
         for method in Method::all() {
             let may_last = streams.contains(&method) || multi_step.contains(&method);
             let needs_vote = ![Range, Status, Snapshot].contains(&method);
+            let rescues = status.offers_rescue && [Snapshot, Authenticate].contains(&method);
+            let is_served = method == Status || rescues;
             let reasons = [
                 (stops && may_last, Rejection::Stopped),
-                (fenced && method != Status, Rejection::Fenced),
-                (withdrawn && method != Status, Rejection::Stopped),
+                (fenced && !is_served, Rejection::Fenced),
+                (withdrawn && !is_served, Rejection::Stopped),
                 (bad_version, Rejection::InvalidClientApiVersion),
                 (learner && needs_vote, Rejection::NotSupportedForLearner),
                 (require_leader && leaderless, Rejection::NoLeader),
             ];
             let first = reasons.into_iter().find_map(|(holds, why)| holds.then_some(why));
-            assert_eq!(services.refusal(method, &metadata), first, "{method:?} in {case:07b}");
+            assert_eq!(services.refusal(method, &metadata), first, "{method:?} in {case:08b}");
         }
     }
 }

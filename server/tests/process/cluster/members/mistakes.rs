@@ -150,4 +150,7 @@ async fn empty_members_are_fenced_when_the_last_copy_returns() {
         &run("ctl", &["endpoint", "status", "--endpoints", &url]).1,
         &["fenced: this member is empty"],
     );
+    let file = cluster.layout.dir.join("empty.db");
+    let (said, is_saved) = cluster.ctl(0, &["snapshot", "save", &file.to_string_lossy()]);
+    assert!(!is_saved && said.contains("this member is fenced"), "{said}");
 }
