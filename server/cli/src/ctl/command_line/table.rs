@@ -200,7 +200,8 @@ the printed flags. The command waits until the member has caught up, and gives i
 still runs, if no majority of the voters answers, or if another member is a learner.
 
 After an interruption, run it again. It needs --peer-urls only if it was interrupted right after the removal, or if
-the member moves to other URLs. etcdctl does not have this command.";
+the member moves to other URLs. With both --name and --peer-urls, the id may be one that was removed: the command
+then replaces the member that has these URLs, or adds one. etcdctl does not have this command.";
 
 const PUT: &str = "\
 A value that begins with a dash needs two dashes before it: put <key> -- <value>";
@@ -400,7 +401,7 @@ const MEMBER: &[Command] = &[
         "replace",
         "<name or id> [options]",
         "Replaces a member that has lost its data",
-        MEMBER_UPDATE_FLAGS,
+        MEMBER_REPLACE_FLAGS,
         Action::MemberReplace,
     )
     .details(REPLACE),
@@ -582,6 +583,9 @@ const PEER_URLS: Flag = Flag::text("peer-urls", "", "comma-separated peer URLs o
 const MEMBER_ADD_FLAGS: &[Flag] = &[PEER_URLS, Flag::switch("learner", "without a vote at first")];
 
 const MEMBER_UPDATE_FLAGS: &[Flag] = &[PEER_URLS];
+
+const MEMBER_REPLACE_FLAGS: &[Flag] =
+    &[Flag::text("name", "", "name of the new member, instead of the old one's"), PEER_URLS];
 
 const CLUSTER_FLAGS: &[Flag] = &[Flag::switch("cluster", "ask every member of the cluster")];
 

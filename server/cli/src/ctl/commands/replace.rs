@@ -7,6 +7,8 @@
 //!     Only between the removal and the addition the peer URLs are gone, and `--peer-urls` must give
 //!     them.
 //!  3. A learner of Holdfast in a mixed cluster is left to `takeover next`, which waits for its comparison.
+//!  4. The log of a member advises `--name` and `--peer-urls`, and the id in its data. If that id was removed,
+//!     the command replaces the member that has these URLs now.
 //!
 //! Worked example: `member replace m3` is interrupted while it waits for the start of m3. The list
 //! then has a learner without a name. The next run waits until that learner calls itself m3, and
@@ -46,21 +48,26 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 /// One run of the command. Each request has the time limit of a command.
 struct Replacement {
     client: Client,
-    /// The member's name. It is the operand until the member is found.
+    operand: String,
+    /// The name of the new member. Without `--name`, it is the operand until the member is found.
     name: String,
+    has_given_name: bool,
 }
 
 pub async fn run(mut session: Session) -> Result<(), Exit> {
-    let name = text(&name_of(session.operands())?)?;
-    if name.is_empty() {
+    let operand = text(&name_of(session.operands())?)?;
+    if operand.is_empty() {
         return Err(Exit::new(Exit::BAD_ARGS, "member name not provided"));
     }
     let is_given = !session.invocation.flags.bytes("peer-urls").is_empty();
     let given = is_given.then(|| urls_of(&session)).transpose()?;
     let given: Option<Vec<String>> = given.map(|urls| urls.split(',').map(str::to_owned).collect());
+    let given_name = text(&session.invocation.flags.bytes("name"))?;
+    let has_given_name = !given_name.is_empty();
+    let name = if has_given_name { given_name } else { operand.clone() };
     let client = Client::of(&mut session).await?;
     client.settings.printer.text(&changed(0, "", None, Vec::new()))?;
-    let mut run = Replacement { client, name };
+    let mut run = Replacement { client, operand, name, has_given_name };
     let learner = run.learner(given).await?;
     let answer = run.promote(learner).await?;
     run.client.settings.printer.show(&answer)
@@ -70,7 +77,7 @@ impl Replacement {
     /// The id of the new member. Removes the old member and adds the new one, unless that is done.
     async fn learner(&mut self, given: Option<Vec<String>>) -> Result<u64, Exit> {
         let members = self.list().await?.members;
-        let (found, name) = (self.identify(&members)?, &self.name);
+        let found = self.identify(&members, given.as_deref().unwrap_or_default())?;
         let unstarted = members.iter().filter(|member| member.is_learner && member.name.is_empty());
         let unstarted: Vec<&pb::Member> = unstarted.collect();
         let old = match (found, &unstarted[..], &given) {
@@ -79,8 +86,9 @@ impl Replacement {
             (None, [learner], None) => return Ok(learner.id),
             (None, ..) => {
                 return refuse(format!(
-                    "no member is called {name}. If an interrupted run has removed it, run the \
-                     command again with --peer-urls, and with the name instead of an id"
+                    "no member is called {}. If an interrupted run has removed it, run the \
+                     command again with --peer-urls, and with the name instead of an id",
+                    self.operand
                 ));
             }
         };
@@ -88,7 +96,7 @@ impl Replacement {
         let other_learner = members.iter().find(|one| one.is_learner && one.id != old.id);
         match (running.contains(&old.id) || listens(old).await, other_learner) {
             (true, _) if old.is_learner => return Ok(old.id),
-            (true, _) => return refuse(format!("member {name} is running: stop it first")),
+            (true, _) => return refuse(format!("member {} is running: stop it first", old.name)),
             // `--max-learners` would probably refuse the new member after the removal.
             (false, Some(pb::Member { id, .. })) => {
                 return refuse(format!(
@@ -113,23 +121,35 @@ impl Replacement {
             let urls = urls.join(",");
             return refuse(format!("another member has a peer URL of {urls}. {}", moved(other)));
         }
-        self.remove(old.id, &urls).await?;
+        self.remove(old, &urls).await?;
         self.add(&urls).await
     }
 
-    /// Finds the member of the operand, and takes its name, which its successor must have.
-    fn identify<'a>(&mut self, members: &'a [pb::Member]) -> Result<Option<&'a pb::Member>, Exit> {
-        let found = operand::find(members, &self.name).or_else(refuse)?;
+    /// Finds the member of the operand. Its successor takes its name, unless `--name` is given.
+    fn identify<'a>(
+        &mut self,
+        members: &'a [pb::Member],
+        urls: &[String],
+    ) -> Result<Option<&'a pb::Member>, Exit> {
+        let has_urls = |it: &&pb::Member| {
+            self.has_given_name
+                && !it.name.is_empty()
+                && it.peer_ur_ls.iter().any(|url| urls.contains(url))
+        };
+        let found = operand::find(members, &self.operand).or_else(refuse)?;
+        let found = found.or_else(|| members.iter().find(has_urls));
         if let Some(pb::Member { id, name, .. }) = found.filter(|it| it.name != self.name) {
             if name.is_empty() {
                 return refuse(format!(
                     "member {id:x} has never started: start it, or use member remove"
                 ));
             }
-            complain(&format!(
-                "Member {id:x} is {name:?}. Use this name to continue an interrupted run\n"
-            ));
-            self.name.clone_from(name);
+            if !self.has_given_name {
+                complain(&format!(
+                    "Member {id:x} is {name:?}. Use this name to continue an interrupted run\n"
+                ));
+                self.name.clone_from(name);
+            }
         }
         Ok(found)
     }
@@ -155,8 +175,8 @@ impl Replacement {
         Ok(asked.join_all().await.into_iter().flatten().collect())
     }
 
-    async fn remove(&self, id: u64, urls: &[String]) -> Result<(), Exit> {
-        let (name, urls) = (&self.name, urls.join(","));
+    async fn remove(&self, old: &pb::Member, urls: &[String]) -> Result<(), Exit> {
+        let (id, name, urls) = (old.id, &old.name, urls.join(","));
         complain(&format!(
             "Removing member {id:x} ({name}). Its successor gets --peer-urls={urls}\n"
         ));
