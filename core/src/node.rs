@@ -565,6 +565,9 @@ impl Node {
 
     fn met(&mut self, now: Instant, intro: Introduction) {
         self.replacements.heard(intro.peer);
+        if self.disputes.lists(intro.peer) {
+            self.placement.meet_peer(now);
+        }
         self.disputes.met(now, intro);
         self.defer_to_peers(now);
         self.findings.is_due = true;

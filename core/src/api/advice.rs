@@ -6,6 +6,9 @@
 //! Laws:
 //!  1. No step deletes data. A folder that is in the way is moved aside.
 //!  2. A remedy names the case in which it helps, because only the operator knows which data are wanted.
+//!  3. A log line has the one remedy that fits the evidence best. The manual has all.
+//!  4. A log line advises to give up a member or its writes only if peers have spoken against them.
+//!  5. A command names a member by its id. The cluster may know it by another name than its flags do.
 //!
 //! Worked example: a member contradicts the two others. If they serve, the operator replaces the member.
 //! To keep the member's data instead, the operator starts a new cluster from them.
@@ -52,11 +55,13 @@ pub enum Case {
     NewOnPurpose,
     OthersWereRestored,
     HasMoved,
+    WasRenamed,
+    DataAreWanted,
     IsCopy,
     NewFolderIsWanted,
     MembersAreDown,
     IsLastCopy,
-    Otherwise,
+    MajorityIsLost,
     TakeoverGoesOn,
     TakeoverEnds,
 }
@@ -66,8 +71,11 @@ pub enum Case {
 pub enum Step {
     Stop,
     Start,
+    StartWithListedName,
+    SaveSnapshot,
     MoveAside,
     PutDataBack,
+    PutFolderBack,
     RestoreSame,
     RestoreFromThis,
     Replace,
@@ -89,7 +97,10 @@ pub type Remedy = (Case, &'static [Step]);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Addressee<'a> {
+    /// The name in its flags.
     pub name: &'a str,
+    /// The name by which the cluster knows it.
+    pub listed_name: &'a str,
     pub id: &'a str,
     pub data_dir: &'a str,
     pub peer_urls: &'a str,
@@ -97,17 +108,33 @@ pub struct Addressee<'a> {
 
 impl Addressee<'_> {
     /// The member that the manual addresses.
-    pub const ANY: Addressee<'static> =
-        Addressee { name: "NAME", id: "ID", data_dir: "DIR", peer_urls: "URL" };
+    pub const ANY: Addressee<'static> = Addressee {
+        name: "NAME",
+        listed_name: "OLD_NAME",
+        id: "ID",
+        data_dir: "DIR",
+        peer_urls: "URL",
+    };
 }
 
 const REPLACE: Remedy = (Case::OthersServe, &[Step::Stop, Step::MoveAside, Step::Replace]);
 const PUT_BACK: Remedy = (Case::DataAreElsewhere, &[Step::Stop, Step::PutDataBack, Step::Start]);
-const START_OTHERS: Remedy = (Case::MembersAreDown, &[Step::StartOthers]);
+pub(crate) const START_OTHERS: Remedy = (Case::MembersAreDown, &[Step::StartOthers]);
 const BEGIN_ANEW: Remedy = (Case::NewOnPurpose, &[Step::StopPeers, Step::Stop, Step::Start]);
 const GO_BACK: Remedy = (Case::TakeoverEnds, &[Step::GoBack]);
-const REBUILD: Remedy =
-    (Case::Otherwise, &[Step::StopAll, Step::Force, Step::CorrectUrls, Step::RejoinOthers]);
+pub(crate) const REBUILD: Remedy =
+    (Case::MajorityIsLost, &[Step::StopAll, Step::Force, Step::CorrectUrls, Step::RejoinOthers]);
+pub(crate) const REPLACE_PEERS: Remedy = (Case::ThisServes, &[Step::ReplacePeers]);
+pub(crate) const STOP_COPY: Remedy = (Case::IsCopy, &[Step::Stop]);
+pub(crate) const UPDATE_URLS: Remedy = (Case::HasMoved, &[Step::UpdateUrls]);
+pub(crate) const RENAME_BACK: Remedy =
+    (Case::WasRenamed, &[Step::Stop, Step::StartWithListedName, Step::UpdateUrls]);
+const RESTORE_SAME: Remedy =
+    (Case::OthersWereRestored, &[Step::MoveAside, Step::RestoreSame, Step::Start]);
+const JOIN_AS_SHADOW: Remedy = (Case::TakeoverGoesOn, &[Step::JoinAsShadow]);
+
+/// How the cause of [`Finding::OtherHistory`] begins if the member knows that its peers were restored.
+pub(crate) const LEFT_OUT: &str = "they were restored without this member";
 
 impl Finding {
     pub const ALL: [Finding; 16] = {
@@ -227,36 +254,45 @@ impl Finding {
             Finding::Contradicted => &[REPLACE, REBUILD],
             Finding::Removed => &[REPLACE, (Case::IsLastCopy, &[RestoreFromThis]), REBUILD],
             Finding::Empty | Finding::FoundedTwice => &[PUT_BACK, BEGIN_ANEW, REPLACE, REBUILD],
-            Finding::Elsewhere => &[
-                (Case::IsCopy, &[Stop]),
-                (Case::HasMoved, &[UpdateUrls]),
-                PUT_BACK,
-                REPLACE,
-                REBUILD,
-            ],
+            Finding::Elsewhere => {
+                &[STOP_COPY, UPDATE_URLS, RENAME_BACK, PUT_BACK, REPLACE, REBUILD]
+            }
             Finding::Misplaced => &[
+                (Case::DataAreWanted, &[SaveSnapshot, PutFolderBack]),
                 (Case::NewFolderIsWanted, &[Stop, Start]),
-                (Case::DataAreElsewhere, &[PutDataBack]),
             ],
             Finding::PeerContradicts | Finding::PeersAreEmpty => {
-                &[(Case::ThisServes, &[ReplacePeers]), REPLACE, REBUILD]
+                &[START_OTHERS, REPLACE_PEERS, REPLACE, REBUILD]
             }
             Finding::AwaitsData => &[START_OTHERS, BEGIN_ANEW, REPLACE, REBUILD],
-            Finding::NoLeader => &[START_OTHERS, REPLACE, REBUILD],
-            Finding::OtherHistory => {
-                &[(Case::OthersWereRestored, &[MoveAside, RestoreSame, Start]), REPLACE, REBUILD]
-            }
+            Finding::NoLeader => &[START_OTHERS, RENAME_BACK, REPLACE, REBUILD],
+            Finding::OtherHistory => &[RESTORE_SAME, REPLACE, REBUILD],
             Finding::Stalled => &[GO_BACK],
             Finding::FullBesideEtcd => &[(Case::TakeoverGoesOn, &[FreeSpace]), GO_BACK],
-            Finding::LostDataInTakeover => &[PUT_BACK, (Case::TakeoverGoesOn, &[JoinAsShadow])],
+            Finding::LostDataInTakeover => &[PUT_BACK, JOIN_AS_SHADOW],
             Finding::LostData | Finding::OldCopy => &[PUT_BACK, REPLACE, REBUILD],
         }
     }
 
-    /// One sentence for each remedy.
-    pub fn advice(self, to: &Addressee<'_>) -> String {
-        let sentences = self.remedies().iter().map(|remedy| sentence(remedy, to));
-        sentences.collect::<Vec<_>>().join(" ")
+    /// The remedy that fits best if only the finding and the text of its `cause` are known (law 4).
+    pub fn likely_remedy(self, cause: &str) -> Remedy {
+        match self {
+            Finding::OtherHistory if cause.starts_with(LEFT_OUT) => RESTORE_SAME,
+            Finding::OtherHistory | Finding::LostData | Finding::OldCopy => REPLACE,
+            Finding::FoundedTwice => BEGIN_ANEW,
+            Finding::LostDataInTakeover => JOIN_AS_SHADOW,
+            _ => self.remedies()[0],
+        }
+    }
+
+    /// The advice of a log line (law 3).
+    pub fn advice(self, remedy: &Remedy, to: &Addressee<'_>) -> String {
+        match (sentence(remedy, to), self.remedies()) {
+            (only, [_]) => only,
+            (best, _) => {
+                best + " For other cases, look this message up in docs/TROUBLESHOOTING.md."
+            }
+        }
     }
 }
 
@@ -279,14 +315,19 @@ impl Case {
             Case::HasMoved => {
                 "If the member has moved here with its newest data, and the other members serve"
             }
+            Case::WasRenamed => {
+                "If the member has moved here under a new name, and its old process will never run again"
+            }
+            Case::DataAreWanted => "If this member has data that you want to keep",
             Case::IsCopy => "If another process runs under this member's id",
             Case::NewFolderIsWanted => "If the folder that now has the path is the right one",
             Case::MembersAreDown => "If members are down or cut off",
             Case::IsLastCopy => "If this directory has the last copy of the data",
             Case::TakeoverGoesOn => "To go on with the take-over",
             Case::TakeoverEnds => "To go back to etcd, if the etcds still serve",
-            Case::Otherwise => {
-                "Otherwise go on from one member, and give up the writes that it lacks"
+            Case::MajorityIsLost => {
+                "If no majority can be started with the data that you want to keep, go on from one member, \
+                 and give up the writes that it lacks"
             }
         }
     }
@@ -294,30 +335,37 @@ impl Case {
 
 impl Step {
     fn text(self, to: &Addressee<'_>) -> String {
-        let Addressee { name, id, data_dir, peer_urls } = to;
+        let Addressee { name, listed_name, id, data_dir, peer_urls } = to;
         match self {
             Step::Stop => "stop this process".into(),
             Step::Start => "start the member".into(),
+            Step::StartWithListedName => {
+                format!("start it with `--name {listed_name}`, and do the same for other renamed members")
+            }
+            Step::SaveSnapshot => {
+                "leave it running, and save them with `holdfast ctl snapshot save FILE`".into()
+            }
+            Step::PutFolderBack => "give the opened folder its path again, unless it was deleted".into(),
             Step::MoveAside => format!("move {data_dir}/member aside, out of {data_dir}"),
             Step::PutDataBack => format!("mount or move these data to {data_dir}"),
             Step::RestoreSame => "restore the same snapshot here".into(),
             Step::RestoreFromThis => format!("move {data_dir} to OLD, and make a new cluster with `holdfast util snapshot restore OLD` \
                  and the flags of each member"),
             Step::Replace => format!(
-                "run `holdfast ctl member replace {name} --peer-urls {peer_urls}` against the \
+                "run `holdfast ctl member replace {id} --name {name} --peer-urls {peer_urls}` against the \
                  others, and start the member when the command says so"
             ),
             Step::UpdateUrls => {
-                format!("run `holdfast ctl member update {id} --peer-urls {peer_urls}` against them")
+                format!("run `holdfast ctl member update {id} --peer-urls {peer_urls}` against a member that serves")
             }
             Step::FreeSpace => format!("free space on the volume of {data_dir}, or enlarge it"),
             Step::JoinAsShadow => format!(
-                "run `holdfast ctl member remove {name}`, and add a new learner with `holdfast ctl takeover next`"
+                "run `holdfast ctl member remove {id}`, and add a new learner with `holdfast ctl takeover next`"
             ),
             Step::GoBack => "leave this member running, and repeat `holdfast ctl takeover back`".into(),
             Step::StopPeers => "stop the members of the other cluster".into(),
             Step::ReplacePeers => "stop each peer that the message names, move its folder `member` \
-                                   aside, and replace it with `holdfast ctl member replace`"
+                                   aside, and replace it with `holdfast ctl member replace` and its id"
                 .into(),
             Step::StartOthers => "start them, and check the network".into(),
             Step::StopAll => "stop all members".into(),
@@ -326,6 +374,30 @@ impl Step {
             Step::RejoinOthers => "for one other member at a time, move its folder `member` aside, \
                                    repeat `holdfast ctl member add` until it succeeds, and start it with the printed flags"
                 .into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_one_remedy_of_the_manual_and_gives_data_up_only_after_the_word_of_peers() {
+        use Finding::*;
+        let refused = [Contradicted, OtherHistory, LostData, OldCopy, Removed, LostDataInTakeover];
+        for finding in Finding::ALL {
+            let remedy = finding.likely_remedy("");
+            let advice = finding.advice(&remedy, &Addressee::ANY);
+            let is_said = |it: &&Remedy| advice.contains(&sentence(it, &Addressee::ANY));
+            assert_eq!(Vec::from_iter(finding.remedies().iter().filter(is_said)), [&remedy]);
+            let harmful = [Step::MoveAside, Step::ReplacePeers, Step::Force, Step::JoinAsShadow];
+            let gives_up = remedy.1.iter().any(|step| harmful.contains(step));
+            assert_eq!(gives_up, refused.contains(&finding), "{finding:?}");
+            assert!(
+                !advice.contains("replace NAME") && !advice.contains("remove NAME"),
+                "{advice}"
+            );
         }
     }
 }

@@ -36,7 +36,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::advice::Finding;
+use crate::api::advice::{Finding, LEFT_OUT};
 use crate::api::duties::Condition;
 use crate::api::membership::{MemberChange, Membership, PeerRefusal};
 use crate::api::request::Op;
@@ -187,6 +187,10 @@ impl Disputes {
         if self.own.log.listed_urls.as_ref() != urls {
             self.own.log.listed_urls = urls.cloned();
         }
+    }
+
+    pub fn lists(&self, peer: MemberId) -> bool {
+        self.own.lists(peer)
     }
 
     pub fn has_keys(&self) -> bool {
@@ -405,9 +409,10 @@ impl Disputes {
             said.filter(|dispute| is_wanted(dispute)).count()
         };
         let restored = count(|said| *said == Dispute::Foreign { is_restored: true });
-        if count(|said| matches!(said, Dispute::Foreign { .. })) >= majority
-            || (history.restored == 0 && restored >= half)
-        {
+        if history.restored == 0 && restored >= half {
+            return Some(Verdict::Halt(left_out(node.member)));
+        }
+        if count(|said| matches!(said, Dispute::Foreign { .. })) >= majority {
             return Some(Verdict::Halt(left_behind(node.member)));
         }
         if count(|said| matches!(said, Dispute::Removed { .. })) >= majority
@@ -537,6 +542,14 @@ fn founded_twice(member: MemberId) -> Fault {
     let cause = "the peer knows this member with another data directory. Nothing was changed. If this member \
                  has lost its data, the earlier cluster lacks all that was written here";
     Fault::new(Finding::FoundedTwice.message(), member.to_string(), cause)
+}
+
+/// The fault with which a member halts whose voters were restored without it.
+fn left_out(member: MemberId) -> Fault {
+    let cause = format!(
+        "{LEFT_OUT}. Nothing was changed, and this member may have the last copy of later writes"
+    );
+    Fault::new(Finding::OtherHistory.message(), member.to_string(), cause)
 }
 
 /// The fault with which a member halts whose voters have another history.

@@ -4,22 +4,23 @@
 //! ([`crate::api::duties`]). It stays up, and still compares itself with its peers. It may have the last copy of
 //! the data, so root can still save a snapshot of it.
 //!
-//! Leaves out the findings that end the process (`disputes.rs`), and what an operator can do
+//! Leaves out the findings that end the process (`disputes.rs`), and the steps of the remedies
 //! ([`crate::api::advice`]).
 //!
 //! Laws:
 //!  1. Only the member's own files or a majority fence a member that has data.
 //!  2. A fence ends when its cause is gone.
-//!  3. A finding is reported when it begins, and again while it lasts. Only the gravest one counts.
+//!  3. A finding is reported when it begins, when another remedy fits, and again while it lasts. Only the
+//!     gravest one counts.
 //!
 //! Worked example: an operator renames the folder `member` of the leader. The leader hands over, and
 //! refuses its clients. When the folder has its name again, the member follows the new leader.
 
-use crate::api::advice::{Consequence, Finding};
+use crate::api::advice::{self, Consequence, Finding, Remedy};
 use crate::api::duties::Condition;
 use crate::api::rejection::Rejection;
 use crate::api::request::Request;
-use crate::id::MemberId;
+use crate::id::{MemberId, Term};
 use crate::node::fact::Fact;
 use crate::node::output::Output;
 use crate::node::{Node, NodeContext};
@@ -32,6 +33,9 @@ const REPORT_TIMEOUTS: u32 = 30;
 /// Election timeouts without a leader after which a member reports that.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
+/// Election timeouts after which a leader has shown that it has a majority. It would have resigned otherwise.
+const CONFIRMING_TIMEOUTS: u32 = 3;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Found {
@@ -39,6 +43,17 @@ pub struct Found {
     pub peers: Vec<MemberId>,
     /// What the member has seen, as a sentence.
     pub seen: String,
+    /// The remedy that fits this evidence best.
+    pub remedy: Remedy,
+    /// The name by which the cluster knows this member, if the remedy needs it.
+    pub listed_name: Option<String>,
+}
+
+impl Found {
+    pub(in crate::node) fn new(finding: Finding, seen: String) -> Found {
+        let remedy = finding.likely_remedy(&seen);
+        Found { finding, peers: Vec::new(), seen, remedy, listed_name: None }
+    }
 }
 
 /// The present finding, and the causes that no other part of the node keeps.
@@ -52,6 +67,8 @@ pub(in crate::node) struct Findings {
     pub is_due: bool,
     /// When this member has last had a leader.
     led_at: Instant,
+    /// The last term in which it has followed a leader, and since when.
+    followed: Option<(Term, Instant)>,
     reviewed_at: Instant,
 }
 
@@ -63,6 +80,7 @@ impl Findings {
             next_report: now,
             is_due: false,
             led_at: now,
+            followed: None,
             reviewed_at: now,
         }
     }
@@ -110,7 +128,9 @@ impl Node {
         let finding = |found: &Option<Found>| found.as_ref().map(|found| found.finding);
         let is_new = finding(&before) != finding(&found);
         out.facts.extend(finding(&before).filter(|_| is_new).map(Fact::Resolved));
-        if let Some(found) = found.filter(|_| is_new || now >= self.findings.next_report) {
+        let remedy = |found: &Option<Found>| found.as_ref().map(|found| found.remedy);
+        let is_news = is_new || remedy(&before) != remedy(&found);
+        if let Some(found) = found.filter(|_| is_news || now >= self.findings.next_report) {
             self.findings.next_report = now + self.config.limits.election_timeout * REPORT_TIMEOUTS;
             out.facts.push(Fact::Found(found));
         }
@@ -121,18 +141,21 @@ impl Node {
     }
 
     fn gravest_finding(&mut self, now: Instant) -> Option<Found> {
-        let about_itself = |finding, seen| Found { finding, peers: Vec::new(), seen };
+        let term = self.raft.term();
+        if self.follows_a_peer() && self.findings.followed.is_none_or(|(before, _)| before != term)
+        {
+            self.findings.followed = Some((term, now));
+        }
         let pause = now.since(std::mem::replace(&mut self.findings.reviewed_at, now));
         // The time without a leader begins again when a fence ends, and after a pause of the process.
-        if self.is_led() || self.fence().is_some() || pause > self.config.limits.election_timeout {
+        if self.is_led(now) || self.fence().is_some() || pause > self.config.limits.election_timeout
+        {
             self.findings.led_at = now;
         }
         let misplaced =
-            self.findings.misplacement.clone().map(|seen| about_itself(Finding::Misplaced, seen));
+            self.findings.misplacement.clone().map(|seen| Found::new(Finding::Misplaced, seen));
         misplaced
-            .or_else(|| {
-                self.placement.evidence(now).map(|seen| about_itself(Finding::Elsewhere, seen))
-            })
+            .or_else(|| self.placement.evidence(now).map(|seen| self.found_elsewhere(seen)))
             .or_else(|| match self.finding_about_peers(now) {
                 Some(found) if found.finding.consequence() == Consequence::Fenced => Some(found),
                 milder => self.reason_to_withdraw().or(milder),
@@ -140,9 +163,55 @@ impl Node {
             .or_else(|| self.lack_of_leader(now))
     }
 
-    /// Whether this member has a leader that has committed an entry.
-    fn is_led(&self) -> bool {
-        self.raft.leader().is_some() && self.raft.last_committed().term == self.raft.term()
+    /// Whether this member has a leader that has committed an entry, or that has stayed in office. A follower
+    /// sees no commit of its leader while it receives a snapshot or old entries.
+    fn is_led(&self, now: Instant) -> bool {
+        let (term, timeout) = (self.raft.term(), self.config.limits.election_timeout);
+        let has_lasted = |(then, since): (Term, Instant)| {
+            then == term && now.since(since) >= timeout * CONFIRMING_TIMEOUTS
+        };
+        self.raft.leader().is_some() && self.raft.last_committed().term == term
+            || self.follows_a_peer() && self.findings.followed.is_some_and(has_lasted)
+    }
+
+    fn follows_a_peer(&self) -> bool {
+        self.raft.leader().is_some_and(|leader| leader != self.config.member)
+    }
+
+    fn holds_for_majority(&self, counts: impl Fn(&MemberId) -> bool) -> bool {
+        let voters = self.raft.voters();
+        voters.iter().filter(|voter| counts(voter)).count() > voters.len() / 2
+    }
+
+    /// `member update` needs a majority without this member. The old name needs none.
+    fn found_elsewhere(&self, seen: String) -> Found {
+        let found = Found::new(Finding::Elsewhere, seen);
+        let moved = Found { remedy: advice::UPDATE_URLS, ..found.clone() };
+        match self.placement.has_twin() {
+            true => Found { remedy: advice::STOP_COPY, ..found },
+            false if self.holds_for_majority(|voter| self.members.is_connected(*voter)) => moved,
+            false => self.with_old_name(moved),
+        }
+    }
+
+    /// Advises the listed name, if only a new name keeps the peers from dialling this process.
+    fn with_old_name(&self, found: Found) -> Found {
+        match self.placement.name_without_doubt().cloned() {
+            None => found,
+            listed_name => Found { remedy: advice::RENAME_BACK, listed_name, ..found },
+        }
+    }
+
+    /// The remedy of a member that goes on beside peers of another history. It gives up data only if a
+    /// majority serves without those peers, or if no majority is left without them.
+    fn remedy_against(&self, now: Instant, peers: &[MemberId]) -> Remedy {
+        match self.is_led(now) {
+            true => advice::REPLACE_PEERS,
+            false if self.holds_for_majority(|voter| !peers.contains(voter)) => {
+                advice::START_OTHERS
+            }
+            false => advice::REBUILD,
+        }
     }
 
     fn finding_about_peers(&self, now: Instant) -> Option<Found> {
@@ -154,12 +223,15 @@ impl Node {
             });
             all.map(|(peer, _)| *peer).collect()
         };
-        let about = |finding, peers: Vec<MemberId>, seen: &str| {
+        let about = |finding: Finding, peers: Vec<MemberId>, seen: &str| {
             let names: Vec<String> = peers.iter().map(|peer| format!("{:x}", peer.0)).collect();
-            (!peers.is_empty()).then(|| Found {
-                finding,
-                peers,
-                seen: format!("{seen}: {}", names.join(", ")),
+            (!peers.is_empty()).then(|| {
+                let found = Found::new(finding, format!("{seen}: {}", names.join(", ")));
+                let remedy = match finding.consequence() {
+                    Consequence::GoesOn => self.remedy_against(now, &peers),
+                    _ => found.remedy,
+                };
+                Found { peers, remedy, ..found }
             })
         };
         let has_keys_nearby =
@@ -180,9 +252,7 @@ impl Node {
             _ => None,
         });
         if let Some(at) = at.filter(|_| !against.is_empty()) {
-            let voters = self.raft.voters();
-            let is_majority =
-                against.iter().filter(|peer| voters.contains(peer)).count() > voters.len() / 2;
+            let is_majority = self.holds_for_majority(|voter| against.contains(voter));
             let finding =
                 if is_majority { Finding::Contradicted } else { Finding::PeerContradicts };
             let seen = format!(
@@ -217,8 +287,10 @@ impl Node {
             seen += ", and one of them has other entries where another has committed ones";
         }
         let awaits_data = self.disputes.awaits_data(false) && self.raft.last().index.0 == 0;
-        let finding = if awaits_data { Finding::AwaitsData } else { Finding::NoLeader };
-        Some(Found { finding, peers: Vec::new(), seen })
+        Some(match awaits_data {
+            true => Found::new(Finding::AwaitsData, seen),
+            false => self.with_old_name(Found::new(Finding::NoLeader, seen)),
+        })
     }
 
     /// Refuses a client's request to a member that is fenced or has withdrawn.

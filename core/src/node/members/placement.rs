@@ -11,7 +11,8 @@
 //!     ([`crate::history::Admission::is_proven_twin`]).
 //!  3. A process in doubt names only the listed URLs. The doubt ends with the first message of a peer, because
 //!     that peer has reached the process at an address of its member.
-//!  4. A lasting doubt fences the process.
+//!  4. A doubt fences the process if it lasts after the process has met a peer. Until then, the peers may only
+//!     be down.
 //!
 //! Price: a clone that keeps the name, and starts while its original is down, counts as the moved member.
 //!
@@ -34,6 +35,10 @@ const TWIN: &str = "another process runs under this member's id";
 pub(in crate::node) struct Placement {
     /// The peer URLs of this member in its state and its log, as of the start.
     listed: Vec<String>,
+    /// The name of this member in that list, if its flags have another one.
+    listed_name: Option<String>,
+    /// When this process has first met a peer.
+    met_at: Option<Instant>,
     /// When the doubt has begun, and its reason.
     doubt: Option<(Instant, &'static str)>,
 }
@@ -44,7 +49,13 @@ impl Placement {
         let Some((own, flags)) = own.zip(advertised) else { return Placement::default() };
         let is_listed = own.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
         let has_moved = own.name != flags.name && !is_listed;
-        Placement { listed: own.peer_urls.clone(), doubt: has_moved.then_some((now, MOVED)) }
+        Placement {
+            listed: own.peer_urls.clone(),
+            listed_name: Some(own.name.clone())
+                .filter(|name| !name.is_empty() && *name != flags.name),
+            met_at: None,
+            doubt: has_moved.then_some((now, MOVED)),
+        }
     }
 
     /// Law 3: the URLs to name in place of the advertised ones.
@@ -57,14 +68,31 @@ impl Placement {
         self.doubt = None;
     }
 
+    /// A listed peer runs, so it dials this member.
+    pub fn meet_peer(&mut self, now: Instant) {
+        self.met_at.get_or_insert(now);
+    }
+
+    pub fn has_twin(&self) -> bool {
+        self.doubt.is_some_and(|(_, reason)| reason == TWIN)
+    }
+
+    /// The name with which a new start would not be in doubt (law 1).
+    pub fn name_without_doubt(&self) -> Option<&String> {
+        self.listed_name.as_ref().filter(|_| self.doubt.is_some() && !self.has_twin())
+    }
+
     /// Puts this process in doubt, because another one runs for its member (law 2).
     pub fn meet_twin(&mut self, now: Instant) {
+        self.meet_peer(now);
         self.doubt.get_or_insert((now, TWIN)).1 = TWIN;
     }
 
     /// Law 4: what this process has seen, if that fences it.
     pub fn evidence(&self, now: Instant) -> Option<String> {
-        let (_, reason) = self.doubt.filter(|(since, _)| now.since(*since) > PATIENCE)?;
+        let met_at = self.met_at?;
+        let (_, reason) =
+            self.doubt.filter(|(since, _)| now.since(met_at.max(*since)) > PATIENCE)?;
         Some(format!("{reason}, and no peer has reached this one at {}", self.listed.join(",")))
     }
 }

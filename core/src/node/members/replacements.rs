@@ -328,9 +328,9 @@ const ONE_AT_A_TIME: &str = "the learner of an earlier replacement has no vote y
 const CLAIMS_ENDED: &str = "the process without data has stopped asking";
 const URLS_TAKEN: &str = "another member has the peer URLs now";
 const NOT_ALLOWED: &str = "the leader runs without --auto-replace: set the flag on \
-                           all members, or run `ctl member replace NAME`";
+                           all members, or run `ctl member replace ID`";
 const NO_CERTIFICATE: &str = "the request came without a peer certificate: set \
-                              --peer-trusted-ca-file on all members, or run `ctl member replace NAME`";
+                              --peer-trusted-ca-file on all members, or run `ctl member replace ID`";
 
 #[cfg(test)]
 mod tests {

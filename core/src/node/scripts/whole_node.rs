@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use super::{config, leader};
-use crate::api::advice::Finding;
-use crate::api::membership::PeerRefusal;
+use crate::api::advice::{self, Finding, Remedy};
+use crate::api::membership::{Advertised, PeerRefusal};
 use crate::api::response::Member;
 use crate::entry::HardState;
 use crate::history::{Contents, Introduction, Standing};
 use crate::id::{Index, MemberId, Position, Revision, Term, WalSeq};
 use crate::machine::{self, Machine};
 use crate::message::repair::Repair;
-use crate::message::{Message, PeerHello, SnapshotMeta};
+use crate::message::{Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
 use crate::mvcc::memory_store::MemoryStore;
 use crate::node::fact::Fact;
 use crate::node::input::Input;
 use crate::node::output::{Effect, Output};
-use crate::node::{Node, Recovered};
+use crate::node::{Node, NodeConfig, Recovered};
 use crate::raft::Boot;
 use crate::store::{Batch, Mark, Store};
 use crate::time::Instant;
@@ -36,15 +36,29 @@ fn snapshot(index: u64) -> SnapshotMeta {
 
 impl World {
     fn new(revision: Revision) -> World {
+        World::with(revision, config())
+    }
+
+    /// n1 has started under another name and URL than the listed ones.
+    fn renamed() -> World {
+        let advertised = Advertised { name: "new".into(), peer_urls: vec!["http://new".into()] };
+        World::with(Revision(2), NodeConfig { advertised: Some(advertised), ..config() })
+    }
+
+    fn with(revision: Revision, config: NodeConfig) -> World {
         let (mut store, checkpoint, now) = (MemoryStore::default(), snapshot(1), Instant(0));
-        let member = |id| Member { id: MemberId(id), ..Member::default() };
+        let member = |id| Member {
+            id: MemberId(id),
+            name: format!("m{id}"),
+            peer_urls: vec![format!("http://m{id}")],
+            ..Member::default()
+        };
         store.absorb(&mut machine::genesis(&[1, 2, 3].map(member)));
         store.absorb(&mut Batch::new(Mark { applied: checkpoint.at, revision, ..Mark::EMPTY }));
         let hard_state = HardState { term: Term(1), vote: None, commit: Index(1) };
         let boot =
             Boot { checkpoint, hard_state, entries: vec![], last_seq: WalSeq(0), force_new: false };
-        let node =
-            Node::start(config(), Recovered::intact(boot), &store, now).expect("it is valid");
+        let node = Node::start(config, Recovered::intact(boot), &store, now).expect("it is valid");
         World { node, store, now }
     }
 
@@ -52,6 +66,27 @@ impl World {
         let mut out = Output::default();
         self.node.step(self.now, input, &mut self.store, &mut out);
         out.facts
+    }
+
+    /// Lets time pass, and repeats these inputs with each heartbeat. Returns the reports.
+    fn wait(&mut self, seconds: u64, inputs: impl Fn() -> Vec<Input>) -> Vec<(Finding, Remedy)> {
+        let (end, mut reports) = (self.now + Duration::from_secs(seconds), Vec::new());
+        while self.now < end {
+            self.now = self.now + config().limits.heartbeat;
+            for input in inputs().into_iter().chain([Input::Drained]) {
+                reports.extend(self.give(input).into_iter().filter_map(|fact| match fact {
+                    Fact::Found(found) => Some((found.finding, found.remedy)),
+                    _ => None,
+                }));
+            }
+        }
+        assert!(reports.iter().all(|(finding, remedy)| finding.remedies().contains(remedy)));
+        reports
+    }
+
+    fn meet(&mut self, peer: MemberId) {
+        self.give(Input::Met(Introduction { peer, birth: 7, standing: None }));
+        self.give(Input::Connected { peer, hello: PeerHello::default() });
     }
 
     fn begin_install(&mut self) -> SnapshotMeta {
@@ -143,4 +178,49 @@ fn a_listed_peer_of_another_history_is_reported_if_only_one_side_has_keys() {
             assert_eq!(found, expected, "{revision} {contents:?} {peer} {why:?} {age:?}");
         }
     }
+}
+
+/// A heartbeat of a leader that has committed nothing that n1 has.
+fn heartbeat(from: MemberId, term: u64) -> Input {
+    let message = RaftMessage::new(RaftKind::Heartbeat, from, MemberId(1), Term(term));
+    Input::Message { from, message: Message::Raft(message) }
+}
+
+#[test]
+fn a_renamed_member_is_fenced_only_after_it_has_met_a_peer() {
+    let mut world = World::renamed();
+    world.meet(MemberId(9));
+    assert_eq!(world.wait(20, Vec::new), [(Finding::NoLeader, advice::RENAME_BACK)]);
+    world.meet(PEER);
+    assert_eq!(world.wait(5, Vec::new), [], "the peer needs time to dial");
+    assert_eq!(world.wait(5, Vec::new), [(Finding::Elsewhere, advice::RENAME_BACK)]);
+    assert!(world.node.status().offers_rescue);
+    world.meet(MemberId(3));
+    assert_eq!(world.wait(1, Vec::new), [(Finding::Elsewhere, advice::UPDATE_URLS)]);
+    world.give(Input::Refused { peer: PEER, why: PeerRefusal::Twin });
+    assert_eq!(world.wait(1, Vec::new), [(Finding::Elsewhere, advice::STOP_COPY)]);
+}
+
+#[test]
+fn a_follower_that_catches_up_for_long_reports_no_lack_of_a_leader() {
+    let mut world = World::new(Revision(2));
+    world.meet(PEER);
+    assert_eq!(world.wait(60, || vec![heartbeat(PEER, 2)]), []);
+    let leaders_fail = (3..20).flat_map(|term| world.wait(1, || vec![heartbeat(PEER, term)]));
+    assert_eq!(Vec::from_iter(leaders_fail), [(Finding::NoLeader, advice::START_OTHERS)]);
+}
+
+#[test]
+fn the_remedy_for_empty_peers_gives_data_up_only_when_the_majority_is_known() {
+    let empty = |peer| {
+        let standing = Some(Standing { contents: Some(Contents::Nothing), ..Standing::default() });
+        let why = PeerRefusal::OtherHistory;
+        vec![Input::Met(Introduction { peer, birth: 7, standing }), Input::Refused { peer, why }]
+    };
+    let (mut world, third) = (World::new(Revision(2)), MemberId(3));
+    assert_eq!(world.wait(5, || empty(PEER)), [(Finding::PeersAreEmpty, advice::START_OTHERS)]);
+    let led = world.wait(5, || empty(PEER).into_iter().chain([heartbeat(third, 2)]).collect());
+    assert_eq!(led, [(Finding::PeersAreEmpty, advice::REPLACE_PEERS)]);
+    let outvoted = world.wait(5, || [PEER, third].into_iter().flat_map(empty).collect());
+    assert_eq!(outvoted, [(Finding::PeersAreEmpty, advice::REBUILD)]);
 }

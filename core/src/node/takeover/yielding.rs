@@ -50,7 +50,7 @@ impl Node {
             }
             None => return None,
         };
-        Some(Found { finding, peers: Vec::new(), seen })
+        Some(Found::new(finding, seen))
     }
 
     pub(in crate::node) fn is_full_beside_etcd(&self) -> bool {

@@ -100,14 +100,12 @@ pub(super) struct Advised {
 }
 
 impl Advised {
-    pub fn advice(&self, finding: Finding) -> String {
-        let Advised { name, id, data_dir, peer_urls } = self;
-        finding.advice(&Addressee { name, id, data_dir, peer_urls })
-    }
-
     /// Logs a finding of a member that stays up.
-    pub fn log(&self, Found { finding, seen, .. }: &Found) {
-        let (advice, message) = (self.advice(*finding), finding.message());
+    pub fn log(&self, Found { finding, seen, remedy, listed_name, .. }: &Found) {
+        let Advised { name, id, data_dir, peer_urls } = self;
+        let listed_name = listed_name.as_ref().unwrap_or(name);
+        let to = Addressee { name, listed_name, id, data_dir, peer_urls };
+        let (advice, message) = (finding.advice(remedy, &to), finding.message());
         match finding.consequence() {
             Consequence::Fenced => error!(fenced = true, seen, advice, "{message}"),
             _ if *finding == Finding::NoLeader => warn!(seen, advice, "{message}"),

@@ -12,7 +12,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::api::advice::{Addressee, Finding};
+use holdfast_core::id::MemberId;
 use holdfast_core::store::Fault;
+use holdfast_member::identity::Hex;
 use holdfast_settings::config::Config;
 use holdfast_storage::disk::quotes_other_error;
 use holdfast_storage::wal::Wal;
@@ -67,7 +69,7 @@ pub(super) async fn run_with_help(
         }
     }
     if let Err(Failure::Refused(fault) | Failure::Halted(fault)) = &mut ended
-        && let Some(advice) = advice(fault, config)
+        && let Some(advice) = advice(fault, config, control.id())
     {
         fault.cause = format!("{}. {advice}", fault.cause.trim_end());
     }
@@ -75,20 +77,25 @@ pub(super) async fn run_with_help(
 }
 
 /// What helps with a fault. `None` if its cause says enough.
-fn advice(fault: &Fault, config: &Config) -> Option<String> {
+fn advice(fault: &Fault, config: &Config, id: Option<MemberId>) -> Option<String> {
     let (name, dir) = (&config.name, config.data_dir.display());
+    // Without any id, `member replace` finds the member by its peer URLs.
+    let id = id.map(|id| Hex(id.0).to_string());
+    let id = bootstrapped_id(fault).or(id.as_deref()).unwrap_or(name);
+    let urls: Vec<String> =
+        config.initial_advertise_peer.iter().map(|url| url.to_string()).collect();
+    let peer_urls = &urls.join(",");
     let says = |words: &[&str]| words.iter().any(|words| fault.cause.contains(words));
     let replace = format!(
-        "`holdfast ctl member replace {name}` replaces this member while a majority runs: move its files aside first"
+        "`holdfast ctl member replace {id} --name {name} --peer-urls {peer_urls}` replaces this member \
+         while a majority runs: move its files aside first"
     );
     let folder = fault.place.split(['/', ' ']).next();
     let is_about_files =
         matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]);
     if let Some(finding) = finding_of(fault) {
-        let urls: Vec<String> =
-            config.initial_advertise_peer.iter().map(|url| url.to_string()).collect();
-        let (data_dir, peer_urls) = (&dir.to_string(), &urls.join(","));
-        Some(finding.advice(&Addressee { name, data_dir, peer_urls, ..Addressee::ANY }))
+        let to = Addressee { name, listed_name: name, id, data_dir: &dir.to_string(), peer_urls };
+        Some(finding.advice(&finding.likely_remedy(&fault.cause), &to))
     } else if says(&["this program reads"]) {
         None
     } else if says(&["No space left on device", "Disk quota exceeded"]) {
@@ -118,6 +125,12 @@ fn advice(fault: &Fault, config: &Config) -> Option<String> {
 /// The finding that has ended this start, or an earlier one that has marked the data.
 fn finding_of(fault: &Fault) -> Option<Finding> {
     let quoted = || Finding::ALL.into_iter().find(|it| fault.cause.contains(it.message()));
-    let is_bootstrapped = fault.cause.contains("already been bootstrapped");
-    Finding::named(&fault.what).or_else(quoted).or(is_bootstrapped.then_some(Finding::LostData))
+    Finding::named(&fault.what)
+        .or_else(quoted)
+        .or(bootstrapped_id(fault).map(|_| Finding::LostData))
+}
+
+/// The id under which the peers know a member that has started without its data.
+fn bootstrapped_id(fault: &Fault) -> Option<&str> {
+    fault.cause.split_once(" has already been bootstrapped")?.0.rsplit(' ').next()
 }

@@ -49,7 +49,6 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let (state, owner) = files.inspect()?;
     let (mark, members) = (state.mark(), machine::members(&state));
     let own = members.iter().find(|member| owner.is_some_and(|owner| owner.member == member.id));
-    let name = own.map(|own| own.name.escape_debug().to_string()).filter(|name| !name.is_empty());
     let mut log = inspect_log(&files, owner, mark.applied)?;
     let entries = std::mem::take(&mut log.entries);
     let knows_members =
@@ -67,7 +66,8 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let findings = state.into_findings();
     let start = Start::tried(&files, owner);
     let has_peers = has_peers.or(matches!(start, Start::Waits(_)).then_some(true));
-    let advice = Advice { path, name: name.as_deref().unwrap_or("NAME"), has_peers };
+    let id = owner.map_or("ID".to_owned(), |owner| Hex(owner.member.0).to_string());
+    let advice = Advice { path, id: &id, has_peers };
     let count = list(&mut text, &findings, &log, has_peers);
     let verdict = match start.lacks_data() || !findings.values.is_empty() {
         true => Verdict::Lacking,
@@ -183,7 +183,7 @@ impl fmt::Display for Start {
 
 struct Advice<'a> {
     path: &'a Path,
-    name: &'a str,
+    id: &'a str,
     /// `None` if the list of members is lost, or the log changes it.
     has_peers: Option<bool>,
 }
@@ -195,7 +195,7 @@ impl Advice<'_> {
         }
         let in_cluster = match start {
             Start::Refused(_) => {
-                format!("move its files aside, and run `holdfast ctl member replace {}`", self.name)
+                format!("move its files aside, and run `holdfast ctl member replace {}`", self.id)
             }
             _ => "start the member, and it repairs itself from its peers".to_owned(),
         };

@@ -399,7 +399,7 @@ async fn a_damaged_log_costs_its_lost_entries() {
         [format!("util check {}", lone.data_dir()), format!("util salvage {}", lone.data_dir())];
     has_all(
         &lone.server.refuses(),
-        &[&commands[0], &commands[1], "ctl member replace m1", "util snapshot restore"],
+        &[&commands[0], &commands[1], " --name m1 --peer-urls ", "util snapshot restore"],
     );
 }
 

@@ -13,7 +13,7 @@ use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::store::View;
 use holdfast_member::driver::{DriverInput, TurnOutput};
 
-use super::site::{Process, Site, advertised};
+use super::site::{Process, Site};
 use crate::hardware::clock::Moment;
 use crate::laws::state_comparison::all_keys;
 use crate::world::scenario::put;
@@ -103,7 +103,8 @@ impl Site {
             let Process { id, observed, .. } = self.process(at).expect("it runs");
             let (member, is_published) = (*id, observed.is_published);
             if !is_published && self.rng.chance(20) {
-                let (name, client_urls) = (advertised(at).name, vec![format!("http://m{at}:2379")]);
+                let (name, client_urls) =
+                    (self.machines[at].name.clone(), vec![format!("http://m{at}:2379")]);
                 self.ask(
                     at,
                     Ask::Propose(Op::Publish { member, name, client_urls }),

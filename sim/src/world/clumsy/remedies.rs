@@ -1,7 +1,8 @@
 //! The operator does what the messages say, for law O4.
 //!
-//! The operator first chooses the member whose data are to be kept. Then it reads one message at a time, takes
-//! the first remedy whose case holds, and carries out its steps. It knows no other way to repair a cluster.
+//! The operator first chooses the member whose data are to be kept. Then it reads one message at a time, and
+//! carries out the remedy in that message if its case holds. Otherwise it takes the first such remedy in the
+//! manual. It knows no other way to repair a cluster.
 //!
 //! Worked example: m2 says that it contradicts the majority, and the operator has chosen m2. The others do not
 //! serve its data, so the operator forces a new cluster on m2, and adds m0 and m1.
@@ -60,7 +61,7 @@ impl Operator<'_> {
                 true => others.chain([self.chosen]).collect::<Vec<_>>().into_iter(),
                 false => [self.chosen].into_iter().chain(others).collect::<Vec<_>>().into_iter(),
             };
-            let Some((at, (finding, peers))) =
+            let Some((at, (finding, logged, peers))) =
                 all.find_map(|at| Some((at, self.site.machines[at].message.clone()?)))
             else {
                 return match self.serves(self.chosen) {
@@ -71,11 +72,18 @@ impl Operator<'_> {
                     }
                 };
             };
-            let remedy = finding.remedies().iter().find(|(case, _)| self.holds(*case, at));
+            // A member cannot know whether other members have a majority with the wanted data.
+            let logged = Some(&logged)
+                .filter(|(case, _)| *case != Case::MajorityIsLost || !self.serves(self.chosen));
+            let remedy = logged
+                .into_iter()
+                .chain(finding.remedies())
+                .find(|(case, _)| self.holds(*case, at));
             let (case, steps) = remedy.ok_or(format!("no remedy of {finding:?} fits m{at}"))?;
             self.site.say(|| format!("the operator follows {finding:?}, {case:?} of m{at}"));
+            let old_name = self.listed_name(at);
             for step in *steps {
-                self.carry_out(*step, at, &peers);
+                self.carry_out(*step, at, &peers, old_name.clone());
             }
         }
         Err(format!("{REMEDIES_MAX} remedies do not end the messages"))
@@ -109,6 +117,13 @@ impl Operator<'_> {
         members(self.site, self.chosen)
     }
 
+    /// The name under which a running member lists itself.
+    fn listed_name(&self, at: usize) -> Option<String> {
+        let id = self.site.process(at)?.id;
+        let own = members(self.site, at).into_iter().find(|it| it.id == id)?;
+        Some(own.name).filter(|name| !name.is_empty())
+    }
+
     fn holds(&self, case: Case, at: usize) -> bool {
         let others_serve = at != self.chosen && self.serves(self.chosen);
         let own = self.site.process(at);
@@ -127,12 +142,23 @@ impl Operator<'_> {
                 let mut running = self.site.running().into_iter();
                 at != self.chosen && running.any(|other| other != at && id(other) == id(at))
             }
-            Case::Otherwise => true,
+            Case::WasRenamed => {
+                let mut others = self.site.running().into_iter().filter(|other| *other != at);
+                let is_taken =
+                    members(self.site, at).iter().any(|it| it.peer_urls == [peer_url(at)]);
+                own.is_some_and(|own| own.observed.history.starts_with(&self.wanted))
+                    && self.listed_name(at).is_some_and(|it| it != self.site.machines[at].name)
+                    && !is_taken
+                    && !others_serve
+                    && others.all(|other| id(other) != id(at))
+            }
+            Case::MajorityIsLost => true,
             // The operator has started all members, wants data, and has thrown the backups away. A
             // simulated machine has no paths.
             Case::MembersAreDown
             | Case::NewOnPurpose
             | Case::OthersWereRestored
+            | Case::DataAreWanted
             | Case::NewFolderIsWanted
             | Case::TakeoverGoesOn
             | Case::TakeoverEnds
@@ -140,11 +166,17 @@ impl Operator<'_> {
         }
     }
 
-    fn carry_out(&mut self, step: Step, at: usize, peers: &[MemberId]) {
+    fn carry_out(&mut self, step: Step, at: usize, peers: &[MemberId], old_name: Option<String>) {
         let chosen = self.chosen;
         match step {
             Step::Stop => self.retire(at),
             Step::Start => self.site.start(at),
+            Step::StartWithListedName => {
+                let name = old_name.expect("the case has required it");
+                self.site.machines[at].name = name;
+                self.site.start(at);
+                self.let_settle();
+            }
             Step::MoveAside => drop(self.site.change_disk(at, None)),
             Step::PutDataBack => {
                 let own = self.site.machines[at].unmounted.take();
@@ -181,6 +213,8 @@ impl Operator<'_> {
                 }
             }
             Step::StartOthers
+            | Step::SaveSnapshot
+            | Step::PutFolderBack
             | Step::StopPeers
             | Step::RestoreSame
             | Step::RestoreFromThis

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::advice::Finding;
+use holdfast_core::api::advice::{Finding, Remedy};
 use holdfast_core::api::membership::{Advertised, MemberChange};
 use holdfast_core::api::response::Member;
 use holdfast_core::history::Admission;
@@ -65,8 +65,10 @@ pub(super) struct Machine {
     pub unmounted: Option<Arc<SimDisk>>,
     /// Whether the operator starts it with all others.
     pub is_in_use: bool,
-    /// The last finding of its process, and the peers that the message names.
-    pub message: Option<(Finding, Vec<MemberId>)>,
+    /// The last finding of its process, the remedy in the message, and the peers that the message names.
+    pub message: Option<(Finding, Remedy, Vec<MemberId>)>,
+    /// Its `--name`.
+    pub name: String,
     /// The id and the history of the last process on its present disk.
     pub last_seen: Option<(MemberId, Vec<u32>)>,
     /// Machines reach each other if they are on the same side.
@@ -95,11 +97,6 @@ pub(super) fn peer_url(machine: usize) -> String {
     format!("http://m{machine}:2380")
 }
 
-/// What the flags of a machine say.
-pub(super) fn advertised(machine: usize) -> Advertised {
-    Advertised { name: format!("m{machine}"), peer_urls: vec![peer_url(machine)] }
-}
-
 impl Site {
     pub fn new(config: SeedConfig, mut rng: Rng, is_verbose: bool) -> Site {
         let machines = (0..config.members + config.spares).map(|number| {
@@ -111,6 +108,7 @@ impl Site {
                 unmounted: None,
                 is_in_use: false,
                 message: None,
+                name: format!("m{number}"),
                 last_seen: None,
                 side: false,
             }
@@ -266,7 +264,9 @@ impl Site {
     fn log(&mut self, at: usize, fact: &Fact) {
         match fact {
             Fact::Applied { .. } | Fact::Committed { .. } => return,
-            Fact::Found(it) => self.machines[at].message = Some((it.finding, it.peers.clone())),
+            Fact::Found(it) => {
+                self.machines[at].message = Some((it.finding, it.remedy, it.peers.clone()))
+            }
             Fact::Resolved(_) => self.machines[at].message = None,
             Fact::MembersChanged { change: MemberChange::Remove { id }, .. } => {
                 self.removed.insert(*id);
@@ -307,7 +307,8 @@ impl Site {
     pub fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
         let (now, machine) = (self.instant(), &mut self.machines[at]);
         let config = machine.slot.config(&self.config, &self.genesis);
-        let config = BootConfig { member: id, advertised: Some(advertised(at)), ..config };
+        let advertised = Advertised { name: machine.name.clone(), peer_urls: vec![peer_url(at)] };
+        let config = BootConfig { member: id, advertised: Some(advertised), ..config };
         machine.waiting = None;
         let booted = match boot(machine.slot.disk.clone(), &config, now) {
             Ok(booted) => booted,
@@ -345,7 +346,10 @@ impl Site {
         self.say(|| format!("m{at} exits: {fault}"));
         self.stop(at);
         match Finding::named(&fault.what) {
-            Some(finding) => self.machines[at].message = Some((finding, Vec::new())),
+            Some(finding) => {
+                self.machines[at].message =
+                    Some((finding, finding.likely_remedy(&fault.cause), Vec::new()))
+            }
             None => self.broke("O4", format!("m{at} exits without advice: {fault}")),
         }
     }
@@ -355,6 +359,7 @@ impl Site {
         self.stop(at);
         let disk = disk.unwrap_or_else(|| empty_disk(&self.config, &mut self.rng));
         (self.machines[at].last_seen, self.machines[at].message) = (None, None);
+        self.machines[at].name = format!("m{at}");
         std::mem::replace(&mut self.machines[at].slot.disk, disk)
     }
 }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use holdfast_storage::disk::rename_file;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::mistakes::advised_command;
 use super::replacement::{AUTO, READY, WAITS};
 use crate::rig::{Cluster, has_all};
 
@@ -75,11 +76,12 @@ async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_i
 async fn without_the_flag_the_advice_for_a_volume_of_a_replaced_member_works() {
     let mut cluster = Cluster::quick("volume-advice", &["--strict-reconfig-check=false"]);
     cluster.fill().await;
-    let replace = async |cluster: &mut Cluster, old| {
+    let replace = async |cluster: &mut Cluster, old, mut words: Vec<String>| {
         let (url, seen) = (cluster.client_url(0), cluster.layout.log_text(0).len());
         let seen_by_other = cluster.layout.log_text(1).len();
+        words.push(format!("--endpoints={url}"));
         let command = std::thread::spawn(move || {
-            crate::rig::run("ctl", &["member", "replace", "m3", "--endpoints", &url])
+            crate::rig::run("ctl", &Vec::from_iter(words.iter().map(String::as_str)))
         });
         for (at, seen) in [(0, seen), (1, seen_by_other)] {
             cluster.wait_for_log(at, seen, "added member").await.expect("it is added");
@@ -90,14 +92,19 @@ async fn without_the_flag_the_advice_for_a_volume_of_a_replaced_member_works() {
         cluster.returns(2, old).await
     };
     let first = cluster.unmount().await;
-    let second = replace(&mut cluster, first).await;
+    let second =
+        replace(&mut cluster, first, ["member", "replace", "m3"].map(String::from).into()).await;
     cluster.forget_process();
     cluster.exchange();
     cluster.start(2);
     let member = cluster.layout.member_dir(2);
-    has_all(&cluster.ends(2, 0), &["member replace m3", &format!("{} aside", member.display())]);
+    let said = cluster.ends(2, 0);
+    has_all(
+        &said,
+        &[&format!("member replace {first:x} "), &format!("{} aside", member.display())],
+    );
     rename_file(&member, &member.with_extension("old")).expect("is moved");
-    replace(&mut cluster, second).await;
+    replace(&mut cluster, second, advised_command(&said)).await;
 }
 
 #[tokio::test]

@@ -20,6 +20,12 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("runs").success());
 }
 
+/// The arguments of the last command for `ctl` that a log advises.
+pub(super) fn advised_command(log: &str) -> Vec<String> {
+    let (_, rest) = log.rsplit_once("`holdfast ctl ").expect("the log has a command");
+    rest.split('`').take(1).flat_map(|words| words.split(' ')).map(String::from).collect()
+}
+
 impl Cluster {
     async fn acknowledges(&self, at: usize) -> bool {
         let mut kv = KvClient::new(self.channel(at).await);
@@ -56,6 +62,58 @@ async fn a_clone_makes_no_quorum_until_the_operator_gives_it_the_place_of_its_or
     cluster.change(0, &["member", "update", &id, "--peer-urls", &url], "updated");
     cluster.put(3, "moved").await;
     has_all(&http_get(cluster.layout.ports[3].0, "/metrics"), &["holdfast_fenced 0\n"]);
+}
+
+#[tokio::test]
+async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_names() {
+    let mut cluster = Cluster::begin("renamed-majority", 5, 3);
+    for at in [0, 1, 2] {
+        cluster.put(at, "before").await;
+    }
+    cluster.kill_together(&[1, 2]);
+    for (from, to) in [(1, 3), (2, 4)] {
+        rename_file(&cluster.layout.data_dir(from), &cluster.layout.data_dir(to))
+            .expect("is moved");
+        cluster.start_in(to, &[0, 3, 4], "existing", &[]);
+    }
+    for (at, name) in [(3, "m2"), (4, "m3")] {
+        let said = cluster.says(at, "do not reach this process").await;
+        has_all(&said, &[&format!("start it with `--name {name}`")]);
+        assert!(!said.contains("--force-new-cluster") && !said.contains("aside"), "{said}");
+        cluster.kill(at);
+        cluster.start_in(at, &[0, 3, 4], "existing", &["--name", name]);
+        cluster.put(at, "moved").await;
+        let update = advised_command(&said);
+        cluster.change(0, &Vec::from_iter(update.iter().map(String::as_str)), "updated");
+    }
+    cluster.kill(0);
+    cluster.put(3, "without the first").await;
+    assert!(cluster.has(4, "before").await);
+}
+
+#[tokio::test]
+async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_new_name() {
+    let mut cluster = Cluster::begin("renamed-lost", 3, 3);
+    for at in [0, 1, 2] {
+        cluster.put(at, "before").await;
+    }
+    let id = cluster.id(2).await;
+    cluster.kill(2);
+    fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
+    let list = cluster.initial_cluster(ALL).replace("m3=", "new=");
+    let flags = ["--name", "new", "--initial-cluster", &list];
+    cluster.start_in(2, ALL, "existing", &flags);
+    let words = advised_command(&cluster.ends(2, 1));
+    assert_eq!(words[..3], ["member", "replace", &format!("{id:x}")]);
+    let mut command = Command::new(binary());
+    command.arg("ctl").args(words).args(["--endpoints", &cluster.client_url(1)]);
+    let mut command = command.stderr(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(command.stderr.take().expect("is piped")).lines();
+    let line = lines.by_ref().map_while(Result::ok).find(|line| line.contains("Waiting for it"));
+    has_all(&line.expect("the command says when to start the member"), &["Start new ", "new=http"]);
+    cluster.start_in(2, ALL, "existing", &flags);
+    cluster.put(2, "after").await;
+    assert!(cluster.has(2, "before").await && command.wait().expect("it ends").success());
 }
 
 #[tokio::test]
