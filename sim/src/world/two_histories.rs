@@ -19,11 +19,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::api::advice::{Case, Finding};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node;
-use holdfast_core::store::View;
+use holdfast_core::store::{Fault, View};
 
 use super::RunOptions;
 use super::report::Report;
@@ -157,7 +158,14 @@ impl Scenario {
         self.lack(fresh, "broken")?;
         for member in stale.clone() {
             let halt = &self.world.cluster[member].halt;
-            if *halt != Some(node::left_behind(member_id(member))) {
+            // Only the victim of a restore may be told to restore.
+            let is_right = |fault: &Fault| {
+                let (case, _) = Finding::OtherHistory.likely_remedy(&fault.cause);
+                Finding::named(&fault.what) == Some(Finding::OtherHistory)
+                    && fault.place == member_id(member).to_string()
+                    && (how != 2 || case != Case::OthersWereRestored)
+            };
+            if !halt.as_ref().is_some_and(is_right) {
                 return Err(format!("the stale m{member} must stop, and ends with {halt:?}"));
             }
         }
