@@ -7,6 +7,7 @@
 //! | `testbed` | runs the members, with their network, disks and clocks |
 //! | `injector` | injects faults and heals them |
 //! | `clients` | runs the workloads, and records a `history` |
+//! | `go_client` | counts the failed calls and silent watches of etcd's own client |
 //! | `checkers` | judge a history |
 //! | `round` | joins these for one cluster |
 //! | `summary`, `page` | show the results |
@@ -15,6 +16,7 @@
 
 pub(crate) mod checkers;
 pub(crate) mod clients;
+mod go_client;
 pub(crate) mod history;
 mod injector;
 mod kinds;
@@ -55,6 +57,10 @@ pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary,
     for (fault, reason) in &programs.skipped {
         progress(&format!("skipped {}: {reason}", kinds::name(fault)));
         faults.retain(|other| other != fault);
+    }
+    if let Some(Err(reason)) = &programs.go_client {
+        progress(&format!("skipped the Go client: {reason}"));
+        summary.skip_go_client(reason);
     }
     if faults.is_empty() || options.members.is_empty() {
         return Err("nothing can be tested: no fault or no size of cluster is left".to_owned());

@@ -35,6 +35,10 @@ pub struct Options {
     /// The workloads that rounds choose from; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub workloads: Vec<Workload>,
+    /// Counts the failed calls and silent watches of etcd's Go client with all endpoints. Faults then
+    /// last four seconds longer. Without Go, this client is skipped.
+    #[arg(long)]
+    pub go_client: bool,
     /// Whether clients and members use TLS.
     #[arg(long, default_value = "mixed")]
     pub tls: TlsUse,
@@ -122,7 +126,8 @@ impl Options {
             Some(format!(" --{flag} {}", quoted(value.filter(|value| !value.is_empty())?)))
         });
         let (flags, alone) = (String::from_iter(flags), if self.alone { " --alone" } else { "" });
-        format!("cargo run -p holdfast-jepsen -- faults{flags}{alone} --seed {seed} --rounds 1")
+        let go = if self.go_client { " --go-client" } else { "" };
+        format!("cargo run -p holdfast-jepsen -- faults{flags}{alone}{go} --seed {seed} --rounds 1")
     }
 }
 

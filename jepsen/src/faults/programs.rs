@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use super::go_client;
 use super::kinds::Fault;
 use super::options::{Network, Options};
 use super::testbed::{clock, disk, mounts, namespaces};
@@ -30,6 +31,8 @@ pub(super) struct Programs {
     pub earlier: Option<Program>,
     /// The library that shifts clocks.
     pub clock: Option<PathBuf>,
+    /// The Go client if it was asked for, or the reason why it is skipped.
+    pub go_client: Option<Result<PathBuf, String>>,
     pub has_namespaces: bool,
     /// The faults that were asked for and cannot be injected, each with the reason.
     pub skipped: BTreeMap<Fault, String>,
@@ -96,7 +99,13 @@ impl Programs {
             })?,
         };
         let skipped = BTreeMap::new();
-        let mut programs = Programs { present, earlier, clock: None, has_namespaces, skipped };
+        let go_client = options.go_client.then(|| {
+            let (mut go, program) =
+                go_client::build_in(&fs::canonicalize(scratch).map_err(at(scratch))?);
+            output(&mut go).map(|_| program)
+        });
+        let mut programs =
+            Programs { present, earlier, clock: None, go_client, has_namespaces, skipped };
         for fault in options.faults() {
             if let Err(reason) = programs.enable(fault, scratch) {
                 programs.skipped.insert(fault, reason);

@@ -13,6 +13,7 @@ use holdfast_report::{Finding, Member};
 
 use super::checkers::CHECKERS;
 use super::clients::{Clients, Setting, read_at};
+use super::go_client::{self, Counts, GoClient};
 use super::history::Operation;
 use super::injector::Injector;
 use super::kinds::Fault;
@@ -64,6 +65,8 @@ pub(crate) struct Episode {
     pub began: Duration,
     /// The longest time without an acknowledged write. `None` if the cluster did not recover.
     pub outage: Option<Duration>,
+    /// What the Go client has noticed, if the run has one.
+    pub noticed: Option<Counts>,
 }
 
 /// Plays a round in an empty folder, and judges it. An error means that the round could not begin.
@@ -145,9 +148,16 @@ impl Round<'_> {
     }
 
     async fn episode(&mut self, faults: &[Fault]) -> Result<(), String> {
-        let mut episode = Episode { faults: Vec::new(), began: self.now(), outage: None };
+        let client = self.injector.testbed.go_client()?;
+        let mut episode =
+            Episode { faults: Vec::new(), began: self.now(), outage: None, noticed: None };
         let outcome = async {
-            self.injector.inject(faults, &mut episode.faults).await?;
+            let injected = self.injector.inject(faults, &mut episode.faults).await;
+            // The client also measures beside a member that has ended by itself, as etcd does.
+            if client.is_some() {
+                tokio::time::sleep(go_client::LONGER).await;
+            }
+            injected?;
             if !faults.contains(&Fault::Restore) {
                 return self.injector.heal().await.map(|()| episode.began);
             }
@@ -157,8 +167,10 @@ impl Round<'_> {
         .await;
         let observer = &self.injector.testbed.observer;
         episode.outage = outcome.as_ref().ok().map(|from| observer.longest_gap(*from, self.now()));
+        let noticed = client.map(GoClient::finish).transpose();
+        episode.noticed = noticed.clone().unwrap_or_default();
         self.record.episodes.push(episode);
-        outcome.map(drop)
+        outcome.and(noticed).map(drop)
     }
 
     /// Returns the time at which the old members were killed.

@@ -1,4 +1,4 @@
-//! The totals of a run, as two Markdown tables: one for the faults, and one for the checkers.
+//! The totals of a run, as Markdown tables: for the faults, for the Go client, and for the checkers.
 //!
 //! An episode with several faults counts for each of them. An anomaly counts for the last episode
 //! that began before it.
@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::checkers::CHECKERS;
+use super::go_client::Counts;
 use super::kinds::{Fault, Workload, name};
 use super::round::Record;
 
@@ -18,6 +19,9 @@ pub struct Summary {
     failed_seeds: Vec<u64>,
     faults: BTreeMap<Fault, FaultTotals>,
     skipped: BTreeMap<Fault, String>,
+    /// What the Go client has noticed, or why it was skipped.
+    noticed: BTreeMap<Fault, Counts>,
+    go_client_skipped: Option<String>,
     checkers: BTreeMap<&'static str, CheckerTotals>,
 }
 
@@ -67,6 +71,23 @@ impl Summary {
         self.faults.entry(fault).or_default().was_missed = true;
     }
 
+    pub(super) fn skip_go_client(&mut self, reason: &str) {
+        self.go_client_skipped = Some(reason.replace('\n', " "));
+    }
+
+    fn write_go_client(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(reason) = &self.go_client_skipped {
+            writeln!(f, "\nGo client: skipped: {reason}")?;
+        }
+        if !self.noticed.is_empty() {
+            writeln!(f, "\n| fault | Go client: failed calls | silent watches |\n|---|---|---|")?;
+        }
+        for (fault, Counts { calls, failed, watches, silent }) in &self.noticed {
+            writeln!(f, "| {} | {failed} of {calls} | {silent} of {watches} |", name(fault))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn add(&mut self, record: &Record, workloads: &[Workload], failed: Option<u64>) {
         self.rounds += 1;
         self.operations += record.histories.iter().map(Vec::len).sum::<usize>();
@@ -90,6 +111,9 @@ impl Summary {
                 totals.survived += usize::from(anomalies == 0 && !has_broken);
                 totals.outages.extend(episode.outage);
                 totals.anomalies += anomalies;
+                if let Some(counts) = episode.noticed {
+                    *self.noticed.entry(*fault).or_default() += counts;
+                }
             }
         }
     }
@@ -122,6 +146,7 @@ impl fmt::Display for Summary {
                 "| {name} | {injected} | {survived} | {median} | {longest} | {anomalies} |"
             )?;
         }
+        self.write_go_client(f)?;
         writeln!(f, "\n| checker | operations judged | anomalies |\n|---|---|---|")?;
         for (checker, CheckerTotals { is_due, judged, anomalies }) in &self.checkers {
             match *is_due || *judged > 0 || *anomalies > 0 {
@@ -158,10 +183,28 @@ mod tests {
     }
 
     #[test]
+    fn the_go_client_has_a_sum_for_each_fault_or_is_called_skipped() {
+        let noticed = Some(Counts { calls: 36, failed: 8, watches: 12, silent: 5 });
+        let episode = |faults| Episode { faults, began: Duration::ZERO, outage: None, noticed };
+        let episodes = vec![episode(vec![Fault::Kill]), episode(vec![Fault::Kill, Fault::Loss])];
+        let mut summary = Summary::default();
+        assert!(!summary.to_string().contains("Go client"), "{summary}");
+        summary.add(&Record { episodes, ..Record::default() }, &[], None);
+        let rows = "| kill | 16 of 72 | 10 of 24 |\n| loss | 8 of 36 | 5 of 12 |\n";
+        assert!(summary.to_string().contains(rows), "{summary}");
+        summary.skip_go_client("why");
+        assert!(summary.to_string().contains("Go client: skipped: why"), "{summary}");
+    }
+
+    #[test]
     fn an_anomaly_counts_for_the_episode_before_it() {
         let seconds = Duration::from_secs;
-        let episode =
-            |fault, began| Episode { faults: vec![fault], began, outage: Some(seconds(1)) };
+        let episode = |fault, began| Episode {
+            faults: vec![fault],
+            began,
+            outage: Some(seconds(1)),
+            noticed: None,
+        };
         let episodes = vec![episode(Fault::Kill, seconds(1)), episode(Fault::Pause, seconds(5))];
         let anomalies = vec![("sets", Finding { at: Some(seconds(6)), ..Finding::default() })];
         let mut summary = Summary::default();

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use holdfast_report::Role;
 
+use super::go_client::GoClient;
 use super::kinds::Fault;
 use super::observer::{Endpoints, Observer};
 use super::plan::Plan;
@@ -112,6 +113,15 @@ impl<'a> Testbed<'a> {
 
     pub fn peer_url(&self, at: usize) -> String {
         self.url(at, self.cluster.layout.ports[at].1)
+    }
+
+    /// Starts the Go client, if this run has one.
+    pub fn go_client(&self) -> Result<Option<GoClient>, String> {
+        let Some(Ok(program)) = &self.programs.go_client else { return Ok(None) };
+        let layout = &self.cluster.layout;
+        let urls =
+            Vec::from_iter((0..self.plan.members).map(|at| self.url(at, layout.ports[at].0)));
+        GoClient::start(program, &urls, &layout.dir.join("tls")).map(Some)
     }
 
     /// The flags that name a member and its cluster. `snapshot restore` takes the same flags.
