@@ -29,6 +29,9 @@ pub struct Standing {
     pub members: Vec<ListedMember>,
     /// What it has committed. `None` from a release before peer protocol 8.
     pub contents: Option<Contents>,
+    /// Whether it may be a clone (`node/members/placement.rs`). `None` from a release before peer
+    /// protocol 10.
+    pub may_be_clone: Option<bool>,
 }
 
 /// How much a member has committed.

@@ -193,6 +193,20 @@ pub struct PeerHello {
     pub buffers_chunks: bool,
 }
 
+/// How the messages between this member and a peer travel.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Route {
+    /// The peer sends over a connection that it has dialled, and this member can answer. Or neither can send.
+    #[default]
+    Usual,
+    /// Both send over the connection that this member has dialled.
+    Shared,
+    /// This member can send to the peer, but the peer cannot send to it.
+    OnlyOut,
+    /// The peer can send to this member, but this member cannot send to it.
+    OnlyIn,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     Raft(RaftMessage),

@@ -22,6 +22,7 @@
 //! | [`Disputes`] | when the word of its peers stops a member |
 //! | [`Comparisons`] | which peers have a log that contradicts this one |
 //! | [`Placement`] | whether this process may be a clone |
+//! | [`Routes`] | in which directions messages travel between this member and each peer |
 //! | [`Findings`] | when a member is fenced |
 //! | [`Replacements`] | when the leader replaces a member that has lost its data |
 //! | [`Requests`] | which requests still need an answer |
@@ -56,7 +57,9 @@ use crate::history::{Introduction, LogFacts};
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
-use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
+use crate::message::{
+    ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, Route, SnapshotMeta,
+};
 use crate::raft::reads::Reads;
 use crate::raft::{Boot, Raft};
 use crate::store::{Fault, Mark, Store};
@@ -107,6 +110,7 @@ pub use members::findings::Found;
 use members::placement::Placement;
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;
+use members::routes::Routes;
 pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use ready::appends::Appends;
@@ -196,6 +200,7 @@ pub struct Node {
     disputes: Disputes,
     comparisons: Comparisons,
     placement: Placement,
+    routes: Routes,
     findings: Findings,
     replacements: Replacements,
     appends: Appends,
@@ -257,6 +262,7 @@ impl Node {
             disputes,
             comparisons: Comparisons::default(),
             placement,
+            routes: Routes::default(),
             findings: Findings::new(now),
             replacements: Replacements::default(),
             appends,
@@ -306,6 +312,7 @@ impl Node {
             Input::Refused { why: PeerRefusal::Twin, .. } => self.placement.meet_twin(now),
             Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
+            Input::Routed { peer, route } => self.routes.set(peer, route),
             Input::Ended { peer } => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
                 self.leadership.peer_ended(&node, peer, &mut self.raft);
@@ -509,7 +516,7 @@ impl Node {
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            yielding: _,
+            yielding: _, routes: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
@@ -594,7 +601,9 @@ impl Node {
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
         self.replacements.heard(from);
-        self.placement.confirm();
+        if self.routes.of(from) != Route::Shared {
+            self.placement.confirm();
+        }
         // The entries that add a peer may be among those that this member has lost.
         let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
         let is_ignored =

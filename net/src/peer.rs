@@ -49,7 +49,8 @@ pub use member_list::{MemberList, MemberListRequest};
 /// sender's history. Protocol 6 adds the messages of repairs. Since protocol 7, a process without data
 /// can ask to replace a member. Since protocol 8, members compare their logs by content, and report
 /// full disks. Since protocol 9, several chunks of a snapshot may be in flight. Since protocol 10, a
-/// member reports that it cannot follow the log.
+/// member reports that it cannot follow the log, a Hello says whether its sender may be a clone, and a
+/// connection may carry messages both ways.
 pub const PROTOCOLS: (u16, u16) = (1, 10);
 
 /// The default limit for the size of a frame.

@@ -13,7 +13,9 @@
 //!  3. A peer of another history is refused.
 //!  4. After a forced start, a peer that the state does not list must show the same history. The
 //!     old cluster may have added members that the forced member has never heard of.
-//!  5. A member is one process. While one answers at a peer's address, any other with its id is refused.
+//!  5. A member is one process. While one answers on a connection of either direction, any other with its
+//!     id is refused. A process that has only called gives way to one that this member dials. Otherwise a
+//!     clone could displace its original by calling first.
 //!
 //! Price: a member that has been down since before the record of a birth cannot tell a reset member
 //! from one that starts late. The two can then form a majority that lacks acknowledged writes. A
@@ -47,7 +49,9 @@ pub struct LogFacts {
     /// The entry of a forced start of this member is not applied yet.
     pub(crate) is_forcing: bool,
     pub(crate) contents: Contents,
-    pub(crate) listed_urls: Option<Vec<String>>,
+    /// The listed peer URLs of this member, while this process may be a clone.
+    #[doc(hidden)]
+    pub listed_urls: Option<Vec<String>>,
 }
 
 /// What a member knows of itself and of its cluster.
@@ -126,13 +130,15 @@ pub struct Admission {
     own: OwnView,
     /// The birth and the history that each peer has named first in this run.
     met: BTreeMap<MemberId, (u64, Option<History>)>,
-    /// The process that answers on the open connection to each peer.
+    /// The process that counts as each peer (law 5).
     reached: BTreeMap<MemberId, Reached>,
 }
 
 #[derive(Debug)]
 struct Reached {
     run: Incarnation,
+    /// Whether this member sends nothing to the process yet.
+    has_only_called: bool,
     /// The last other process that has named this member's id, and the answers of `run` since then.
     rival: Option<(Incarnation, u8)>,
 }
@@ -171,6 +177,7 @@ impl Admission {
             history: self.own.history(),
             members: members.collect(),
             contents: Some(self.own.log.contents),
+            may_be_clone: Some(self.may_be_clone()),
         }
     }
 
@@ -178,19 +185,41 @@ impl Admission {
     /// clone has some.
     #[doc(hidden)]
     pub fn listed_urls(&self) -> Option<&[String]> {
-        self.own.log.listed_urls.as_deref()
+        self.own.log.listed_urls.as_deref().filter(|urls| !urls.is_empty())
     }
 
-    /// A connection that this member has dialled has opened with a process, or has closed.
+    /// Whether this process must take no messages over the connections that it has dialled.
+    #[doc(hidden)]
+    pub fn may_be_clone(&self) -> bool {
+        self.own.log.listed_urls.is_some()
+    }
+
+    /// This member has begun to send to a process, or has lost that connection.
     #[doc(hidden)]
     pub fn set_reached(&mut self, peer: MemberId, run: Option<Incarnation>) {
         match run {
-            Some(run) => self.reached.insert(peer, Reached { run, rival: None }),
+            Some(run) => {
+                self.reached.insert(peer, Reached { run, has_only_called: false, rival: None })
+            }
             None => self.reached.remove(&peer),
         };
     }
 
-    /// Whether another process than `run` answers at the peer's address (law 5).
+    /// A process has sent bytes over its own connection, and its Hello says that it is no clone.
+    #[doc(hidden)]
+    pub fn note_call(&mut self, peer: MemberId, run: Incarnation) {
+        self.reached.entry(peer).or_insert(Reached { run, has_only_called: true, rival: None });
+    }
+
+    /// A connection that a process has dialled has closed.
+    #[doc(hidden)]
+    pub fn end_call(&mut self, peer: MemberId, run: Incarnation) {
+        if self.reached.get(&peer).is_some_and(|it| it.has_only_called && it.run == run) {
+            self.reached.remove(&peer);
+        }
+    }
+
+    /// Whether another process than `run` counts as the peer (law 5).
     #[doc(hidden)]
     pub fn is_twin(&self, peer: MemberId, run: Incarnation) -> bool {
         self.reached.get(&peer).is_some_and(|reached| reached.run != run)

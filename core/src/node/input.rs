@@ -9,7 +9,7 @@ use crate::entry::Entry;
 use crate::history::Introduction;
 use crate::history::newcomer::Claim;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
-use crate::message::{Message, PeerHello, SnapshotMeta};
+use crate::message::{Message, PeerHello, Route, SnapshotMeta};
 use crate::store::Fault;
 
 #[derive(Clone, Debug)]
@@ -36,7 +36,12 @@ pub enum Input {
     Disconnected {
         peer: MemberId,
     },
-    /// A peer's process has ended: its connections are closed, and its address refuses new ones.
+    /// The route of a peer's messages has changed. It holds for all later messages.
+    Routed {
+        peer: MemberId,
+        route: Route,
+    },
+    /// A peer's process has ended: its connections are closed, and no new one comes about.
     Ended {
         peer: MemberId,
     },

@@ -71,6 +71,7 @@ pub(super) mod disputes;
 pub(super) mod findings;
 pub(super) mod placement;
 pub(super) mod replacements;
+pub(super) mod routes;
 
 use checks::{ChangeError, Checks};
 

@@ -240,7 +240,7 @@ pub struct Link {
     expect: Option<MemberId>,
     phase: Phase,
     met: Option<MemberId>,
-    peer_run: Incarnation,
+    peer_hello: PeerHello,
     reader: FrameReader,
     output: BytesMut,
     frame_max: usize,
@@ -249,6 +249,8 @@ pub struct Link {
     own_standing: Standing,
     peer_standing: Option<Standing>,
     question: Option<Question>,
+    is_shared: bool,
+    has_pong: bool,
 }
 
 impl Link {
@@ -262,7 +264,7 @@ impl Link {
             expect,
             phase,
             met: None,
-            peer_run: Incarnation(0),
+            peer_hello: PeerHello::default(),
             reader,
             output: BytesMut::new(),
             frame_max,
@@ -270,6 +272,8 @@ impl Link {
             own_standing,
             peer_standing: None,
             question: None,
+            is_shared: false,
+            has_pong: false,
         };
         if role == Role::Dialer {
             link.greet(expect.unwrap_or_default());
@@ -293,12 +297,41 @@ impl Link {
     /// The run of the process that the link was opened with.
     #[doc(hidden)]
     pub fn peer_run(&self) -> Incarnation {
-        self.peer_run
+        self.peer_hello.incarnation
+    }
+
+    /// What the other side has said about itself.
+    #[doc(hidden)]
+    pub fn peer_hello(&self) -> PeerHello {
+        self.peer_hello
     }
 
     /// The history and the members in the other side's Hello. `None` before protocol 5.
     pub fn peer_standing(&self) -> Option<&Standing> {
         self.peer_standing.as_ref()
+    }
+
+    /// The history and the members in this side's Hello.
+    #[doc(hidden)]
+    pub fn own_standing(&self) -> &Standing {
+        &self.own_standing
+    }
+
+    #[doc(hidden)]
+    pub fn role(&self) -> Role {
+        self.role
+    }
+
+    /// Whether this side has dialled, and the other side has begun to send pings or messages.
+    #[doc(hidden)]
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// Whether a ping was answered since the last call.
+    #[doc(hidden)]
+    pub fn take_pong(&mut self) -> bool {
+        std::mem::take(&mut self.has_pong)
     }
 
     pub fn receive(&mut self, bytes: &[u8], out: &mut Vec<LinkEvent>) {
@@ -431,6 +464,7 @@ impl Link {
                 if let Message::Raft(raft) = &message {
                     self.check_address(raft, peer)?;
                 }
+                self.is_shared = self.role == Role::Dialer;
                 Ok(LinkEvent::Message(message))
             }
             (kind, _) => Err(LinkError::OutOfOrder(kind)),
@@ -440,8 +474,10 @@ impl Link {
     fn alive(&mut self, frame: &Frame) -> Result<LinkEvent, LinkError> {
         Fields::of(frame).end()?;
         if frame.kind == Kind::Ping {
+            self.is_shared = self.role == Role::Dialer;
             write_frame(Kind::Pong, &mut self.output, |_| {});
         }
+        self.has_pong |= frame.kind == Kind::Pong;
         Ok(LinkEvent::Alive)
     }
 
@@ -454,7 +490,7 @@ impl Link {
             self.greet(greeting.from);
         }
         self.phase = Phase::Open(greeting.from);
-        (self.met, self.peer_run) = (Some(greeting.from), greeting.hello.incarnation);
+        (self.met, self.peer_hello) = (Some(greeting.from), greeting.hello);
         self.protocol = greeting.newest.min(PROTOCOLS.1);
         self.reader.set_max(self.frame_max);
         let Greeting { from: peer, hello, urls, standing, .. } = greeting;
@@ -569,7 +605,7 @@ impl Greeting {
                 buffers_chunks: newest >= 9,
             },
             urls: take_texts(&mut fields)?,
-            standing: if newest >= 5 { standing::take(&mut fields) } else { None },
+            standing: if newest >= 5 { standing::take(&mut fields, newest) } else { None },
         })
     }
 }

@@ -1,10 +1,10 @@
 //! The fields that protocol 5 appends to a Hello: the sender's history, and its members. Protocol 8 adds
-//! what the sender has committed.
+//! what the sender has committed, and protocol 10 whether it may be a clone.
 //!
 //! Law: the fields never make a Hello larger than earlier releases accept. Members that do not fit
 //! are left out.
 //!
-//! Worked example: a joining member that knows one other sends 22 bytes, and 17 for that member.
+//! Worked example: a joining member that knows one other sends 23 bytes, and 17 for that member.
 
 use bytes::{BufMut, BytesMut};
 use holdfast_core::history::{Contents, History, ListedMember, Standing};
@@ -13,8 +13,8 @@ use holdfast_core::id::MemberId;
 use super::codec::{Fields, put_len};
 use super::frame::FrameError;
 
-/// The flag, the history, the number of members, and the contents.
-const HEAD_BYTES: usize = 1 + 8 + 8 + 4 + 1;
+/// The flag, the history, the number of members, the contents, and the flag of a clone.
+const HEAD_BYTES: usize = 1 + 8 + 8 + 4 + 1 + 1;
 
 const CONTENTS: [Contents; 3] = [Contents::Nothing, Contents::Entries, Contents::Keys];
 
@@ -36,11 +36,14 @@ pub(super) fn put(standing: &Standing, room: usize, out: &mut BytesMut) {
         out.put_u64_le(member.birth);
     }
     out.extend(standing.contents.map(|contents| contents as u8));
+    out.extend(standing.contents.and(standing.may_be_clone).map(u8::from));
 }
 
-/// Reads the fields. `None` if the Hello ends before them.
-pub(super) fn take(fields: &mut Fields) -> Option<Standing> {
-    read(fields).ok()
+/// Reads the fields of a sender whose newest protocol is `newest`. `None` if the Hello ends before them.
+pub(super) fn take(fields: &mut Fields, newest: u16) -> Option<Standing> {
+    let standing = read(fields).ok()?;
+    let may_be_clone = fields.u8().ok().filter(|_| newest >= 10).map(|flag| flag != 0);
+    Some(Standing { may_be_clone, ..standing })
 }
 
 fn read(fields: &mut Fields) -> Result<Standing, FrameError> {
@@ -52,7 +55,7 @@ fn read(fields: &mut Fields) -> Result<Standing, FrameError> {
     });
     let members = members.collect::<Result<_, FrameError>>()?;
     let contents = fields.u8().ok().and_then(|number| CONTENTS.get(usize::from(number)).copied());
-    Ok(Standing { history: is_known.then_some(history), members, contents })
+    Ok(Standing { history: is_known.then_some(history), members, contents, may_be_clone: None })
 }
 
 #[cfg(test)]
@@ -87,6 +90,7 @@ mod tests {
                 history,
                 members: (1..=count).map(member).collect(),
                 contents: Some(Contents::Keys),
+                may_be_clone: Some(count == 3),
             };
             let mut link = Link::open(
                 Role::Dialer,

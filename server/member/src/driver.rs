@@ -299,6 +299,7 @@ impl Driver {
                 self.set_connected(peer, false);
                 self.step(now, Input::Disconnected { peer });
             }
+            DriverInput::Routed { peer, route } => self.step(now, Input::Routed { peer, route }),
             DriverInput::Ended { peer } => self.step(now, Input::Ended { peer }),
             // The sender of a snapshot may have lost its leadership, so its chunks delay no election.
             DriverInput::Arriving { peer } if self.engine.is_receiving() => {

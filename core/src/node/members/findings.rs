@@ -21,6 +21,7 @@ use crate::api::duties::Condition;
 use crate::api::rejection::Rejection;
 use crate::api::request::Request;
 use crate::id::{MemberId, Term};
+use crate::message::Route;
 use crate::node::fact::Fact;
 use crate::node::output::Output;
 use crate::node::{Node, NodeContext};
@@ -274,7 +275,8 @@ impl Node {
             return None;
         }
         let voters = self.raft.voters();
-        let is_up = |id: &&MemberId| **id == self.config.member || self.members.is_connected(**id);
+        let is_two_way = |id| self.members.is_connected(id) && self.routes.of(id) != Route::OnlyOut;
+        let is_up = |id: &&MemberId| **id == self.config.member || is_two_way(**id);
         let mut seen = format!(
             "{} of {} voters are connected",
             voters.iter().filter(is_up).count(),
@@ -286,6 +288,7 @@ impl Node {
         {
             seen += ", and one of them has other entries where another has committed ones";
         }
+        seen += &self.routes.missing();
         let awaits_data = self.disputes.awaits_data(false) && self.raft.last().index.0 == 0;
         Some(match awaits_data {
             true => Found::new(Finding::AwaitsData, seen),

@@ -1,20 +1,22 @@
 //! Notices that this process is not the one that its peers know as their member.
 //!
-//! A clone has the id and the birth of its original. Peers send only over the connections that they dial, and
-//! dial the address that a process names if the listed one fails. So a clone that named its own address would
-//! take the place of the original whenever that is down.
+//! A clone has the id and the birth of its original. If the listed address fails, peers dial the address that a
+//! process names, or send over the connection that the process has dialled. By either way a clone would take the
+//! place of the original whenever that is down.
 //!
 //! Laws:
 //!  1. A process is *in doubt* if neither its name nor its peer URLs are the listed ones. A member that has a
 //!     new address, or stands behind a proxy, keeps its name.
 //!  2. A process is also in doubt once a peer has shown that another one runs for its member
 //!     ([`crate::history::Admission::is_proven_twin`]).
-//!  3. A process in doubt names only the listed URLs. The doubt ends with the first message of a peer, because
-//!     that peer has reached the process at an address of its member.
+//!  3. A process in doubt says so in its Hello, and names only the listed URLs. It gets no messages over the
+//!     connections that it has dialled. The doubt ends with the first message over a connection that a peer has
+//!     dialled, because that peer has reached the process at an address of its member.
 //!  4. A doubt fences the process if it lasts after the process has met a peer. Until then, the peers may only
 //!     be down.
 //!
 //! Price: a clone that keeps the name, and starts while its original is down, counts as the moved member.
+//! A process in doubt that no peer can dial stays fenced until it starts again.
 //!
 //! Worked example: the disk of m2 starts as m4 on another machine, and is fenced. The operator runs
 //! `member update`. The peers dial the new URL, and the fence ends.
@@ -58,9 +60,10 @@ impl Placement {
         }
     }
 
-    /// Law 3: the URLs to name in place of the advertised ones.
+    /// Law 3: the URLs to name in place of the advertised ones. They are empty if the member has joined
+    /// in this run.
     pub fn urls_in_doubt(&self) -> Option<&Vec<String>> {
-        Some(&self.listed).filter(|listed| self.doubt.is_some() && !listed.is_empty())
+        Some(&self.listed).filter(|_| self.doubt.is_some())
     }
 
     /// A peer has reached this process, or nobody else has a vote.

@@ -19,7 +19,7 @@ fn after_meeting(history: Option<History>, members: &[ListedMember]) -> Disputes
     known.removed.insert(MemberId(9));
     let mut disputes = Disputes::load(&config(), &boot(1), &store);
     disputes.set_membership(known);
-    let standing = Some(Standing { history, members: members.to_vec(), contents: None });
+    let standing = Some(Standing { history, members: members.to_vec(), ..Standing::default() });
     disputes.met(Instant(0), Introduction { peer, birth: 7, standing });
     disputes
 }

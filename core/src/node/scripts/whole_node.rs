@@ -11,7 +11,7 @@ use crate::history::{Contents, Introduction, Standing};
 use crate::id::{Index, MemberId, Position, Revision, Term, WalSeq};
 use crate::machine::{self, Machine};
 use crate::message::repair::Repair;
-use crate::message::{Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
+use crate::message::{Message, PeerHello, RaftKind, RaftMessage, Route, SnapshotMeta};
 use crate::mvcc::memory_store::MemoryStore;
 use crate::node::fact::Fact;
 use crate::node::input::Input;
@@ -223,4 +223,42 @@ fn the_remedy_for_empty_peers_gives_data_up_only_when_the_majority_is_known() {
     assert_eq!(led, [(Finding::PeersAreEmpty, advice::REPLACE_PEERS)]);
     let outvoted = world.wait(5, || [PEER, third].into_iter().flat_map(empty).collect());
     assert_eq!(outvoted, [(Finding::PeersAreEmpty, advice::REBUILD)]);
+}
+
+#[test]
+fn a_voter_counts_as_connected_only_if_messages_travel_both_ways() {
+    for (route, expected) in [
+        (Route::Usual, "2 of 3 voters are connected"),
+        (Route::Shared, "2 of 3 voters are connected"),
+        (Route::OnlyOut, "1 of 3 voters are connected; 2 cannot dial this member"),
+        (Route::OnlyIn, "1 of 3 voters are connected; this member cannot dial 2"),
+    ] {
+        let mut world = World::new(Revision(5));
+        if route != Route::OnlyIn {
+            world.give(Input::Connected { peer: PEER, hello: PeerHello::default() });
+        }
+        world.give(Input::Routed { peer: PEER, route });
+        let seen = (0..1_000).find_map(|_| {
+            world.now = world.now + config().limits.heartbeat;
+            world.give(Input::Drained).into_iter().find_map(|fact| match fact {
+                Fact::Found(found) => Some(found.seen),
+                _ => None,
+            })
+        });
+        assert_eq!(seen.as_deref(), Some(expected));
+    }
+}
+
+#[test]
+fn only_a_message_over_a_connection_of_the_peer_ends_the_doubt_of_a_clone() {
+    for (route, stays) in [(Route::Shared, true), (Route::Usual, false), (Route::OnlyIn, false)] {
+        let mut world = World::new(Revision(5));
+        world.give(Input::Routed { peer: PEER, route });
+        world.give(Input::Refused { peer: MemberId(3), why: PeerRefusal::Twin });
+        let message = Message::Repair(Repair::AskState { least: Index(1) });
+        world.give(Input::Message { from: PEER, message });
+        world.now = world.now + config().limits.heartbeat;
+        world.give(Input::Drained);
+        assert_eq!(world.node.log_facts().listed_urls.is_some(), stays, "{route:?}");
+    }
 }

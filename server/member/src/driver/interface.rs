@@ -24,7 +24,7 @@ use holdfast_core::api::status::Status;
 use holdfast_core::entry::Entry;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::{MemberId, RequestId, Revision};
-use holdfast_core::message::{Message, PeerHello};
+use holdfast_core::message::{Message, PeerHello, Route};
 use holdfast_core::node::fact::Fact;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use holdfast_storage::snapshot::Snapshot;
@@ -41,7 +41,9 @@ pub enum DriverInput {
     Connected { peer: MemberId, hello: PeerHello },
     /// The connection over which this member sends to a peer is closed.
     Disconnected { peer: MemberId },
-    /// A peer's process has ended: its connections are closed, and its address refuses new ones.
+    /// The route of a peer's messages has changed. It holds for all later messages.
+    Routed { peer: MemberId, route: Route },
+    /// A peer's process has ended: its connections are closed, and no new one comes about.
     Ended { peer: MemberId },
     /// Bytes of a long message from a peer are arriving. Its later messages wait behind that one.
     Arriving { peer: MemberId },
