@@ -5,7 +5,7 @@
 //! begins the election at once. A leader whose removal is applied counts as ended, too.
 //!
 //! If only the leader's process ends, its machine closes the connections and refuses new ones
-//! (`dial` in `server/member/src/peers.rs` notices both). The follower with the lowest id then asks
+//! (`server/member/src/peers/dialler.rs` notices both). The follower with the lowest id then asks
 //! for votes at once, and the others 30 ms later or more. If the process hangs or the machine is
 //! gone, the followers wait for their election timeouts. Only the beginning of an election changes,
 //! so all guarantees of Raft hold. `proposer/in_flight.rs` says what clients notice.

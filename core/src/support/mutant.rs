@@ -176,6 +176,8 @@ pub enum Bug {
     ContradictedMemberFollows = 423,
     LastCopyToldToGo = 424,
     EmptyMembersOutvote = 425,
+    AcceptedConnectionUnused = 430,
+    CloneHidesDoubt = 431,
     ChunksRepeatedByTimer = 440,
     EntriesRepeatedByHeartbeat = 441,
     RestartForgetsOldEntries = 442,

@@ -1,9 +1,10 @@
 //! The connections to the other members. Each member dials every other one, and sends on the
 //! connection that it has dialled. So two members have two connections, one for each direction.
+//! If only one of the two can dial, its connection carries both directions (`peers/dialler.rs`).
 //!
 //! Messages may be lost, but are never reordered within a connection. They are dropped if the queue
 //! is full, the peer is not connected, or the connection breaks. Raft repeats the important ones.
-//! The member that has dialled sends a ping once a second, and each end closes a connection if the
+//! Each end that sends messages also sends a ping once a second. Each end closes a connection if the
 //! other one is silent. Otherwise a connection that has died without a reset would be written to
 //! for as long as the system retransmits.
 //!
@@ -15,17 +16,21 @@
 //!
 //! The limits in this file are constants, so the simulator does not vary them.
 
+mod callers;
+mod dialler;
 mod log;
 mod pages;
 mod pulse;
 mod registry;
 mod secure;
 mod strangers;
+mod talk;
 mod tally;
 mod twins;
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,10 +39,10 @@ use std::time::Duration;
 use holdfast_core::api::response::Member;
 use holdfast_core::history::Admission;
 use holdfast_core::history::newcomer::Claim;
-use holdfast_core::id::MemberId;
-use holdfast_core::message::{Message, PeerHello, Transfer};
+use holdfast_core::id::{Incarnation, MemberId};
+use holdfast_core::message::{Message, PeerHello, Route, Transfer};
 use holdfast_core::time::Instant;
-use holdfast_net::peer::{Link, LinkError, LinkEvent, LocalPeer, Refusal, Role, SendError};
+use holdfast_net::peer::{Link, LinkEvent, LocalPeer, Refusal, Role};
 use holdfast_net::runtime::Runtime;
 use holdfast_tls::Credentials;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -49,12 +54,13 @@ use crate::identity::Hex;
 use crate::takeover::EtcdLinks;
 use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
+use callers::{Call, Caller};
 #[doc(hidden)]
 pub use log::log_activity;
 #[doc(hidden)]
 pub use pages::{Duplex, PeerPages};
 use pulse::Pulse;
-use secure::Unreached;
+use secure::Security;
 use strangers::Strangers;
 pub use tally::{PeerTally, Shipments};
 use twins::Twins;
@@ -65,16 +71,9 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The pause between two attempts to reach a peer.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Milliseconds before each of the first attempts after a connection was lost. While a process
-/// ends, its port may take connections for a moment longer.
-const RETRY_SOON_MS: [u64; 6] = [0, 1, 4, 10, 20, 40];
-
 /// A connection is dead if its other end has been silent for this long (etcd: 5 s without a byte).
 /// Also the longest time for a handshake, and for a write without progress.
 const SILENCE: Duration = Duration::from_secs(5);
-
-/// The period of pings on a connection that this member has dialled.
-const PING_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum number of accepted connections whose other end has not identified itself. It must do so
 /// within [`SILENCE`].
@@ -111,8 +110,14 @@ struct Queue {
     twins: RefCell<Twins>,
     /// Whether the peer was removed.
     gone: Cell<bool>,
-    /// Number of open connections that the peer has dialled.
-    heard: Cell<usize>,
+    /// The open connections that the peer has dialled, the oldest first.
+    callers: RefCell<Vec<Rc<Caller>>>,
+    /// Whether the peer sends over the connection that this member has dialled.
+    is_shared: Cell<bool>,
+    /// The route that the core was told last.
+    route: Cell<Route>,
+    /// The process that this member has sent to last.
+    last_run: Cell<Option<Incarnation>>,
     /// Notified when the peer has dialled, which shows that it is running.
     has_dialled: Notify,
     tally: PeerTally,
@@ -270,86 +275,43 @@ impl Peers {
         }
     }
 
-    /// Dials a peer whenever there is no connection, until the peer is removed. Reports that the
-    /// peer's process has ended if the address refuses connections at which the peer was lost, and
-    /// the connections that the peer has dialled are closed, too. Everything that the peer has sent
-    /// is handled before that.
-    fn dial<R: Runtime>(self: &Rc<Peers>, runtime: &R, peer: MemberId, queue: Rc<Queue>) {
-        let (peers, runtime) = (self.clone(), runtime.clone());
-        runtime.clone().spawn(async move {
-            // Where and when the peer was just lost, and the pauses before the next attempts.
-            let (mut lost, mut pauses) = (None::<(String, Instant)>, [].iter());
-            // The places that are dialled next from the address that this member advertises.
-            let mut from_own = BTreeSet::new();
-            while !queue.gone.get() {
-                let mut places = queue.places.borrow().all();
-                from_own.retain(|place| places.contains(place));
-                if let Some(pause) = pauses.next() {
-                    runtime.sleep(Duration::from_millis(*pause)).await;
-                    let now = runtime.now();
-                    if let Some((place, _)) = lost.as_ref().filter(|lost| now.since(lost.1) < RETRY)
-                    {
-                        // The others may be out of reach, so that trying them takes seconds.
-                        places = vec![place.clone()];
-                    }
-                }
-                places.retain(|_| peers.etcd_for(peer).is_none());
-                for place in places {
-                    let source = from_own.take(&place).and_then(|_| peers.own_address(&place));
-                    let stream = match peers.reach(&runtime, peer, &place, source).await {
-                        Ok(stream) => stream,
-                        Err(why) => {
-                            let error = format!("{place}: {why}");
-                            peers.log_unreached(runtime.now(), peer, &queue, &error);
-                            let is_closed = why == Unreached::Refused && queue.heard.get() == 0;
-                            if is_closed && lost.take_if(|lost| lost.0 == place).is_some() {
-                                peers.tell(DriverInput::Ended { peer });
-                            }
-                            continue;
-                        }
-                    };
-                    let begun = runtime.now();
-                    peers.talk(&runtime, peer, stream, &queue).await;
-                    let was_open = peers.hang_up(peer, &queue, &place);
-                    // A source that has worked is kept. After a failure the other one is tried.
-                    from_own.extend((was_open == source.is_some()).then(|| place.clone()));
-                    if was_open {
-                        let now = runtime.now();
-                        lost = Some((place, now));
-                        // A peer may close each connection after the greeting.
-                        if now.since(begun) >= RETRY {
-                            pauses = RETRY_SOON_MS.iter();
-                        }
-                        break;
-                    }
-                    let error = format!("{place}: the handshake has failed");
-                    peers.log_unreached(runtime.now(), peer, &queue, &error);
-                }
-                if pauses.len() == 0 {
-                    tokio::select! {
-                        biased;
-                        () = queue.has_dialled.notified() => {}
-                        () = runtime.sleep(RETRY) => {}
-                    }
-                }
-            }
-        });
+    /// Begins to queue messages for a process of the peer.
+    fn connect_to(&self, peer: MemberId, queue: &Queue, hello: PeerHello) {
+        self.admission.borrow_mut().set_reached(peer, Some(hello.incarnation));
+        queue.connected.set(true);
+        queue.last_run.set(Some(hello.incarnation));
+        self.tell(DriverInput::Connected { peer, hello });
+        self.report_route(peer, queue);
     }
 
-    /// Cleans up after a dialled connection. Returns whether its handshake had succeeded.
-    fn hang_up(&self, peer: MemberId, queue: &Queue, place: &str) -> bool {
+    /// Cleans up after the connection for this member's messages. Returns whether it was open.
+    fn hang_up(&self, peer: MemberId, queue: &Queue) -> bool {
+        if !queue.connected.replace(false) {
+            return false;
+        }
         let dropped = queue.messages.borrow_mut().drain(..).count();
         queue.tally.sent_failures.add(dropped as u64);
+        queue.tally.lost.add(1);
         queue.bytes.set(0);
+        queue.is_shared.set(false);
         self.set_active(peer, queue, false);
         self.admission.borrow_mut().set_reached(peer, None);
-        let was_open = queue.connected.replace(false);
-        if was_open {
-            queue.tally.lost.add(1);
-            queue.places.borrow_mut().reached = Some(place.to_owned());
-            self.tell(DriverInput::Disconnected { peer });
+        self.tell(DriverInput::Disconnected { peer });
+        self.report_route(peer, queue);
+        true
+    }
+
+    /// Tells the core if the route of a peer's messages has changed.
+    fn report_route(&self, peer: MemberId, queue: &Queue) {
+        let route = match (queue.connected.get(), queue.has_callers()) {
+            _ if queue.is_shared.get() => Route::Shared,
+            (true, false) => Route::OnlyOut,
+            (false, true) => Route::OnlyIn,
+            _ => Route::Usual,
+        };
+        if queue.route.replace(route) != route {
+            self.tell(DriverInput::Routed { peer, route });
         }
-        was_open
     }
 
     /// Serves a connection that the other end has dialled, until it breaks or falls silent.
@@ -358,19 +320,18 @@ impl Peers {
         runtime: &R,
         stream: impl AsyncRead + AsyncWrite + Unpin,
     ) {
-        self.serve(runtime, stream, false).await;
+        self.serve(runtime, stream, Security::Plain).await;
     }
 
-    /// `has_certificate` tells whether the other end has shown a peer certificate.
     async fn serve<R: Runtime>(
         self: &Rc<Peers>,
         runtime: &R,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        has_certificate: bool,
+        security: Security,
     ) {
         let (stranger, mut _permit) = (self.strangers.enter(), None);
         // The peer, once the other end has identified itself.
-        let mut known: Option<Heard> = None;
+        let mut known: Option<Call<'_>> = None;
         let mut link = self.link(Role::Acceptor, None);
         let (mut events, mut pulse) = (Vec::new(), Pulse::default());
         let (mut buffer, mut heard, mut is_first) = (vec![0; READ_BYTES], true, true);
@@ -382,9 +343,10 @@ impl Peers {
                 () = stranger.displaced(), if known.is_none() => {
                     return self.complain_limited(runtime, None, ONE_TOO_MANY);
                 }
+                call = Call::chosen(known.as_ref()) => return call.talk(runtime, link, stream).await,
                 () = &mut tick => {
                     if !std::mem::take(&mut heard) || known.is_none() {
-                        known.iter().for_each(|heard| heard.0.tally.received_failures.add(1));
+                        known.iter().for_each(|call| call.queue.tally.received_failures.add(1));
                         return self.fell_silent(runtime, &link, is_first);
                     }
                     tick.set(runtime.sleep(SILENCE));
@@ -398,14 +360,12 @@ impl Peers {
             heard = true;
             link.receive(&buffer[..read], &mut events);
             pulse.note_read(runtime.now(), &mut link, &events, self);
-            let mut closed = self.heard_from(runtime, &mut link, &mut events, has_certificate);
+            let mut closed = self.heard_from(runtime, &mut link, &mut events, security);
             if known.is_none()
                 && let Some(peer) = link.peer()
             {
-                // Members have a limit of their own, so that others cannot use it up.
-                let queue = self.queues.borrow().get(&peer).cloned().unwrap_or_default();
-                known = Some(Heard::new(queue.clone()));
                 stranger.leave();
+                // Members have a limit of their own, so that others cannot use it up.
                 match Permit::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
                     Some(of_member) => _permit = Some(of_member),
                     None => {
@@ -414,16 +374,13 @@ impl Peers {
                     }
                 }
                 // Two members that refuse each other must not dial in turns without a pause.
-                if !closed && !queue.connected.get() {
-                    queue.has_dialled.notify_one();
-                }
+                known = (!closed).then(|| Call::new(self, peer, &link, security));
             }
             let output = link.take_output();
-            if let Some(Heard(queue)) = &known {
-                queue.tally.received_bytes.add(read as u64);
-                queue.tally.sent_bytes.add(output.len() as u64);
+            if let Some(call) = &known {
+                call.note_traffic(runtime.now(), read, output.len());
             }
-            if !write(runtime, &mut stream, &output).await {
+            if write(runtime, &mut stream, &output).await.is_err() {
                 return;
             }
             if closed {
@@ -447,7 +404,7 @@ impl Peers {
         runtime: &R,
         link: &mut Link,
         events: &mut Vec<LinkEvent>,
-        has_certificate: bool,
+        security: Security,
     ) -> bool {
         let mut closed = false;
         for event in events.drain(..) {
@@ -464,7 +421,7 @@ impl Peers {
                     }
                 }
                 LinkEvent::Inquired => {
-                    self.answer_inquiry(link, has_certificate);
+                    self.answer_inquiry(link, security == Security::Certified);
                     closed = true;
                 }
                 // A removed peer may send nothing but pings. It stops sooner if it is refused.
@@ -479,10 +436,7 @@ impl Peers {
                 LinkEvent::Alive => {}
                 LinkEvent::Message(message) => match link.peer() {
                     Some(from) if self.queues.borrow().contains_key(&from) => {
-                        if let Message::Transfer(transfer) = &message {
-                            self.count_received_transfer(runtime.now(), from, transfer);
-                        }
-                        self.tell(DriverInput::Message { from, message });
+                        self.deliver(runtime, from, message);
                     }
                     Some(_) => {
                         link.refuse(Refusal::Removed);
@@ -504,131 +458,12 @@ impl Peers {
         closed
     }
 
-    /// Sends messages on a connection that this member has dialled, until it breaks or a ping is
-    /// not answered.
-    async fn talk<R: Runtime>(
-        &self,
-        runtime: &R,
-        peer: MemberId,
-        stream: impl AsyncRead + AsyncWrite + Unpin,
-        queue: &Queue,
-    ) {
-        let mut link = self.link(Role::Dialer, Some(peer));
-        let (mut reader, mut writer) = tokio::io::split(stream);
-        let mut buffer = vec![0; 16 << 10];
-        // Since when the other end owes an answer: first to the handshake, then to a ping.
-        let (mut asked, mut pinged) = (Some(runtime.now()), false);
-        let mut tick = pin!(runtime.sleep(PING_EVERY));
-        loop {
-            self.encode_queued(peer, queue, &mut link);
-            let output = link.take_output();
-            let written = write(runtime, &mut writer, &output).await;
-            queue.tally.sent_failures.add(u64::from(!written));
-            if !written || queue.gone.get() {
-                return;
-            }
-            queue.tally.sent_bytes.add(output.len() as u64);
-            if std::mem::take(&mut pinged) {
-                let now = runtime.now();
-                queue.tally.pinged(now);
-                asked.get_or_insert(now);
-            }
-            if output.len() >= WRITE_BYTES && asked.is_some() {
-                // The answer to a ping comes after everything that the socket has buffered.
-                // Progress of the write also shows that the peer is alive.
-                asked = Some(runtime.now());
-            }
-            if !queue.messages.borrow().is_empty() {
-                continue;
-            }
-            let read = tokio::select! {
-                biased;
-                read = reader.read(&mut buffer) => read,
-                () = queue.ring.notified() => continue,
-                () = &mut tick => {
-                    if asked.is_some_and(|since| runtime.now().since(since) >= SILENCE) {
-                        self.complain(peer, FELL_SILENT);
-                        return;
-                    }
-                    tick.set(runtime.sleep(PING_EVERY));
-                    link.ping();
-                    pinged = true;
-                    continue;
-                }
-            };
-            if let Some(error) =
-                read.as_ref().err().filter(|e| e.kind() == std::io::ErrorKind::InvalidData)
-            {
-                // In TLS 1.3, the refusal of this member's certificate follows the handshake.
-                self.complain(peer, &format!("no TLS: {error}"));
-            }
-            let Ok(read @ 1..) = read else { return };
-            asked = None;
-            queue.tally.received_bytes.add(read as u64);
-            if let Err(error) = self.answered(runtime, &mut link, &buffer[..read], queue) {
-                self.closed(peer, &error);
-                self.log_dialled_error(peer, &error);
-                // If this member refuses the other one, the output has the reason.
-                write(runtime, &mut writer, &link.take_output()).await;
-                return;
-            }
+    /// Passes a peer's message to the driver.
+    fn deliver(&self, runtime: &impl Runtime, from: MemberId, message: Message) {
+        if let Message::Transfer(transfer) = &message {
+            self.count_received_transfer(runtime.now(), from, transfer);
         }
-    }
-
-    /// Moves the queued messages into the output of a dialled connection.
-    fn encode_queued(&self, peer: MemberId, queue: &Queue, link: &mut Link) {
-        for message in queue.messages.borrow_mut().drain(..) {
-            match link.send(&message) {
-                // `TooOld`: the peer knows no comparison of hashes, or no repair. It is treated like
-                // one that is not connected.
-                Ok(()) | Err(SendError::TooOld) => {}
-                Err(SendError::TooLarge | SendError::NotOpen) => {
-                    self.complain(peer, "a message larger than a frame may be was dropped");
-                }
-            }
-        }
-        queue.bytes.set(0);
-        queue.has_overflowed.set(false);
-    }
-
-    /// Handles the other end's answers on a dialled connection.
-    fn answered<R: Runtime>(
-        &self,
-        runtime: &R,
-        link: &mut Link,
-        bytes: &[u8],
-        queue: &Queue,
-    ) -> Result<(), LinkError> {
-        let mut events = Vec::new();
-        link.receive(bytes, &mut events);
-        for event in events {
-            match event {
-                LinkEvent::Opened { peer, hello, .. } => {
-                    if let Some(why) = self.objection(link, peer, hello.birth) {
-                        link.refuse(why);
-                        let cluster = self.local.borrow().cluster;
-                        return Err(LinkError::Refused { why, cluster, peer });
-                    }
-                    self.admission.borrow_mut().set_reached(peer, Some(hello.incarnation));
-                    queue.connected.set(true);
-                    // Its answer shows that the peer has accepted this member.
-                    link.ping();
-                    queue.tally.pinged(runtime.now());
-                    self.tell(DriverInput::Connected { peer, hello });
-                }
-                LinkEvent::Alive => {
-                    queue.tally.ponged(runtime.now());
-                    if let Some(peer) = link.met() {
-                        self.set_active(peer, queue, true);
-                        self.admission.borrow_mut().note_answer(peer);
-                    }
-                }
-                // Peers send these only on the connections that they have dialled.
-                LinkEvent::Message(_) | LinkEvent::Inquired => {}
-                LinkEvent::Closed(error) => return Err(error),
-            }
-        }
-        Ok(())
+        self.tell(DriverInput::Message { from, message });
     }
 
     fn count_received_transfer(&self, now: Instant, from: MemberId, transfer: &Transfer) {
@@ -671,22 +506,6 @@ impl Drop for Permit<'_> {
     }
 }
 
-/// An open connection that a peer has dialled.
-struct Heard(Rc<Queue>);
-
-impl Heard {
-    fn new(queue: Rc<Queue>) -> Heard {
-        queue.heard.set(queue.heard.get() + 1);
-        Heard(queue)
-    }
-}
-
-impl Drop for Heard {
-    fn drop(&mut self) {
-        self.0.heard.set(self.0.heard.get() - 1);
-    }
-}
-
 /// Waits for `work`, but at most for [`SILENCE`].
 async fn within<R: Runtime, T>(runtime: &R, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
@@ -696,20 +515,23 @@ async fn within<R: Runtime, T>(runtime: &R, work: impl Future<Output = T>) -> Op
     }
 }
 
-/// Writes all bytes. Returns whether the connection still works.
+/// Writes all bytes.
+///
+/// # Errors
+/// The connection has broken, or makes no progress ([`io::ErrorKind::TimedOut`]).
 async fn write<R: Runtime>(
     runtime: &R,
     writer: &mut (impl AsyncWrite + Unpin),
     mut bytes: &[u8],
-) -> bool {
+) -> io::Result<()> {
     while !bytes.is_empty() {
         let piece = &bytes[..bytes.len().min(WRITE_BYTES)];
-        let Some(Ok(written @ 1..)) = within(runtime, writer.write(piece)).await else {
-            return false;
-        };
-        bytes = &bytes[written..];
+        match within(runtime, writer.write(piece)).await.ok_or(io::ErrorKind::TimedOut)?? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => bytes = &bytes[written..],
+        }
     }
-    true
+    Ok(())
 }
 
 /// The approximate memory of a queued message in bytes.

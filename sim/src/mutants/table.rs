@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 165] = [
+pub const MUTANTS: [Mutant; 166] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 175_000_000_000_869, "messages are sent before the log is flushed"),
@@ -365,6 +365,8 @@ pub const MUTANTS: [Mutant; 165] = [
     row(Bug::ContentsNotCompared, "O1", 139, "members take an index and a term for proof of one history"),
     // A clone makes a quorum while its original is down, and the original returns.
     row(Bug::CloneAccepted, "O2", 89, "a process at another address counts as the member"),
+    // The original stops, and its peers send to the clone over the connections that the clone has dialled.
+    row(Bug::CloneHidesDoubt, "N3", 5, "a process that may be a clone says in its Hello that it is none"),
     // The leader sends a snapshot to the member that has the only copy of some writes.
     row(Bug::ContradictedMemberFollows, "O3", 43, "a member takes a snapshot from a peer that contradicts it"),
     // The operator chooses that member, and no remedy keeps its data.
@@ -383,7 +385,7 @@ pub const MUTANTS: [Mutant; 165] = [
 
 /// The bugs in code that only the madsim world runs.
 #[rustfmt::skip]
-pub(super) const OF_MADSIM: [Mutant; 6] = [
+pub(super) const OF_MADSIM: [Mutant; 7] = [
     // A member that has joined restarts, and the ids of its flags are not those of its files.
     row(Bug::IdentityFromFlags, "R6", 2, "a member with data takes its identity from its flags"),
     // The first state of the new member lists other members than that of the founders.
@@ -392,6 +394,8 @@ pub(super) const OF_MADSIM: [Mutant; 6] = [
     row(Bug::ClaimNotSent, "R24", 2, "a process without data does not claim the place of its member"),
     // A member restarts, and its peers send it nothing any more.
     row(Bug::PeerDialledOnce, "V1", 1, "a peer is not dialled again after its connection is lost"),
+    // A member behind a firewall gets no messages, or cannot answer them.
+    row(Bug::AcceptedConnectionUnused, "N2", 2, "a member sends only over connections that it has dialled"),
     // Two commands of the log have the same id.
     row(Bug::EdgesShareRequestIds, "R9", 16, "all edges of a member number their requests alike"),
     // A watcher on a further edge gets no events.

@@ -4,7 +4,7 @@
 //! gives the signs of life that these would have caused.
 //!
 //! Laws:
-//!  1. An accepted connection on which bytes arrive gets a Pong at least every [`PONG_EVERY`].
+//!  1. A connection on which messages arrive gets a Pong at least every [`PONG_EVERY`].
 //!  2. The driver is told every [`NOTICE_EVERY`] that the bytes of one message are still arriving.
 //!
 //! Worked example: an append of 1.5 MB takes 12 s at 1 Mbit/s. Its sender keeps the connection, and its

@@ -25,6 +25,7 @@ use holdfast_net::peer::{Link, LinkError, LinkOptions, MemberList, Refusal, Role
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
 
+use super::dialler::Dialler;
 use super::{Peers, Places, Queue};
 use crate::driver::DriverInput;
 use crate::takeover::EtcdLinks;
@@ -109,7 +110,7 @@ impl Peers {
             self.queues
                 .borrow()
                 .get(&peer)
-                .is_some_and(|queue| queue.connected.get() || queue.heard.get() > 0)
+                .is_some_and(|queue| queue.connected.get() || queue.has_callers())
         };
         self.etcd().filter(|links| links.may_be_etcd(peer) && !is_own())
     }
@@ -141,9 +142,10 @@ impl Peers {
         })
     }
 
-    /// Whether the other end is not the process that answers at the addresses of its member.
+    /// Whether the other end has dialled, and is not the process that counts as its member.
     pub(super) fn is_twin(&self, link: &Link) -> bool {
-        link.peer().is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
+        let caller = link.peer().filter(|_| link.role() == Role::Acceptor);
+        caller.is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
     }
 
     /// Adds to `objection` the refusal of an address at which a clone of the peer has run (`twins.rs`).
@@ -236,7 +238,7 @@ impl Peers {
         let queue = Rc::new(Queue::default());
         note(&mut queue.places.borrow_mut());
         self.queues.borrow_mut().insert(peer, queue.clone());
-        self.dial(runtime, peer, queue);
+        runtime.spawn(Dialler::new(self.clone(), runtime.clone(), peer, queue).run());
     }
 }
 

@@ -49,7 +49,8 @@ impl Peers {
         drop(stranger);
         if let Some(session) = session {
             let has_certificate = session.connection.peer_certificates().is_some();
-            self.serve(runtime, session.on(stream), has_certificate).await;
+            let security = if has_certificate { Security::Certified } else { Security::Encrypted };
+            self.serve(runtime, session.on(stream), security).await;
         }
     }
 
@@ -111,6 +112,15 @@ impl Peers {
             None => Err(Unreached::Otherwise("no answer to the TLS handshake".into())),
         }
     }
+}
+
+/// The protection of an accepted connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Security {
+    Plain,
+    Encrypted,
+    /// The other end has also shown a peer certificate.
+    Certified,
 }
 
 /// Why there is no connection to a peer.

@@ -33,6 +33,7 @@ pub struct PeerTally {
     pub receiving: Shipments,
     /// When the last ping without an answer was sent.
     pinged: Cell<Option<Instant>>,
+    pub(super) last_round_trip: Cell<Duration>,
 }
 
 impl Default for PeerTally {
@@ -47,6 +48,7 @@ impl Default for PeerTally {
             sending: Shipments::default(),
             receiving: Shipments::default(),
             pinged: Cell::default(),
+            last_round_trip: Cell::default(),
         }
     }
 }
@@ -60,6 +62,7 @@ impl PeerTally {
     /// Counts the answer to a ping.
     pub fn ponged(&self, now: Instant) {
         if let Some(since) = self.pinged.take() {
+            self.last_round_trip.set(now.since(since));
             self.round_trips.observe(now.since(since).as_secs_f64());
         }
     }

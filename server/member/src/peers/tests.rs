@@ -2,18 +2,18 @@
 //! simulated clock.
 
 use std::collections::VecDeque;
-use std::io;
 
 use holdfast_core::api::membership::{Membership, PeerRefusal};
 use holdfast_core::api::status::Status;
-use holdfast_core::id::{ClusterId, Incarnation, Position};
+use holdfast_core::id::{ClusterId, Position};
 use holdfast_core::node::fact::Fact;
-use holdfast_net::peer::LinkOptions;
+use holdfast_net::peer::{LinkError, LinkOptions};
 use tokio::io::DuplexStream;
 
 use super::*;
 
 mod limits;
+mod one_way;
 
 /// A runtime whose connections are pipes that a test has prepared. Nobody listens at `nowhere:1`.
 #[derive(Clone)]
@@ -120,7 +120,7 @@ fn seen(peers: &Peers) -> Vec<&'static str> {
     peers.collect(&mut inbox);
     inbox
         .iter()
-        .filter(|event| !matches!(event, DriverInput::Met(_)))
+        .filter(|event| !matches!(event, DriverInput::Met(_) | DriverInput::Routed { .. }))
         .map(|event| match event {
             DriverInput::Connected { .. } => "connected",
             DriverInput::Disconnected { .. } => "disconnected",
@@ -151,10 +151,11 @@ fn two_members_stay_connected_while_nobody_has_anything_to_say() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
         let (one, two) = (peers(1, &complaints), peers(2, &complaints));
-        let far = lay_pipe(&pipes);
+        for acceptor in [two, one.clone()] {
+            let (far, own) = (lay_pipe(&pipes), pipes.clone());
+            tokio::task::spawn_local(async move { acceptor.listen_to(&own, far).await });
+        }
         one.update(&pipes, members(&[1, 2]));
-        let own = pipes.clone();
-        tokio::task::spawn_local(async move { two.listen_to(&own, far).await });
         pipes.sleep(Duration::from_secs(60)).await;
         assert_eq!(seen(&one), ["connected"]);
         assert!(complaints.0.borrow().is_empty());

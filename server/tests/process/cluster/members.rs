@@ -18,6 +18,7 @@ use crate::telemetry::metrics;
 mod histories;
 mod late_volumes;
 mod mistakes;
+mod one_way;
 mod pods;
 mod replacement;
 
