@@ -107,6 +107,8 @@ fn rare_cases(totals: &Totals) {
         ("D7:interrupted", 100),
         ("D7:put-back", 30),
         ("D7:given-up", 10),
+        ("N2:served", 20),
+        ("N3:served", 20),
         ("T:switches", 3),
         ("T:mixed-ends", 1),
         ("T:snapshots-from-etcd", 3),

@@ -127,6 +127,11 @@ impl<'a> Injection<'a> {
             Kind::Reset { of_clients } => world.network.reset(|own, remote| {
                 own == address(host.number) && (remote == CLIENTS) == of_clients
             }),
+            Kind::Firewall(firewall) => {
+                world.network.raise(address(host.number), firewall);
+                world.endure(lasts).await;
+                world.network.lower(address(host.number), firewall);
+            }
             Kind::Drift { rate } => {
                 host.clock.borrow_mut().set_rate(truth(), rate);
                 world.endure(lasts).await;

@@ -5,6 +5,7 @@
 //!  2. A connection to a machine without power stays silent. It ends when the power returns.
 //!  3. A write is sent at once, and a flush does nothing. madsim sends a packet even for an empty
 //!     flush, so that two ends of HTTP/2 would answer each other for ever.
+//!  4. A firewall stops only dials between members. An open connection carries bytes both ways.
 //!
 //! Worked example: h1 loses its power. h0 goes on writing to its connection, and notices the loss
 //! only because its ping gets no answer.
@@ -18,6 +19,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use holdfast_core::support::rng::Rng;
 use madsim::net::{NetSim, TcpStream};
 use madsim::task::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -35,7 +37,32 @@ struct Links {
     /// The number of faults that cut each link, given as sender and receiver.
     cuts: BTreeMap<(IpAddr, IpAddr), u32>,
     without_power: BTreeSet<IpAddr>,
+    firewalls: Vec<(IpAddr, Firewall)>,
     ends: Vec<Weak<RefCell<End>>>,
+}
+
+/// The firewall of one machine (law 4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Firewall {
+    /// Whether it stops the dials to its machine. Otherwise it stops the dials of that machine.
+    pub is_inbound: bool,
+    /// Whether a stopped dial gets no answer. Otherwise the dial is refused.
+    pub is_silent: bool,
+}
+
+impl Firewall {
+    pub fn draw(rng: &mut Rng) -> Firewall {
+        Firewall { is_inbound: rng.chance(60), is_silent: rng.chance(50) }
+    }
+}
+
+impl Links {
+    /// The firewall that stops a dial.
+    fn firewall(&self, from: IpAddr, to: IpAddr) -> Option<Firewall> {
+        let between_members = self.nodes.contains_key(&from) && self.nodes.contains_key(&to);
+        let mut all = self.firewalls.iter().filter(|_| between_members);
+        all.find(|(at, wall)| *at == if wall.is_inbound { to } else { from }).map(|(_, wall)| *wall)
+    }
 }
 
 pub(crate) struct Stream(Rc<RefCell<End>>);
@@ -66,6 +93,24 @@ impl Network {
                 _ => NetSim::current().clog_link(nodes[from], nodes[to]),
             }
         }
+    }
+
+    /// Raises a firewall, and resets the connections between its machine and the other members.
+    pub fn raise(&self, machine: IpAddr, firewall: Firewall) {
+        self.0.borrow_mut().firewalls.push((machine, firewall));
+        self.reset_peers(machine);
+    }
+
+    /// Takes back one [`Network::raise`].
+    pub fn lower(&self, machine: IpAddr, firewall: Firewall) {
+        let firewalls = &mut self.0.borrow_mut().firewalls;
+        let place = firewalls.iter().position(|one| *one == (machine, firewall));
+        firewalls.remove(place.expect("it was raised"));
+    }
+
+    /// Resets the connections between a machine and the other members.
+    pub fn reset_peers(&self, machine: IpAddr) {
+        self.reset(|own, remote| own == machine && self.0.borrow().nodes.contains_key(&remote));
     }
 
     /// Switches a machine on or off.
@@ -104,10 +149,16 @@ impl Network {
             let links = self.0.borrow();
             let is_cut = |link| links.cuts.get(&link).is_some_and(|count| *count > 0);
             let other = remote.ip();
-            is_cut((own, other)) || is_cut((other, own)) || links.without_power.contains(&other)
+            is_cut((own, other))
+                || is_cut((other, own))
+                || links.without_power.contains(&other)
+                || links.firewall(own, other).is_some_and(|firewall| firewall.is_silent)
         };
         while is_silent() {
             madsim::time::sleep(DIAL_AGAIN).await;
+        }
+        if self.0.borrow().firewall(own, remote.ip()).is_some() {
+            return Err(io::ErrorKind::ConnectionRefused.into());
         }
         Ok(self.add_end(TcpStream::connect(remote).await?, own, remote))
     }

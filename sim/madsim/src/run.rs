@@ -5,6 +5,7 @@
 //! | law | step |
 //! |---|---|
 //! | V1 | All members serve clients, and know the same leader. |
+//! | N2 | In half of the seeds: they serve again behind a firewall that stops dials in one direction. |
 //! | V2 | A write succeeds. |
 //! | V3 | After the last request, all members apply the whole log. |
 //! | V4 | No member owes an answer. |
@@ -19,7 +20,7 @@ use holdfast_core::api::status::Role;
 use holdfast_settings::config::ids;
 use holdfast_sim::clients::workload::Client;
 use holdfast_sim::clients::workload::watch::WatchClient;
-use holdfast_sim::config::SeedConfig;
+use holdfast_sim::config::{RngPurpose, SeedConfig};
 use holdfast_sim::faults::schedule::Mask;
 use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 use holdfast_sim::laws::kv::k1b_register_search::search_all;
@@ -32,8 +33,9 @@ use madsim::task::spawn_local;
 use madsim::time::sleep;
 
 use crate::faults::schedule::{Fault, Kind, schedule};
+use crate::network::Firewall;
 use crate::world::host_state::Host;
-use crate::world::settings::{CLIENTS, InitialCluster, Settings};
+use crate::world::settings::{CLIENTS, InitialCluster, Settings, address};
 use crate::world::{Phase, TICK, World, truth, world};
 use crate::{clients, faults, host, operator};
 
@@ -218,9 +220,45 @@ async fn conduct(faults: Vec<Fault>, mask: Mask) {
     for injection in injections {
         injection.await.expect("only the end of the run cancels a fault");
     }
+    serve_behind_firewall(&world).await;
     heal(&world, mask == Mask::default()).await;
     settle(&world, &watchers).await;
     world.phase.set(Phase::Over);
+}
+
+/// N2. Some seeds keep the firewall, so that all later steps run behind it.
+async fn serve_behind_firewall(world: &World) {
+    let mut rng = RngPurpose::Faults.rng(world.config.seed).fork(3);
+    if rng.chance(50) {
+        return;
+    }
+    world.eventually("V1", async || common_leader(world)).await;
+    let members = world.members();
+    let (any, _) = members[rng.below(members.len() as u64) as usize];
+    let host = world.leader().filter(|_| rng.chance(30)).unwrap_or(any);
+    let (machine, firewall) = (address(host.number), Firewall::draw(&mut rng));
+    world.note(format_args!("h{} gets {firewall:?}", host.number));
+    world.network.raise(machine, firewall);
+    for _ in 0..2 {
+        // Until then, messages of the closed connections may arrive.
+        sleep(HEAL / 4).await;
+        let before = world.committed().index;
+        let follows = |host: &Host| host.status().is_some_and(|now| now.applied.index > before);
+        let all_serve = async || {
+            common_leader(world)?;
+            let late = world.members().into_iter().find(|(host, _)| !follows(host));
+            late.map_or(Ok(()), |(host, _)| Err(format!("h{} applies nothing", host.number)))
+        };
+        world.eventually("N2", all_serve).await;
+        world.note("all members serve behind the firewall");
+        match rng.chance(50) {
+            true => host::crash(world, host, rng.chance(50), Duration::ZERO),
+            false => world.network.reset_peers(machine),
+        }
+    }
+    if rng.chance(50) {
+        world.network.lower(machine, firewall);
+    }
 }
 
 async fn heal(world: &World, is_whole: bool) {

@@ -1,4 +1,4 @@
-//! Runs with an operator who does not read the manual, for the laws O1 to O5.
+//! Runs with an operator who does not read the manual, for the laws O1 to O5, N2 and N3.
 //!
 //! | law | what must hold |
 //! |---|---|
@@ -14,6 +14,8 @@
 //!  3. Crashes and partitions go on, without mistakes.
 //!  4. The operator chooses a member, and follows the advice of the messages (`clumsy/remedies.rs`).
 //!
+//! A quarter of these runs begin with a firewall and a clone (`clumsy/firewall.rs`, with the laws N2 and N3).
+//!
 //! Clients write a new key with each put. So the *history* of a member is the list of its keys in the order
 //! of their revisions, which any client can read (`clumsy/clients.rs`).
 //!
@@ -27,6 +29,7 @@
 //! m1 take writes before m2 starts. m2 is fenced, and the operator replaces it.
 
 mod clients;
+mod firewall;
 mod first_start;
 mod links;
 mod mistakes;
@@ -45,8 +48,8 @@ use crate::cluster::slot::panic_message;
 use crate::laws::Violation;
 use site::Site;
 
-/// The laws that only these runs check.
-pub(super) const LAWS: [&str; 5] = ["O1", "O2", "O3", "O4", "O5"];
+/// The laws that the main run does not check.
+pub(super) const LAWS: [&str; 7] = ["O1", "O2", "O3", "O4", "O5", "N2", "N3"];
 
 /// Machines without a member, which can run clones.
 const SPARES: usize = 2;
@@ -88,6 +91,7 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
 fn run(site: &mut Site) {
     (0..site.founders()).for_each(|machine| site.start(machine));
     site.run_for(Duration::from_secs(5));
+    firewall::raise(site);
     mistakes::make(site);
     site.say(|| "all machines meet".into());
     site.start_all();
@@ -98,6 +102,7 @@ fn run(site: &mut Site) {
         mistakes::cause_outage(site, &running);
     }
     site.say(|| "the operator reads the messages".into());
+    firewall::lower(site);
     site.start_all();
     remedies::follow_advice(site);
 }

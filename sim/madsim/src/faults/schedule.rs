@@ -13,6 +13,8 @@ use holdfast_sim::config::{RATE_FASTEST, RngPurpose, SeedConfig};
 use holdfast_sim::faults::schedule::{BadDisk, Direction, Target, When};
 use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 
+use crate::network::Firewall;
+
 /// The lowest rate of a clock.
 pub(crate) const RATE_SLOWEST: u64 = RATE_TRUE / 2;
 
@@ -53,6 +55,8 @@ pub(crate) enum Kind {
     Reset {
         of_clients: bool,
     },
+    /// The connections of the host with its peers are reset, and can be dialled in one direction only.
+    Firewall(Firewall),
     /// The clock changes its rate.
     Drift {
         rate: u64,
@@ -92,6 +96,7 @@ impl Kind {
             Kind::Flap => "flapping link",
             Kind::Loss { .. } => "packet loss",
             Kind::Reset { .. } => "connection reset",
+            Kind::Firewall(_) => "firewall",
             Kind::Drift { .. } => "clock drift",
             Kind::Jump => "clock jump",
             Kind::SlowDisk { .. } => "slow disk",
@@ -150,7 +155,10 @@ fn kinds(config: &SeedConfig) -> [(u64, Draw); 18] {
             percent: rng.below(40),
             delay: Duration::from_millis(rng.between(1, 150)),
         }),
-        (2, |rng, _| Kind::Reset { of_clients: rng.chance(40) }),
+        (2, |rng, _| match rng.chance(40) {
+            false if rng.chance(60) => Kind::Firewall(Firewall::draw(rng)),
+            of_clients => Kind::Reset { of_clients },
+        }),
         (clocks, |rng, _| Kind::Drift { rate: rng.between(RATE_SLOWEST, RATE_FASTEST) }),
         (2 * jumps, |_, _| Kind::Jump),
         (1, |rng, _| Kind::SlowDisk { factor: rng.between(5, 300) as u32 }),

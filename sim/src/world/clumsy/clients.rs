@@ -104,7 +104,7 @@ impl Site {
             let (member, is_published) = (*id, observed.is_published);
             if !is_published && self.rng.chance(20) {
                 let (name, client_urls) =
-                    (self.machines[at].name.clone(), vec![format!("http://m{at}:2379")]);
+                    (self.machines[at].flags.name.clone(), vec![format!("http://m{at}:2379")]);
                 self.ask(
                     at,
                     Ask::Propose(Op::Publish { member, name, client_urls }),

@@ -1,6 +1,7 @@
 //! Connections between the processes of a site. As in the server, each process dials the addresses of its
-//! peers, and sends only over the connections that it has dialled. The shipped [`Admission`] decides who is
-//! refused, and which address a process names.
+//! peers, and sends over the connections that it has dialled. If no dial arrives, it sends over the connection
+//! that the peer has dialled. The shipped [`Admission`] decides who is refused, which address a process names,
+//! and whether it may be a clone.
 //!
 //! [`Admission`]: holdfast_core::history::Admission
 
@@ -11,9 +12,10 @@ use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::response::Member;
 use holdfast_core::history::Introduction;
 use holdfast_core::id::{Incarnation, MemberId};
-use holdfast_core::message::Message;
+use holdfast_core::message::{Message, Route};
 use holdfast_member::driver::DriverInput;
 
+use super::firewall::Firewall;
 use super::site::{Event, Process, Site, peer_url};
 
 /// A machine, and the run of its process.
@@ -22,7 +24,11 @@ type End = (usize, Incarnation);
 /// What a process knows of the addresses of its peers.
 #[derive(Default)]
 pub(super) struct Links {
+    /// The process that gets the messages to each peer.
     open: BTreeMap<MemberId, End>,
+    /// For the connections in `open` that this process has dialled: whether its Hello has said that it may be a
+    /// clone.
+    dialled: BTreeMap<MemberId, bool>,
     /// The URLs that peers have named.
     told: BTreeMap<MemberId, Vec<String>>,
     /// The URL of the last connection to each peer.
@@ -65,6 +71,12 @@ impl Site {
         self.machines[a].side == self.machines[b].side
     }
 
+    fn can_dial(&self, from: usize, to: usize) -> bool {
+        self.reaches(from, to)
+            && self.machines[from].firewall != Some(Firewall::Outbound)
+            && self.machines[to].firewall != Some(Firewall::Inbound)
+    }
+
     pub fn machine_at(&self, url: &str) -> Option<usize> {
         (0..self.machines.len()).find(|at| peer_url(*at) == url)
     }
@@ -72,17 +84,64 @@ impl Site {
     pub fn dial_peers(&mut self, at: usize) {
         let Some(process) = &mut self.machines[at].process else { return };
         process.links.open.keys().for_each(|peer| process.admission.note_answer(*peer));
-        for (peer, urls) in process.unconnected() {
+        let (unconnected, may_be_clone) = (process.unconnected(), process.admission.may_be_clone());
+        for (peer, said) in process.links.dialled.clone() {
+            if said != may_be_clone && !self.is_dialled_by(at, peer) {
+                self.hang_up(at, peer);
+            }
+        }
+        for (peer, urls) in unconnected {
             let mut machines: Vec<usize> =
                 urls.iter().filter_map(|url| self.machine_at(url)).collect();
             machines.dedup();
+            machines.retain(|other| {
+                self.process(*other).is_some_and(|it| it.id == peer) && self.can_dial(at, *other)
+            });
+            if machines.is_empty() {
+                self.use_accepted(at, peer);
+            }
             for other in machines {
-                let is_peer = self.process(other).is_some_and(|other| other.id == peer);
-                if is_peer && self.reaches(at, other) && self.shake_hands(at, other) {
+                if self.shake_hands(at, other) {
                     break;
                 }
             }
         }
+    }
+
+    /// If the process at `from` has dialled the one at `to`: whether its Hello has said that it may be a clone.
+    fn hello_of(&self, from: usize, to: usize) -> Option<bool> {
+        let (links, other) = (&self.process(from)?.links, self.process(to)?);
+        let is_open = links.open.get(&other.id) == Some(&(to, other.run));
+        links.dialled.get(&other.id).copied().filter(|_| is_open)
+    }
+
+    fn is_dialled_by(&self, at: usize, peer: MemberId) -> bool {
+        let other = self.process(at).and_then(|own| own.links.open.get(&peer));
+        other.is_some_and(|(other, _)| self.hello_of(*other, at).is_some())
+    }
+
+    /// Begins to send over a connection that the peer has dialled, if there is one.
+    fn use_accepted(&mut self, at: usize, peer: MemberId) {
+        let is_caller = |other: &usize| {
+            self.process(*other).is_some_and(|it| it.id == peer)
+                && self.hello_of(*other, at) == Some(false)
+        };
+        if let Some(caller) = self.running().into_iter().find(is_caller) {
+            self.say(|| format!("m{at} sends over the connection of m{caller}"));
+            let own = self.process(at).expect("it runs").id;
+            self.tell(caller, DriverInput::Routed { peer: own, route: Route::Shared });
+            self.connect(at, caller);
+        }
+    }
+
+    /// The process at `at` begins to send to the one at `to`.
+    fn connect(&mut self, at: usize, to: usize) {
+        let other = self.process(to).expect("it runs");
+        let (peer, run, hello) = (other.id, other.run, other.driver.hello());
+        let own = self.machines[at].process.as_mut().expect("it runs");
+        own.links.open.insert(peer, (to, run));
+        own.admission.set_reached(peer, Some(run));
+        self.tell(at, DriverInput::Connected { peer, hello });
     }
 
     /// Returns whether both processes accept the connection.
@@ -105,13 +164,12 @@ impl Site {
         let Ok([own, other]) = self.machines.get_disjoint_mut([dialler, acceptor]) else {
             return false;
         };
+        let named = own.flags.peer_urls.clone();
+        other.is_undialled_clone = false;
         let (Some(own), Some(other)) = (&mut own.process, &mut other.process) else { return false };
-        let urls = own.admission.listed_urls().map_or(vec![peer_url(dialler)], <[_]>::to_vec);
-        other.links.told.insert(own.id, urls);
-        own.links.open.insert(other.id, (acceptor, other.run));
-        own.admission.set_reached(other.id, Some(other.run));
-        let connected = DriverInput::Connected { peer: other.id, hello: other.driver.hello() };
-        self.tell(dialler, connected);
+        other.links.told.insert(own.id, own.admission.listed_urls().map_or(named, <[_]>::to_vec));
+        own.links.dialled.insert(other.id, own.admission.may_be_clone());
+        self.connect(dialler, acceptor);
         self.clients.join(dialler, acceptor);
         true
     }
@@ -146,12 +204,24 @@ impl Site {
         self.process(at).is_some_and(|process| process.run == run)
     }
 
+    /// Closes the connection for the messages to a peer. The other direction ends, too, if it uses the same one.
     fn hang_up(&mut self, at: usize, peer: MemberId) {
         let process = self.machines[at].process.as_mut().expect("it runs");
-        if let Some((other, _)) = process.links.open.remove(&peer) {
-            process.links.reached.insert(peer, peer_url(other));
-            process.admission.set_reached(peer, None);
-            self.tell(at, DriverInput::Disconnected { peer });
+        let Some(other) = process.links.open.remove(&peer) else { return };
+        let (own, end) = (process.id, (at, process.run));
+        let has_dialled = process.links.dialled.remove(&peer).is_some();
+        process.admission.set_reached(peer, None);
+        if has_dialled {
+            process.links.reached.insert(peer, peer_url(other.0));
+        }
+        self.tell(at, DriverInput::Disconnected { peer });
+        self.tell(at, DriverInput::Routed { peer, route: Route::Usual });
+        let is_shared = self.process(other.0).is_some_and(|it| {
+            it.links.open.get(&own) == Some(&end)
+                && !(has_dialled && it.links.dialled.contains_key(&own))
+        });
+        if self.runs(other) && is_shared {
+            self.hang_up(other.0, own);
         }
     }
 
@@ -169,12 +239,17 @@ impl Site {
         if !self.runs(from) || !self.runs(to) || !self.reaches(from.0, to.0) {
             return;
         }
-        let peer = self.process(from.0).expect("it runs").id;
+        let sender = self.process(from.0).expect("it runs");
+        let (peer, receiver) = (sender.id, self.process(to.0).expect("it runs").id);
+        if sender.links.open.get(&receiver) != Some(&to) {
+            return; // its connection has closed
+        }
         let Process { id, admission, .. } = self.process(to.0).expect("it runs");
         let (id, is_removed) = (*id, admission.membership().removed.contains(&peer));
         if is_removed || admission.is_twin(peer, from.1) {
             return self.hang_up(from.0, id);
         }
+        self.check_receiver(from.0, to.0);
         self.tell(to.0, DriverInput::Message { from: peer, message });
     }
 }

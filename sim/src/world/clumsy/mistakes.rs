@@ -118,6 +118,12 @@ fn some_of(site: &mut Site, machines: &[usize]) -> Vec<usize> {
     some
 }
 
+pub(super) fn clone_disk(site: &mut Site, from: usize, to: usize) {
+    let copy = copy_of(&site.machines[from].slot.disk.clone(), site);
+    site.change_disk(to, Some(copy));
+    site.machines[to].is_undialled_clone = true;
+}
+
 fn copy_of(disk: &SimDisk, site: &mut Site) -> Arc<SimDisk> {
     Arc::new(disk.copied(Rng::new(site.rng.next())))
 }
@@ -153,8 +159,7 @@ impl Shelf {
             }
             Mistake::Clone => {
                 let spare = founders + site.rng.below(site.config.spares as u64) as usize;
-                let copy = copy_of(&site.machines[first].slot.disk.clone(), site);
-                site.change_disk(spare, Some(copy));
+                clone_disk(site, first, spare);
                 *machines = vec![spare];
             }
             Mistake::Swap => {

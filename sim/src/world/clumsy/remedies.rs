@@ -147,7 +147,9 @@ impl Operator<'_> {
                 let is_taken =
                     members(self.site, at).iter().any(|it| it.peer_urls == [peer_url(at)]);
                 own.is_some_and(|own| own.observed.history.starts_with(&self.wanted))
-                    && self.listed_name(at).is_some_and(|it| it != self.site.machines[at].name)
+                    && self
+                        .listed_name(at)
+                        .is_some_and(|it| it != self.site.machines[at].flags.name)
                     && !is_taken
                     && !others_serve
                     && others.all(|other| id(other) != id(at))
@@ -173,7 +175,7 @@ impl Operator<'_> {
             Step::Start => self.site.start(at),
             Step::StartWithListedName => {
                 let name = old_name.expect("the case has required it");
-                self.site.machines[at].name = name;
+                self.site.machines[at].flags.name = name;
                 self.site.start(at);
                 self.let_settle();
             }

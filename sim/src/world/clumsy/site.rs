@@ -25,6 +25,7 @@ use holdfast_storage::disk::Token;
 use holdfast_storage::engine::Engine;
 
 use super::clients::{Clients, Observed};
+use super::firewall::Firewall;
 use super::first_start::Waiting;
 use super::links::Links;
 use crate::cluster::slot::Slot;
@@ -67,12 +68,15 @@ pub(super) struct Machine {
     pub is_in_use: bool,
     /// The last finding of its process, the remedy in the message, and the peers that the message names.
     pub message: Option<(Finding, Remedy, Vec<MemberId>)>,
-    /// Its `--name`.
-    pub name: String,
     /// The id and the history of the last process on its present disk.
     pub last_seen: Option<(MemberId, Vec<u32>)>,
     /// Machines reach each other if they are on the same side.
     pub side: bool,
+    pub firewall: Option<Firewall>,
+    /// The name and the peer URLs in its flags.
+    pub flags: Advertised,
+    /// Whether it has a copy of another machine's disk, and no peer has dialled it since.
+    pub is_undialled_clone: bool,
 }
 
 pub(super) struct Site {
@@ -97,6 +101,11 @@ pub(super) fn peer_url(machine: usize) -> String {
     format!("http://m{machine}:2380")
 }
 
+/// What the flags of a machine usually say.
+pub(super) fn advertised(machine: usize) -> Advertised {
+    Advertised { name: format!("m{machine}"), peer_urls: vec![peer_url(machine)] }
+}
+
 impl Site {
     pub fn new(config: SeedConfig, mut rng: Rng, is_verbose: bool) -> Site {
         let machines = (0..config.members + config.spares).map(|number| {
@@ -108,9 +117,11 @@ impl Site {
                 unmounted: None,
                 is_in_use: false,
                 message: None,
-                name: format!("m{number}"),
                 last_seen: None,
                 side: false,
+                firewall: None,
+                flags: advertised(number),
+                is_undialled_clone: false,
             }
         });
         Site {
@@ -307,8 +318,7 @@ impl Site {
     pub fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
         let (now, machine) = (self.instant(), &mut self.machines[at]);
         let config = machine.slot.config(&self.config, &self.genesis);
-        let advertised = Advertised { name: machine.name.clone(), peer_urls: vec![peer_url(at)] };
-        let config = BootConfig { member: id, advertised: Some(advertised), ..config };
+        let config = BootConfig { member: id, advertised: Some(machine.flags.clone()), ..config };
         machine.waiting = None;
         let booted = match boot(machine.slot.disk.clone(), &config, now) {
             Ok(booted) => booted,
@@ -359,7 +369,8 @@ impl Site {
         self.stop(at);
         let disk = disk.unwrap_or_else(|| empty_disk(&self.config, &mut self.rng));
         (self.machines[at].last_seen, self.machines[at].message) = (None, None);
-        self.machines[at].name = format!("m{at}");
+        self.machines[at].flags.name = format!("m{at}");
+        self.machines[at].is_undialled_clone = false;
         std::mem::replace(&mut self.machines[at].slot.disk, disk)
     }
 }
