@@ -42,8 +42,12 @@ impl Engine {
     /// while a superblock is being written, or a snapshot is arriving.
     #[doc(hidden)]
     pub fn discard_state(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> bool {
-        let is_at_rest = matches!(self.phase, Phase::Idle | Phase::Writing(_));
-        if !is_at_rest || self.lacks_state() || self.is_receiving() {
+        if self.lacks_state() || self.is_receiving() {
+            return false;
+        }
+        // Only this step can make the room for which a refused superblock waits.
+        self.abandon_refused_commit();
+        if !matches!(self.phase, Phase::Idle | Phase::Writing(_)) {
             return false;
         }
         self.abandon_checkpoint(Fault::new(CHECKPOINT, FOLDER, "the state is being discarded"));

@@ -8,7 +8,8 @@
 //! Laws:
 //!  1. One superblock is written at a time. So a snapshot waits for the end of `Confirming` or
 //!     `Committing`. It ends `Writing` at once.
-//!  2. A superblock that the full disk refuses stays in its phase until it is written ([`Attempt`]).
+//!  2. A superblock that the full disk refuses stays in its phase until it is written ([`Attempt`]), or
+//!     the state is discarded.
 //!
 //! Worked example: a snapshot at `90@5` is to be installed while the checkpoint at `10@4` is
 //! `Committing`. The engine reports `Checkpointed`, is `Installing`, and reports `Installed`.
@@ -123,6 +124,14 @@ impl Engine {
             && let Attempt::Refused(op) = std::mem::replace(attempt, Attempt::Repeated)
         {
             self.operations.push(Purpose::Superblock, op);
+        }
+    }
+
+    /// Gives up a checkpoint whose superblock the full disk has refused. Its files stay, because the
+    /// superblock may have reached the disk.
+    pub(super) fn abandon_refused_commit(&mut self) {
+        if let Phase::Committing { attempt: Attempt::Refused(_), next: None, .. } = self.phase {
+            self.end_phase(Err(io::ErrorKind::StorageFull.into()));
         }
     }
 

@@ -54,3 +54,27 @@ fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
     assert!(!pair.rigs[1].engine.discard_state(&mut Vec::new()));
     pair.install();
 }
+
+#[test]
+fn a_superblock_that_waits_for_room_does_not_keep_the_state() {
+    let rng = &mut Rng::new(1);
+    let mut rig = Rig::lived(20, 20, rng);
+    rig.publish();
+    assert!(rig.begin_checkpoint());
+    while rig.ops.front().is_some_and(|(_, op)| op.file().is_none_or(|f| f.name() != "superblock"))
+    {
+        assert_eq!(rig.complete_one(), []);
+    }
+    rig.disk.set_full(true);
+    assert_eq!(rig.settle(), []);
+    assert!(rig.engine.waits_for_room());
+
+    let mut ops = Vec::new();
+    assert!(rig.engine.discard_state(&mut ops));
+    rig.ops.extend(ops);
+    rig.disk.set_full(false);
+    assert!(matches!(rig.settle()[..], [EngineEvent::CheckpointFailed { .. }]));
+    assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
+    let names = rig.disk.names();
+    assert_eq!(names.len(), 2, "only the superblock and the manifest stay: {names:?}");
+}
