@@ -309,7 +309,7 @@ impl Node {
                 self.replacements.claimed(&node, claim, store);
             }
             Input::Met(intro) => self.met(now, intro),
-            Input::Refused { why: PeerRefusal::Twin, .. } => self.placement.meet_twin(now),
+            Input::Refused { why: PeerRefusal::Twin, .. } => self.meet_twin(now),
             Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Routed { peer, route } => self.routes.set(peer, route),
@@ -577,6 +577,12 @@ impl Node {
         }
         self.disputes.met(now, intro);
         self.defer_to_peers(now);
+        self.findings.is_due = true;
+    }
+
+    /// The connections must learn of the doubt in this turn, so that they take no further messages.
+    fn meet_twin(&mut self, now: Instant) {
+        self.placement.meet_twin(now);
         self.findings.is_due = true;
     }
 

@@ -257,7 +257,6 @@ fn only_a_message_over_a_connection_of_the_peer_ends_the_doubt_of_a_clone() {
         world.give(Input::Refused { peer: MemberId(3), why: PeerRefusal::Twin });
         let message = Message::Repair(Repair::AskState { least: Index(1) });
         world.give(Input::Message { from: PEER, message });
-        world.now = world.now + config().limits.heartbeat;
         world.give(Input::Drained);
         assert_eq!(world.node.log_facts().listed_urls.is_some(), stays, "{route:?}");
     }
