@@ -73,7 +73,6 @@ mod applier;
 mod auditor;
 mod checkpoints;
 pub mod fact;
-mod health;
 pub mod input;
 mod leadership;
 mod leases;
@@ -95,7 +94,6 @@ use auditor::Auditor;
 use checkpoints::Checkpoints;
 pub use checkpoints::KeptLog;
 use checkpoints::unsaved::Unsaved;
-use health::Health;
 use leadership::Leadership;
 use leases::{Leases, WaitingQuestion};
 #[doc(hidden)]
@@ -107,6 +105,7 @@ pub use members::disputes::{is_old_copy, left_behind, old_copy};
 use members::findings::Findings;
 #[doc(hidden)]
 pub use members::findings::Found;
+use members::health::Health;
 use members::placement::Placement;
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;

@@ -65,7 +65,7 @@ pub enum Condition {
     Fenced,
     /// It leaves the leadership to others if it can (`node/takeover/yielding.rs`).
     Yields,
-    /// It cannot follow the log, and sends its clients to other members (`node/health.rs`).
+    /// It cannot follow the log, and sends its clients to other members (`node/members/health.rs`).
     Withdrawn,
     /// It has not applied a committed change of the voters (`node/takeover/stall.rs`).
     MissesChange,

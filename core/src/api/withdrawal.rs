@@ -1,6 +1,6 @@
 //! The reasons for which a member cannot follow the log, and sends its clients to other members.
 //!
-//! Leaves out when a member does that (`node/health.rs`).
+//! Leaves out when a member does that (`node/members/health.rs`).
 
 use super::advice::Finding;
 

@@ -1,5 +1,5 @@
-//! The messages of a member that cannot follow the log (`node/health.rs`), and those with which it
-//! may give up its state (`node/health/discarding.rs`).
+//! The messages of a member that cannot follow the log (`node/members/health.rs`), and those with which it
+//! may give up its state (`node/members/health/discarding.rs`).
 //!
 //! Worked example: n3 sends a `Report` of its full disk to n1 and n2 once per heartbeat. The leader n1
 //! answers each with a `Verdict`.

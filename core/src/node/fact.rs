@@ -194,6 +194,11 @@ pub enum Fact {
     Resolved(Finding),
 }
 
+const LOST_ENTRIES: &str = "has lost entries that it had acknowledged: its log ends at";
+
+const SPARED: &str = "this member's disk is full, and the others go on without it. Enlarge its volume, \
+                      remove other files such as `member/lost`, or delete keys and compact";
+
 impl fmt::Display for Fact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -232,12 +237,7 @@ impl fmt::Display for Fact {
             Fact::ChangeRefused { change, reason } => write!(f, "refused to {change}: {reason}"),
             Fact::Replacement(event) => write!(f, "replacement: {event:?}"),
             Fact::Removed => write!(f, "removed from the cluster"),
-            Fact::MatchedLowered { peer, last } => {
-                write!(
-                    f,
-                    "{peer} has lost entries that it had acknowledged: its log ends at {last}"
-                )
-            }
+            Fact::MatchedLowered { peer, last } => write!(f, "{peer} {LOST_ENTRIES} {last}"),
             Fact::EntriesLost { upto } => write!(
                 f,
                 "this member lacks entries up to {upto} that it had acknowledged: its disk is an older \
@@ -248,10 +248,7 @@ impl fmt::Display for Fact {
             Fact::Repaired { place, how } => write!(f, "repaired {place}: {how}"),
             Fact::Unrepaired { what } => f.write_str(what),
             Fact::DamageLeft { places, .. } => write!(f, "damaged places: {places}"),
-            Fact::Spared { is_spared: true } => f.write_str(
-                "this member's disk is full, and the others go on without it. Enlarge its volume, \
-                 remove other files such as `member/lost`, or delete keys and compact",
-            ),
+            Fact::Spared { is_spared: true } => f.write_str(SPARED),
             Fact::Spared { is_spared: false } => f.write_str("this member takes all entries again"),
             Fact::HandsOverForRoom { to } => {
                 write!(f, "this leader's disk is full, so it hands over to {to}")

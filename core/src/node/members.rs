@@ -69,6 +69,7 @@ mod checks;
 pub(super) mod comparisons;
 pub(super) mod disputes;
 pub(super) mod findings;
+pub(super) mod health;
 pub(super) mod placement;
 pub(super) mod replacements;
 pub(super) mod routes;

@@ -14,7 +14,7 @@
 //! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
 //! connections nothing; (4) an HTTP/2 connection gets no byte before the member is ready, as in etcd,
 //! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
-//! get an answer; (5) a member that is fenced or has withdrawn (`core/src/node/health.rs`) greets a
+//! get an answer; (5) a member that is fenced or has withdrawn (`core/src/node/members/health.rs`) greets a
 //! connection only when a call arrives. Go's gRPC sends no call before the greeting, and so takes the
 //! member for dead. `holdfast ctl` sends one.
 //!

@@ -1,6 +1,6 @@
 //! Removes the files of an outdated state, so that a peer's snapshot has room.
 //!
-//! Leaves out who may decide that (`core/src/node/health/discarding.rs`).
+//! Leaves out who may decide that (`core/src/node/members/health/discarding.rs`).
 //!
 //! Laws:
 //!  1. The superblock and the manifest stay. A start finds a state whose page file is lost, and waits

@@ -2,7 +2,7 @@
 //!
 //! A member with a full disk tells its leader once per heartbeat. While the voters that work
 //! (`raft/fitness.rs`) are a majority, the full member is *spared*. Leaves out its clients
-//! (`node/health.rs`).
+//! (`node/members/health.rs`).
 //!
 //! Laws:
 //!  1. A spared member takes no entry that needs space. The rest of its log stays free for votes, and

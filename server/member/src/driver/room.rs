@@ -2,7 +2,7 @@
 //!
 //! Laws:
 //!  1. The files of the state are deleted for a snapshot only with the leader's permission, because they
-//!     may be the only copy (`core/src/node/health/discarding.rs`).
+//!     may be the only copy (`core/src/node/members/health/discarding.rs`).
 //!  2. The member asks for that only if the snapshot then fits, and `data/peers` is up to date. On a full
 //!     disk the snapshot must also be smaller than the state, or the disk would stay full.
 //!  3. Entries are dropped only if the snapshot then fits, and the archive does not need them.

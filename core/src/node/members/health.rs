@@ -21,17 +21,17 @@
 //! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 serve, and n3 sends its
 //! clients away. n2 fails. The next answer of n1 names no majority, and n3 takes deletes again.
 
-pub(super) mod discarding;
+pub(in crate::node) mod discarding;
 
-use super::Node;
-use super::fact::Fact;
-use super::output::{Effect, Output};
 use crate::api::advice::Finding;
 use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::api::withdrawal::{Trouble, Withdrawal};
 use crate::id::{Index, MemberId, Term};
 use crate::message::{HealthNote, HealthReport, Message, RaftKind, RaftMessage};
+use crate::node::Node;
+use crate::node::fact::Fact;
+use crate::node::output::{Effect, Output};
 use crate::store::Store;
 use crate::time::Instant;
 use discarding::Discarding;
@@ -44,7 +44,7 @@ const CONFIRMED_TIMEOUTS: u32 = 3;
 const CALM_TIMEOUTS: u32 = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct Health {
+pub(in crate::node) struct Health {
     pub withdrawal: Option<Withdrawal>,
     /// The member was fenced or withdrawn at the end of the last turn.
     refuses_clients: bool,
@@ -64,7 +64,12 @@ pub(super) struct Health {
 
 impl Node {
     /// Keeps the laws. Called at the end of each turn, before its answers leave.
-    pub(super) fn review_health(&mut self, now: Instant, store: &impl Store, out: &mut Output) {
+    pub(in crate::node) fn review_health(
+        &mut self,
+        now: Instant,
+        store: &impl Store,
+        out: &mut Output,
+    ) {
         let trouble = self.own_trouble(now);
         self.raft.set_trouble(self.config.member, trouble);
         if trouble.is_some()
@@ -150,13 +155,13 @@ impl Node {
     }
 
     /// This member drops a message, or the last entries of it.
-    pub(super) fn note_dropped(&mut self, message: &RaftMessage) {
+    pub(in crate::node) fn note_dropped(&mut self, message: &RaftMessage) {
         if message.kind == RaftKind::Append {
             self.health.dropped_in = self.health.dropped_in.max(Some(message.term));
         }
     }
 
-    pub(super) fn receive_health_note(
+    pub(in crate::node) fn receive_health_note(
         &mut self,
         now: Instant,
         from: MemberId,
