@@ -197,7 +197,9 @@ async fn empty_members_are_fenced_when_the_last_copy_returns() {
         fs::remove_dir_all(cluster.layout.data_dir(at)).expect("its data can be removed");
         cluster.start_in(at, ALL, "new", &[]);
     }
-    assert_eq!(cluster.members(0).await.len(), 3);
+    for at in 0..2 {
+        assert_eq!(cluster.members(at).await.len(), 3);
+    }
     cluster.start_in(2, ALL, "new", &[]);
     for at in 0..2 {
         cluster.is_fenced(at, "this member is empty, and a peer has data").await;
