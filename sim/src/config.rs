@@ -160,6 +160,8 @@ pub struct WorkMix {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageMix {
     pub segment_bytes: u64,
+    /// Whether the first segments are smaller, as those of a real member with a large volume are.
+    pub segments_grow: bool,
     pub chunk_bytes: usize,
     /// The bytes of older values that one checkpoint rewrites.
     pub rewrite_bytes: u64,
@@ -350,9 +352,7 @@ impl SeedConfig {
     pub fn wal_options(&self) -> WalOptions {
         let StorageMix { segment_bytes, group_bytes, reserve_bytes, .. } = self.storage;
         let depth = self.limits.batches_in_flight_max;
-        // The segments of a real member grow, unless its volume is small.
-        let grows = RngPurpose::Storage.rng(self.seed).fork(9).chance(50);
-        let first_segment_bytes = if grows { 64 << 10 } else { segment_bytes };
+        let first_segment_bytes = if self.storage.segments_grow { 64 << 10 } else { segment_bytes };
         WalOptions { segment_bytes, first_segment_bytes, depth, group_bytes, reserve_bytes }
     }
 
@@ -455,6 +455,7 @@ fn draw_apply(rng: &mut Rng, limits: Limits) -> Limits {
 fn draw_storage(limits: &mut Rng, rng: &mut Rng) -> StorageMix {
     let mix = StorageMix {
         segment_bytes: *pick(limits, &[64 << 10, 128 << 10, 256 << 10]),
+        segments_grow: rng.fork(9).chance(50),
         chunk_bytes: *pick(limits, &[4 << 10, 4 << 10, 8 << 10, 16 << 10]),
         rewrite_bytes: *pick(limits, &[1 << 20, 1 << 20, 32 << 10, 2 << 10]),
         capacity: 256 << 20,
