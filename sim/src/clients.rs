@@ -5,6 +5,7 @@
 //!
 //! Leaves out the way of a request to a member and back (`traffic.rs`).
 
+pub(crate) mod go_client;
 pub mod history;
 pub mod http2;
 pub mod pair;

@@ -30,6 +30,7 @@ mod grpc_server;
 pub(crate) mod member_log;
 pub(crate) mod open_requests;
 mod peers;
+pub(crate) mod reception;
 pub(crate) mod shown_entries;
 pub(crate) mod shutdown;
 pub(crate) mod slot;

@@ -92,6 +92,11 @@
 //! | F1 | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |
 //! | N1 | The bytes sent to a member stay within twice what it lacks. A slow link causes no election. | `world/slow_link.rs` |
 //! | O7 | Members with room take puts while only a minority of the voters, or a learner, has a full disk. | `world/damage/full_disk.rs` |
+//! | C1 | The calls of a Go client with all endpoints succeed beside a member that is full, fenced or stalled, or lacks its state. | `world/troubled/clients.rs` |
+//! | C2 | The watches of that client get their events beside such a member. | `world/troubled/clients.rs` |
+//! | C3 | A full member stays reachable for deletes while no majority can serve without it. | `world/troubled/deletes.rs` |
+//! | C4 | No membership change that the strict check accepts leaves the cluster without a working majority. | `world/troubled/changes.rs` |
+//! | C5 | The member whose disk has filled first serves again after deletes and a compaction. | `world/troubled/left_behind.rs` |
 //! | U1 | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |
 //! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. | `laws/http2/h1_one_answer.rs` |
 //! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. | `laws/http2/h2_protocol.rs` |
@@ -508,10 +513,10 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 42] = [
+const LAWS_WITHOUT_CHECKER: [&str; 47] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
-    "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "N1", "N2", "N3",
+    "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "N1", "N2", "N3", "C1", "C2", "C3", "C4", "C5",
 ];
 
 pub struct Checkers {

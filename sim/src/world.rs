@@ -49,6 +49,7 @@ pub mod rot;
 mod scenario;
 mod slow_link;
 mod takeover;
+mod troubled;
 mod turn;
 mod two_histories;
 pub mod watchdog;
@@ -85,6 +86,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
                 .chain(&clumsy::LAWS)
                 .chain(&takeover::LAWS)
                 .chain([&slow_link::LAW])
+                .chain(&troubled::LAWS)
                 .chain([&flood::LAW, &archive::rollback::LAW, &full_disk::LAW]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
@@ -96,6 +98,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             slow_link::follow(&options, &mut report);
             archive::rollback::follow(&options, &mut report);
             full_disk::follow(&options, &mut report);
+            troubled::follow(&options, &mut report);
             takeover::follow(&options, &mut report);
             report
         });

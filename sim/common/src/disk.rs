@@ -132,6 +132,7 @@ struct State {
     unlinked: BTreeSet<FileName>,
     failures: Failures,
     has_failed_read: bool,
+    is_misplaced: bool,
 }
 
 struct Pending {
@@ -177,6 +178,7 @@ impl SimDisk {
             unlinked: BTreeSet::new(),
             failures: Failures::default(),
             has_failed_read: false,
+            is_misplaced: false,
         };
         SimDisk { state: Mutex::new(state) }
     }
@@ -296,6 +298,11 @@ impl SimDisk {
         self.lock().slowdown = factor.max(1);
     }
 
+    /// Renames the data directory, or gives it its name back.
+    pub fn set_misplaced(&self, is_misplaced: bool) {
+        self.lock().is_misplaced = is_misplaced;
+    }
+
     /// Ends all stalls from now on.
     pub fn set_calm(&self) {
         self.lock().latency.stalls = 0;
@@ -380,6 +387,10 @@ impl Disk for SimDisk {
 
     fn overwrites_need_room(&self) -> bool {
         self.lock().overwrites == Overwrites::Elsewhere
+    }
+
+    fn misplacement(&self) -> Option<String> {
+        self.lock().is_misplaced.then(|| "the data directory was renamed".to_owned())
     }
 }
 

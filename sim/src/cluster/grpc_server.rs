@@ -22,6 +22,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::query::Answered;
+use holdfast_core::api::request::Op;
 use holdfast_core::limits::Limits;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::DriverInput;
@@ -32,6 +34,7 @@ use holdfast_net::call::FromClient;
 use holdfast_net::grpc::{GrpcOptions, ServeError, Services, Sleep, Streams, Timer, serve};
 use holdfast_net::tls::TlsStream;
 use holdfast_net::wire::{Origin, WireLimits};
+use tokio::sync::oneshot;
 
 use super::asked::Asked;
 use super::edges::SimMailbox;
@@ -146,7 +149,7 @@ impl GrpcServer {
         self.begin(connection, Box::pin(server));
     }
 
-    fn services(&self) -> (Rc<RefCell<dyn Services>>, Rc<Streams>, GrpcOptions) {
+    pub(super) fn services(&self) -> (Rc<RefCell<dyn Services>>, Rc<Streams>, GrpcOptions) {
         let services = RecordingServices {
             services: self.services.clone(),
             mailbox: self.mailbox.clone(),
@@ -156,7 +159,20 @@ impl GrpcServer {
         (Rc::new(RefCell::new(services)), self.streams.clone(), self.options.clone())
     }
 
-    fn begin(&mut self, connection: u64, future: Pin<Box<dyn Future<Output = Outcome>>>) {
+    pub(super) fn timer(&self) -> Rc<dyn Timer> {
+        Rc::new(MemberTimer(self.timers.clone()))
+    }
+
+    /// Proposes an operation of the member itself.
+    pub(super) fn propose(&mut self, op: Op) -> oneshot::Receiver<Answered> {
+        self.services.borrow_mut().propose(op)
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        connection: u64,
+        future: Pin<Box<dyn Future<Output = Outcome>>>,
+    ) {
         self.tasks.insert(connection, Task { future, flag: Arc::new(Flag(true.into())) });
     }
 

@@ -40,6 +40,9 @@ use crate::laws::Seen;
 /// The failed writes of the state after which a member must have stopped (D6).
 const FAILED_WRITES_MAX: u64 = 15;
 
+/// The pause after which an operation of a hung disk tries again to end.
+const HUNG_PAUSE: Duration = Duration::from_millis(100);
+
 pub(crate) struct Process {
     pub driver: Driver,
     pub router: Router,
@@ -120,6 +123,10 @@ pub(crate) struct Slot {
     pub power_failures_left: u8,
     /// Whether a fault has filled the disk.
     pub full: bool,
+    /// Whether the disk has ever refused an operation of the log for lack of space.
+    pub has_refused_log: bool,
+    /// No operation of the disk ends while this is set.
+    pub is_disk_hung: bool,
     /// Whether a fault has damaged its files, and it has not healed since.
     pub is_damaged: bool,
     /// The failures of its disk before the last start.
@@ -180,6 +187,8 @@ impl Slot {
             has_power: true,
             power_failures_left: 0,
             full: false,
+            has_refused_log: false,
+            is_disk_hung: false,
             is_damaged: false,
             failures_at_start: 0,
             failed_writes: 0,
@@ -364,6 +373,9 @@ impl Cluster {
         if !slot.is_running(process) {
             return;
         }
+        if slot.is_disk_hung {
+            return cx.after(HUNG_PAUSE, Event::Disk { member, process, token });
+        }
         let failures = slot.disk.failures();
         let Some(completion) = slot.disk.finish(token) else { return };
         if slot.disk.failures() > failures {
@@ -376,6 +388,7 @@ impl Cluster {
         let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
         if completion.result.as_ref().is_err_and(is_full) {
             cx.counts.refused += 1;
+            slot.has_refused_log |= token.owner == Owner::Wal;
             slot.shown.refused(cx.now());
         }
         let running = slot.process.as_mut().expect("it lives");

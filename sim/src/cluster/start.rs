@@ -174,7 +174,7 @@ fn new_endpoint(
     Endpoint::Grpc(Box::new(GrpcServer::new(edge, now, &config)))
 }
 
-fn publish(member: usize) -> Op {
+pub(super) fn publish(member: usize) -> Op {
     Op::Publish {
         member: member_id(member),
         name: format!("m{member}"),

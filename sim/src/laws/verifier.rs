@@ -150,7 +150,6 @@ impl Verifier {
     }
 
     /// Ends the checking of some laws.
-    #[cfg(test)]
     pub(crate) fn leave_out(&mut self, laws: &[&str]) {
         self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
     }

@@ -12,6 +12,7 @@ use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{Index, Position};
 use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::Driver;
+use holdfast_storage::disk::Disk;
 
 use super::World;
 use crate::cluster::member_log::MemberLog;
@@ -52,7 +53,7 @@ impl World {
                     self.cx.counts.damage_found += 1;
                     self.faults().noticed_damage(member);
                 }
-                Fact::Found(found) if found.finding.accuses() => {
+                Fact::Found(found) if found.finding.accuses() && disk.misplacement().is_none() => {
                     self.cx.broke("O0", format!("member {member} says: {fact}"));
                 }
                 Fact::Unrepaired { .. } => self.cx.counts.damage_unrepaired += 1,

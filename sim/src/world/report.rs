@@ -56,7 +56,9 @@ impl Report {
         let counts = &self.counts;
         if counts.events == 0
             && (counts.two_histories > 0
-                || ["R23", "T3", "O3", "O6"].iter().any(|law| counts.compared.contains_key(law)))
+                || ["R23", "T3", "O3", "O6", "C1", "C3", "C4", "C5"]
+                    .iter()
+                    .any(|law| counts.compared.contains_key(law)))
         {
             return None; // only a law of a scripted run was wanted
         }

@@ -18,6 +18,7 @@ use holdfast_member::restore::{NewState, copy};
 
 use super::report::Report;
 use super::{RunOptions, World};
+use crate::cluster::endpoint::Endpoint;
 use crate::cluster::slot::{OWN_CALL, Slot};
 use crate::config::{SeedConfig, WorkMix, member_id};
 use crate::hardware::clock::RATE_TRUE;
@@ -140,6 +141,10 @@ impl Scenario {
         let now = slot.clock.read(self.world.cx.now());
         if let Some(process) = slot.process.as_mut().filter(|process| process.has_state()) {
             let inbox = &mut process.inbox;
+            // The driver takes an edge's requests in order, and its services may still hold earlier ones.
+            if let Endpoint::Grpc(server) = &mut process.edges.first {
+                server.collect(inbox, self.world.cx.verifier.requests_mut());
+            }
             process.edges.first.with_edge(|edge| ask(edge, now, inbox));
             self.world.cluster.wake_soon(member, &mut self.world.cx);
         }

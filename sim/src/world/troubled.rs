@@ -1,0 +1,269 @@
+//! Short runs beside members that are up and connected, but cannot follow the log: the laws C1 to C5.
+//!
+//! | seeds | script | laws |
+//! |---|---|---|
+//! | one in 6 | [`clients`]: Go clients with all endpoints call and watch | C1, C2 |
+//! | one in 12 | [`deletes`]: a full member that the cluster needs | C3 |
+//! | one in 6 | [`changes`]: an operator changes the membership | C4 |
+//! | one in 12 | [`left_behind`]: the member that has filled first returns | C5 |
+//!
+//! A member is *troubled* if the script has given it a [`Trouble`]. The laws never ask a member for its
+//! condition. They hold from [`Run::grace`] after the member could know of its trouble. The checkers of the
+//! other laws watch, too.
+//!
+//! Leaves out members that are cut off. Such a member keeps its clients, as in etcd.
+//!
+//! Worked example: the election timeout is 1 s, and m2 is fenced from 3 s on. Each call that a
+//! client begins after 8 s must succeed.
+
+mod changes;
+mod clients;
+mod deletes;
+mod left_behind;
+mod trouble;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_core::api::query::Query;
+use holdfast_core::api::request::{Op, Put};
+use holdfast_core::api::status::Role;
+use holdfast_core::id::LeaseId;
+use holdfast_core::support::rng::Rng;
+use holdfast_member::auth::Credential;
+use holdfast_member::edge::{Arrival, CallQuery};
+use holdfast_net::http2::Http2Options;
+
+use super::RunOptions;
+use super::report::Report;
+use super::scenario::{PATIENCE, REPEAT, Scenario, Verdict, quiet};
+use crate::clients::go_client::GoClient;
+use crate::cluster::reception::Reception;
+use crate::cluster::slot::OWN_CALL;
+use crate::config::transport::TransportMix;
+use crate::config::{SeedConfig, VARIATION, member_id};
+use crate::hardware::clock::Moment;
+use trouble::Trouble;
+
+/// The laws that only these runs check.
+pub(super) const LAWS: [&str; 5] =
+    [clients::CALLS, clients::WATCHES, deletes::LAW, changes::LAW, left_behind::LAW];
+
+/// The time between two steps of the clients.
+const STEP: Duration = Duration::from_millis(5);
+
+/// The size of a value that fills disks.
+const BALLAST_BYTES: usize = 8 << 10;
+
+/// A script gets the options of the run and a generator. It returns the run that it has played.
+type Script = fn(&RunOptions, Rng) -> Run;
+
+/// Does the run of a seed, if it has one, and adds the result to its report.
+pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+    let seed = options.seed % VARIATION;
+    let (laws, script): (&[&str], Script) = match seed % 12 {
+        1 | 7 => (&[clients::CALLS, clients::WATCHES], clients::play),
+        10 => (&[deletes::LAW], deletes::play),
+        5 | 11 => (&[changes::LAW], changes::play),
+        8 => (&[left_behind::LAW], left_behind::play),
+        _ => return,
+    };
+    if options.only.is_none_or(|only| laws.contains(&only)) && report.violation.is_none() {
+        let run = script(options, Rng::new(seed).fork(94));
+        run.scenario.finish("the run beside a troubled member", report);
+    }
+}
+
+/// A cluster whose clients come through the shipped reception.
+struct Run {
+    scenario: Scenario,
+    rng: Rng,
+    clients: Vec<GoClient>,
+    /// The reception of each member, with the number of its process.
+    receptions: BTreeMap<usize, (u64, Reception)>,
+    troubled: BTreeMap<usize, Trouble>,
+    /// The number of keys that the script itself has written.
+    written: usize,
+}
+
+/// The settings of a seed, with HTTP/2 and the server's usual limits for connections.
+fn config(seed: u64, members: usize, spares: usize) -> SeedConfig {
+    let drawn = SeedConfig::draw_over_http2(seed);
+    let transport = drawn.transport.map(|mix| TransportMix {
+        hostile: None,
+        stream_bytes_max: 1 << 20,
+        options: Http2Options::default(),
+        ..mix
+    });
+    let edges = drawn.edges.into_iter().cycle().take(members + spares).collect();
+    let mut config =
+        SeedConfig { archives: false, transport, edges, ..quiet(seed, members, spares) };
+    config.limits.strict_reconfig_check = true;
+    // Writers must not wait for checkpoints, because the laws limit the time of a call.
+    config.limits.unsaved_bytes_max = config.limits.unsaved_bytes_max.max(16 << 20);
+    config
+}
+
+fn put(key: &str, value: Bytes) -> Put {
+    let key = key.to_owned().into();
+    Put {
+        key,
+        value,
+        lease: LeaseId::NONE,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    }
+}
+
+impl Run {
+    /// Starts a cluster, and plays a script. An error of the script breaks `law`.
+    fn play(
+        options: &RunOptions,
+        (config, rng): (SeedConfig, Rng),
+        law: &'static str,
+        script: impl FnOnce(&mut Run) -> Verdict,
+    ) -> Run {
+        let members = config.members;
+        let mut run = Run {
+            scenario: Scenario::start(options.clone(), config),
+            rng,
+            clients: Vec::new(),
+            receptions: BTreeMap::new(),
+            troubled: BTreeMap::new(),
+            written: 0,
+        };
+        // The requests of these runs are not in the history, from which R8 knows what was asked.
+        run.scenario.world.cx.verifier.leave_out(&["R8"]);
+        if let Err(what) = run.scenario.know_births(0..members).and_then(|()| script(&mut run)) {
+            run.broke(law, &what);
+        }
+        run
+    }
+
+    fn broke(&mut self, law: &'static str, what: &str) {
+        self.scenario.world.cx.broke(law, format!("{what}; troubled members: {:?}", self.troubled));
+    }
+
+    fn count(&mut self, what: &'static str) {
+        *self.scenario.world.cx.counts.compared.entry(what).or_default() += 1;
+    }
+
+    fn now(&self) -> Moment {
+        self.scenario.world.cx.now()
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.scenario.world.cx.config.limits.election_timeout
+    }
+
+    /// The time in which a member must notice its trouble, hand over if it leads, and tell the leader.
+    fn grace(&self) -> Duration {
+        Duration::from_secs(1) + self.election_timeout() * 4
+    }
+
+    fn leads(&self, member: usize) -> bool {
+        self.scenario.world.cluster[member].status().is_some_and(|it| it.role == Role::Leader)
+    }
+
+    fn leader(&self) -> Option<usize> {
+        (0..self.scenario.world.cluster.len()).find(|member| self.leads(*member))
+    }
+
+    fn choose(&mut self, among: &[usize]) -> usize {
+        among[self.rng.below(among.len() as u64) as usize]
+    }
+
+    /// Adds a client with these endpoints, and returns its number.
+    fn add_client(&mut self, members: impl IntoIterator<Item = usize>) -> usize {
+        self.clients.push(GoClient::new(members, Rng::new(self.rng.next())));
+        self.clients.len() - 1
+    }
+
+    /// Lets [`STEP`] pass. Then the clients read and write.
+    fn step(&mut self) {
+        self.scenario.run_for(STEP);
+        self.keep_disks_full();
+        let (now, world) = (self.now(), &mut self.scenario.world);
+        let mut dialled = Vec::new();
+        for client in &mut self.clients {
+            if let Err(breach) = client.step(now) {
+                world.cx.broke("H2", breach);
+            }
+            dialled.append(&mut client.dialled);
+        }
+        for member in 0..world.cluster.len() {
+            let slot = &mut world.cluster[member];
+            let Some(process) = &mut slot.process else { continue };
+            let (of, reception) = self.receptions.entry(member).or_default();
+            if std::mem::replace(of, slot.process_number) != slot.process_number {
+                *reception = Reception::default();
+            }
+            reception.tend(member, &mut process.edges, now);
+            for (_, socket) in dialled.extract_if(.., |(to, _)| *to == member) {
+                reception.receive(socket, &mut process.edges);
+            }
+            world.cluster.wake_ready_edges(member, &mut world.cx);
+        }
+    }
+
+    /// Returns whether the condition has come true in time.
+    fn wait(&mut self, most: Duration, is_done: impl Fn(&Run) -> bool) -> bool {
+        let end = self.now().after(most);
+        while !is_done(self) && self.now() < end {
+            self.step();
+        }
+        is_done(self)
+    }
+
+    fn pause(&mut self, time: Duration) {
+        self.wait(time, |_| false);
+    }
+
+    /// Makes one call of a client that has no other, and waits for its end.
+    fn call(&mut self, client: usize, query: Query, patience: Duration) -> Result<i64, String> {
+        let now = self.now();
+        self.clients[client].call(query, now, patience);
+        loop {
+            self.step();
+            if let Some(finished) = self.clients[client].finished.pop() {
+                return finished.result;
+            }
+        }
+    }
+
+    /// Gives a request to a member's edge, whether the member greets clients or not.
+    fn propose(&mut self, member: usize, op: Op) {
+        self.scenario.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+    }
+
+    fn move_leader(&mut self, to: usize) {
+        let query = Query::MoveLeader { to: member_id(to) };
+        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
+        self.scenario.ask(self.leader(), |edge, now, inbox| {
+            edge.take_query(now, asked, Arrival::default(), inbox);
+        });
+    }
+
+    /// Sends a put of a new key, whose value cannot be compressed. Returns whether the member has applied it
+    /// soon.
+    fn try_put(&mut self, member: usize, bytes: usize) -> bool {
+        self.written += 1;
+        let key = format!("key/{:05}", self.written);
+        let value = (0..bytes).map(|_| self.rng.next() as u8).collect();
+        self.propose(member, Op::Put(put(&key, value)));
+        self.wait(REPEAT, |run| run.scenario.has(member, &key))
+    }
+
+    /// Sends puts until the member has applied one.
+    fn must_put(&mut self, member: usize, bytes: usize) -> Verdict {
+        let end = self.now().after(PATIENCE);
+        while !self.try_put(member, bytes) {
+            if self.now() >= end {
+                return Err(format!("m{member} takes no put for {PATIENCE:?}"));
+            }
+        }
+        Ok(())
+    }
+}
