@@ -182,6 +182,11 @@ pub enum Bug {
     EntriesRepeatedByHeartbeat = 441,
     RestartForgetsOldEntries = 442,
     FullMemberFlooded = 443,
+    WithdrawnMemberGreets = 460,
+    HangingDiskUnnoticed = 461,
+    NeededMemberWithdraws = 462,
+    ConnectedVotersCount = 463,
+    StateNeverDiscarded = 464,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 166] = [
+pub const MUTANTS: [Mutant; 171] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 175_000_000_000_869, "messages are sent before the log is flushed"),
@@ -381,6 +381,16 @@ pub const MUTANTS: [Mutant; 166] = [
     row(Bug::RestartForgetsOldEntries, "N1", 23, "a restart forgets the entries before the checkpoint"),
     // Clients read at the leader, and the full member drops the same entries again and again.
     row(Bug::FullMemberFlooded, "N1", 29, "a leader sends entries to a member that reports that it drops them"),
+    // A client dials again after the GOAWAY, and sends its puts to the full member.
+    row(Bug::WithdrawnMemberGreets, "C1", 25, "a member that has withdrawn greets new connections"),
+    // A watch stays open on that member, and gets no events.
+    row(Bug::HangingDiskUnnoticed, "C2", 7, "a member whose disk hangs keeps its clients"),
+    // No majority has room, and a client cannot send its deletes.
+    row(Bug::NeededMemberWithdraws, "C3", 10, "a full member withdraws without the leader's confirmation"),
+    // A fourth voter is added while one of three is fenced.
+    row(Bug::ConnectedVotersCount, "C4", 125, "the strict check counts only connections"),
+    // The leader's snapshot never fits on the small disk.
+    row(Bug::StateNeverDiscarded, "C5", 8, "a member keeps its outdated state although it may discard it"),
 ];
 
 /// The bugs in code that only the madsim world runs.
