@@ -129,6 +129,8 @@ pub(crate) struct Slot {
     pub is_disk_hung: bool,
     /// Whether a fault has damaged its files, and it has not healed since.
     pub is_damaged: bool,
+    /// Whether it has discarded its state to make room for a snapshot, and has no other one yet.
+    pub has_discarded_state: bool,
     /// The failures of its disk before the last start.
     pub failures_at_start: u64,
     /// The writes of the state that this process has seen fail, during the present fault.
@@ -190,6 +192,7 @@ impl Slot {
             has_refused_log: false,
             is_disk_hung: false,
             is_damaged: false,
+            has_discarded_state: false,
             failures_at_start: 0,
             failed_writes: 0,
             failed_log: None,

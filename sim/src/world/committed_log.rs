@@ -69,6 +69,21 @@ impl World {
         }
     }
 
+    /// A member that has discarded its state cannot show one, like a damaged member. The checkers read its
+    /// state again as soon as it has one.
+    pub(super) fn observe_discarding(&mut self, member: usize, driver: &Driver) {
+        let slot = &mut self.cluster[member];
+        if driver.output.facts.iter().any(|fact| matches!(fact, Fact::StateDiscarded { .. })) {
+            slot.has_discarded_state = true;
+            self.cx.see(&Seen::Damaged { member });
+        } else if slot.has_discarded_state && !driver.node().lacks_state() {
+            slot.has_discarded_state = false;
+            if !slot.is_damaged {
+                self.cx.see(&Seen::Healed { member });
+            }
+        }
+    }
+
     /// Shows the checkers the state of a leader at the end of its turn.
     pub(super) fn observe_leader(&mut self, member: usize, driver: &Driver) {
         let status = driver.output.status;

@@ -108,6 +108,7 @@ impl World {
     fn observe_driver(&mut self, member: usize, driver: &Driver, now: Instant) {
         let facts = &driver.output.facts;
         self.take_facts(member, driver, facts);
+        self.observe_discarding(member, driver);
         self.observe_leader(member, driver);
         if driver.node().is_installing()
             && let Some(fault) = self.cluster[member].stalls.take()
