@@ -64,10 +64,13 @@ impl Run {
         self.call(client, Query::Write(compact), PATIENCE).map(drop)
     }
 
-    /// The machines fail one after the other, mostly that of the small disk.
+    /// The machines fail one after the other, mostly that of the small disk, and often while that has no
+    /// state.
     fn cut_power(&mut self, small: usize) {
         for _ in 0..3 {
             let pause = Duration::from_millis(self.rng.below(4_000));
+            self.wait(pause, |run| run.scenario.world.cluster[small].has_discarded_state);
+            let pause = Duration::from_millis(self.rng.below(100));
             self.pause(pause);
             let member = self.choose(&[small, small, small, 0, 1, 2]);
             self.scenario.world.faults().crash(member, true, REPEAT / 5);
