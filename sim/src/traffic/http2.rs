@@ -269,7 +269,10 @@ impl TrafficHandler<'_> {
                             && self.may_learn(named.1)
                     }
                     (_, _, End::Status(8, _)) => true,
-                    (_, _, End::Status(14, text)) => text == "etcdserver: server stopped",
+                    (_, _, End::Status(14, text)) => matches!(
+                        answer::rejection(text),
+                        Some(Rejection::Stopped | Rejection::Withdrawn)
+                    ),
                     _ => false,
                 };
                 if !right {
