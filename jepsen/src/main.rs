@@ -75,7 +75,9 @@ fn run_fault_test(options: faults::Options) -> ExitCode {
     let out = options.out.clone();
     let (sender, ended) = tokio::sync::oneshot::channel();
     let outcome = until_signal(async {
-        std::thread::spawn(move || sender.send(faults::run(&options, &mut |line| print(line))));
+        std::thread::spawn(move || {
+            drop(sender.send(faults::run(&options, &mut |line| print(line))));
+        });
         ended.await.unwrap_or_else(|_| Err("the test has panicked".to_owned()))
     });
     match outcome {

@@ -62,7 +62,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     let is_given = !session.invocation.flags.bytes("peer-urls").is_empty();
     let given = is_given.then(|| urls_of(&session)).transpose()?;
     let given: Option<Vec<String>> = given.map(|urls| urls.split(',').map(str::to_owned).collect());
-    let given_name = text(&session.invocation.flags.bytes("name"))?;
+    let given_name = text(session.invocation.flags.bytes("name"))?;
     let has_given_name = !given_name.is_empty();
     let name = if has_given_name { given_name } else { operand.clone() };
     let client = Client::of(&mut session).await?;
