@@ -17,11 +17,13 @@ use holdfast_core::api::query::{AnswerBody, Query, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Alarm;
+use holdfast_core::api::withdrawal::{Trouble, Withdrawal};
 use holdfast_core::id::LeaseId;
 use holdfast_core::mvcc::Pairs;
 use holdfast_core::support::rng::Rng;
 
 use crate::clients::history::{OpId, Outcome, Record};
+use crate::config::member_id;
 use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen};
 
@@ -32,8 +34,9 @@ pub(in crate::laws) struct NamedState {
     /// A number for each set of leases that has existed, with the number of commands before it. The
     /// number is the xor of the leases' marks.
     leases: Vec<(usize, u64)>,
-    /// The members whose disks the simulator has filled before the switch of a take-over. Only their
-    /// status may report a full disk beside the alarms.
+    /// The members whose disks the simulator has filled. Only their status may report a full disk.
+    filled: BTreeSet<usize>,
+    /// Those of them that were filled before the switch of a take-over.
     filled_beside_etcd: BTreeSet<usize>,
 }
 
@@ -43,6 +46,7 @@ impl Default for NamedState {
             newest: Newest::default(),
             asked: BTreeMap::new(),
             leases: vec![(0, 0)],
+            filled: BTreeSet::new(),
             filled_beside_etcd: BTreeSet::new(),
         }
     }
@@ -61,8 +65,9 @@ impl Checker for NamedState {
                 step,
                 ..
             } if scene.model.steps()[*step].verdict.is_ok() => self.turn(*id, step + 1),
-            Seen::Full { member } if scene.model.is_mixed() => {
-                self.filled_beside_etcd.insert(*member);
+            Seen::Full { member } => {
+                self.filled.insert(*member);
+                self.filled_beside_etcd.extend(scene.model.is_mixed().then_some(*member));
             }
             Seen::Asked { op } => {
                 let record = scene.history.record(*op);
@@ -147,10 +152,8 @@ impl NamedState {
                 model.members_between(first, last).any(|members| members.values().eq(received))
             }
             AnswerBody::Status(status) => {
-                let was_filled = self.filled_beside_etcd.contains(&record.member);
-                let full = was_filled.then(|| Finding::FullBesideEtcd.message());
-                let others = [Some(Rejection::NoLeader.text()), full];
-                let alarms = |text: &&String| !others.contains(&Some(text.as_str()));
+                let others = self.own_errors(scene, record.member);
+                let alarms = |text: &&String| !others.contains(text);
                 let received = || status.errors.iter().filter(alarms).cloned();
                 model
                     .alarms_between(first, last)
@@ -162,6 +165,23 @@ impl NamedState {
             true => Ok(()),
             false => Err(format!("{:?} at {revision} is told {:?}", record.query, answer.body)),
         }
+    }
+
+    /// What the status of a member may report beside the alarms.
+    fn own_errors(&self, scene: &Scene<'_>, member: usize) -> Vec<String> {
+        use Trouble::{CatchesUp, DiskFull, LacksState, NoRoomForSnapshot};
+        let mut errors = vec![Rejection::NoLeader.text().to_owned()];
+        if scene.model.removed().contains(&member_id(member)) {
+            errors.push(Finding::Removed.message().to_owned());
+        }
+        if self.filled_beside_etcd.contains(&member) {
+            errors.push(Finding::FullBesideEtcd.message().to_owned());
+        }
+        if self.filled.contains(&member) {
+            let troubles = [DiskFull, NoRoomForSnapshot, LacksState, CatchesUp];
+            errors.extend(troubles.map(|trouble| Withdrawal::Trouble(trouble).message()));
+        }
+        errors
     }
 
     /// Whether `leases` was the set of all leases at some point after `first` to `last` commands.
