@@ -26,6 +26,8 @@
 //!     their entries would fill the log of a member whose disk is full. Each write first waits for
 //!     a read index, because the alarm may have been cleared in entries that this member lacks.
 //!     A write that has another error first, such as the CORRUPT alarm, is still proposed.
+//!  5. The first alarm for a full disk is proposed at once, even if another alarm has just ended. Each
+//!     further put would use up the rest of that member's log, which the deletes need.
 //!
 //! Worked example, a quota of 1,000 bytes of which 900 are stored: a put that costs 300 raises the
 //! alarm and is refused. A compaction leaves 500, and the next tick proposes to clear the alarm.
@@ -73,6 +75,8 @@ pub(super) struct Space {
     /// Without a leader nothing is proposed either: proposals would pile up, and be outdated when
     /// they are applied.
     quiet_until: Instant,
+    /// This member has proposed an alarm, and has seen none raised since.
+    awaits_alarm: bool,
     /// An alarm is needed, and was not proposed yet.
     is_alarm_wanted: bool,
     /// Requests that are refused when the alarm is raised.
@@ -95,6 +99,7 @@ impl Space {
             retry_at: None,
             retry_pause: Duration::ZERO,
             quiet_until: Instant(0),
+            awaits_alarm: false,
             is_alarm_wanted: false,
             refused: BTreeSet::new(),
             held: HeldWrites::default(),
@@ -185,11 +190,24 @@ impl Space {
             || !self.refused.is_empty()
             || self.is_disk_full();
         let may_raise = may_raise && !self.refuses_without_alarm();
-        if !is_wanted || !may_raise || self.is_alarm_raised(machine) || self.is_quiet(node) {
+        self.awaits_alarm &= !machine.raised().no_space;
+        if !is_wanted || !may_raise || self.is_alarm_raised(machine) {
             return;
         }
-        self.quiet_until = node.now + node.limits.election_timeout;
-        let (member, kind) = (self.member, AlarmKind::NoSpace);
+        let is_urgent = self.is_disk_full() && node.leader.is_some() && self.lacks_alarm(machine);
+        if is_urgent || !self.is_quiet(node) {
+            self.propose_alarm(self.member, node.now + node.limits.election_timeout, proposer);
+        }
+    }
+
+    /// Whether no alarm stops the puts, and this member has proposed none (law 5).
+    fn lacks_alarm(&self, machine: &Machine) -> bool {
+        !machine.raised().no_space && !self.awaits_alarm
+    }
+
+    fn propose_alarm(&mut self, member: MemberId, quiet_until: Instant, proposer: &mut Proposer) {
+        (self.quiet_until, self.awaits_alarm) = (quiet_until, true);
+        let kind = AlarmKind::NoSpace;
         proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
     }
 
@@ -202,10 +220,9 @@ impl Space {
         proposer: &mut Proposer,
     ) {
         let due = peers.iter().find(|peer| !has_alarm(machine, **peer));
-        if let Some(&member) = due.filter(|_| now >= self.quiet_until) {
-            self.quiet_until = now + config.limits.election_timeout;
-            let kind = AlarmKind::NoSpace;
-            proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
+        if let Some(&member) = due.filter(|_| now >= self.quiet_until || self.lacks_alarm(machine))
+        {
+            self.propose_alarm(member, now + config.limits.election_timeout, proposer);
         }
     }
 

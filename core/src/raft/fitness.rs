@@ -8,8 +8,9 @@
 //! answers, so a full voter still acknowledges deletes.
 //!
 //! Laws:
-//!  1. A peer works if it has no trouble except that it catches up, and *keeps up*: within the last election timeout it has
-//!     acknowledged new entries, or has answered with all committed ones. Only the leader knows that.
+//!  1. A peer works if it has no trouble except that it catches up, and *keeps up*: within the last
+//!     election timeout it has acknowledged new entries, or has answered with all committed ones. Only the
+//!     leader knows that.
 //!  2. A report counts for an election timeout, and not after its connection has ended.
 //!  3. A leader sends a peer no entries while the peer reports that it drops them. The crate would
 //!     send them again for each answer to a heartbeat, and each linearizable read causes a heartbeat.
