@@ -99,7 +99,9 @@ impl Failure {
 
     /// Whether a member has refused the login. Other endpoints would refuse it, too.
     pub fn is_refusal(&self) -> bool {
-        self.is_login && self.status.code() != Code::DeadlineExceeded
+        self.is_login
+            && self.status.code() != Code::DeadlineExceeded
+            && !serves_nobody(self.status.message())
     }
 }
 
@@ -282,8 +284,9 @@ impl Client {
 
     /// Whether the call may succeed at another member, or after a new login.
     pub fn is_passing(&self, failure: &Failure) -> bool {
-        let is_renewable = self.can_renew_identity(failure.status.message());
-        !failure.is_login && (is_renewable || failure.status.code() == Code::Unavailable)
+        let text = failure.status.message();
+        let may_pass = self.can_renew_identity(text) || failure.status.code() == Code::Unavailable;
+        serves_nobody(text) || !failure.is_login && may_pass
     }
 
     /// Whether another attempt has a newer identity than the one that a member has refused with
@@ -417,7 +420,10 @@ impl Client {
             }
             match self.log_in(&link).await {
                 Ok(token) => line.token = Some(token),
-                Err(fault) if Next::after(&fault, true, false) == Next::MoveOn => {
+                Err(fault)
+                    if Next::after(&fault, true, false) == Next::MoveOn
+                        || serves_nobody(fault.status.message()) && self.targets.len() > 1 =>
+                {
                     line.link = None;
                     line.at = (line.at + 1) % self.targets.len();
                     sleep(BETWEEN_ATTEMPTS).await;

@@ -53,6 +53,15 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     let unread = waiting.try_read(&mut [0]).expect_err("a connection without a call gets no byte");
     assert_eq!(unread.kind(), io::ErrorKind::WouldBlock);
 
+    // The full member refuses a login, which says nothing about the password.
+    has_all(&ctl(0, &["user", "add", "root:secret"]), &["created"]);
+    has_all(&ctl(0, &["auth", "enable"]), &["Enabled"]);
+    let both = format!("--endpoints={},{}", cluster.client_url(2), cluster.client_url(0));
+    let as_root = |args: &[&str]| run("ctl", &[&[&both, "--user=root:secret"], args].concat()).1;
+    let healthy = format!("{}, ", cluster.client_url(0));
+    has_all(&as_root(&["endpoint", "status"]), &["Failed to get the status", &healthy]);
+    has_all(&as_root(&["auth", "disable"]), &["Disabled"]);
+
     // The entry of this put is the first one that the full member drops.
     kv.put(noise("more", 100_000)).await.expect("a majority has room");
     let most = pb::DeleteRangeRequest { range_end: "key.".into(), ..delete("key-05") };
