@@ -176,6 +176,7 @@ pub enum Bug {
     ContradictedMemberFollows = 423,
     LastCopyToldToGo = 424,
     EmptyMembersOutvote = 425,
+    EmptyProcessHidesKeys = 426,
     AcceptedConnectionUnused = 430,
     CloneHidesDoubt = 431,
     ChunksRepeatedByTimer = 440,

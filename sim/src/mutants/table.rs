@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 171] = [
+pub const MUTANTS: [Mutant; 172] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 897, "messages are sent before the log is flushed"),
@@ -373,6 +373,8 @@ pub const MUTANTS: [Mutant; 171] = [
     row(Bug::LastCopyToldToGo, "O4", 11, "a member of another history is only advised to replace itself"),
     // Two wiped members serve an empty store beside the member with the keys.
     row(Bug::EmptyMembersOutvote, "O5", 675, "empty members elect each other, and are not fenced"),
+    // A wiped member connects while a copy of its old disk runs, and the fence of the other empty members ends.
+    row(Bug::EmptyProcessHidesKeys, "O5", 501, "a member forgets a process with keys when an empty one has the same id"),
     // A chunk takes seconds on a slow link, and its copies queue up behind it.
     row(Bug::ChunksRepeatedByTimer, "N1", 5, "chunks of a snapshot have the full size, and are repeated when no answer comes"),
     // A follower catches up over a slow link while clients read at the leader.

@@ -71,6 +71,14 @@ struct Contact {
     refusal: Option<(PeerRefusal, Instant)>,
     /// It has sent a message that only voters send, while this member had the only vote.
     acts_as_voter: bool,
+    /// The last contact with another birth. An empty process and one with keys may share an id.
+    displaced: Option<Box<Contact>>,
+}
+
+impl Contact {
+    fn contents(&self) -> Option<Contents> {
+        self.intro.as_ref()?.contents()
+    }
 }
 
 /// What a peer holds against this member.
@@ -219,18 +227,17 @@ impl Disputes {
 
     /// The listed peers of another history that have lately shown these contents.
     pub fn foreign_peers(&self, node: &NodeContext<'_>, has_keys: bool) -> Vec<MemberId> {
-        let is_wanted = |peer: &&MemberId| match self.dispute(node, peer) {
+        let shows = |peer, contact: &Contact| match self.dispute_in(node, peer, contact) {
             Some(Dispute::Empty) => !has_keys,
-            Some(Dispute::Foreign { .. }) => {
-                has_keys && self.contents_of(peer) == Some(Contents::Keys)
-            }
+            Some(Dispute::Foreign { .. }) => has_keys && contact.contents() == Some(Contents::Keys),
             _ => false,
         };
-        self.own.known.members.keys().filter(is_wanted).copied().collect()
-    }
-
-    fn contents_of(&self, peer: &MemberId) -> Option<Contents> {
-        self.contacts.get(peer)?.intro.as_ref()?.contents()
+        let wanted = self.contacts.iter().filter(|(peer, contact)| {
+            let displaced = contact.displaced.as_deref().filter(|_| has_keys);
+            self.own.lists(**peer)
+                && displaced.into_iter().chain([*contact]).any(|it| shows(*peer, it))
+        });
+        wanted.map(|(peer, _)| *peer).collect()
     }
 
     /// The log has begun after a checkpoint. If the member has always had the only vote, nobody has
@@ -265,7 +272,8 @@ impl Disputes {
             intro.contents() > Some(Contents::Nothing) && self.own.lists(intro.peer);
         let Some(contact) = self.contact(intro.peer) else { return };
         if contact.intro.as_ref().is_some_and(|before| before.birth != intro.birth) {
-            *contact = Contact::default();
+            let before = Contact { displaced: None, ..std::mem::take(contact) };
+            contact.displaced = Some(Box::new(before));
         }
         (contact.intro, contact.introduced_at) = (Some(intro), now);
     }
@@ -455,7 +463,16 @@ impl Disputes {
 
     /// What a peer has held against this member lately.
     fn dispute(&self, node: &NodeContext<'_>, peer: &MemberId) -> Option<Dispute> {
-        let (own, contact) = (&self.own, self.contacts.get(peer)?);
+        self.dispute_in(node, peer, self.contacts.get(peer)?)
+    }
+
+    fn dispute_in(
+        &self,
+        node: &NodeContext<'_>,
+        peer: &MemberId,
+        contact: &Contact,
+    ) -> Option<Dispute> {
+        let own = &self.own;
         let is_recent = |at| node.now.since(at) < node.limits.election_timeout * RECENT_TIMEOUTS;
         let refusal = contact.refusal.filter(|(_, at)| is_recent(*at)).map(|(why, _)| why);
         let intro = contact.intro.as_ref().filter(|_| is_recent(contact.introduced_at));
@@ -471,9 +488,7 @@ impl Disputes {
             .is_some_and(|intro| own.is_foreign(intro) || own.is_mistaken_by(intro))
             || (has_known_birth == Some(false) && is_established)
             || matches!(refusal, Some(PeerRefusal::Reborn | PeerRefusal::OtherHistory));
-        if is_foreign
-            && self.has_keys()
-            && self.contents_of(peer).is_some_and(|it| it < Contents::Keys)
+        if is_foreign && self.has_keys() && contact.contents().is_some_and(|it| it < Contents::Keys)
         {
             return Some(Dispute::Empty);
         }
