@@ -249,6 +249,7 @@ impl Node {
         let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;
         checkpoints.resume(&kept, &config.limits, &mut raft);
         raft.start(losses.tail, losses.lacks_state)?;
+        let discarded = losses.has_discarded_state.then(|| raft.log().checkpoint().at.index);
         let retry_after = config.limits.election_timeout / 2;
         let mut node = Node {
             machine: Machine::load(&config.limits, store),
@@ -285,6 +286,9 @@ impl Node {
         };
         node.follow_rules(store);
         node.defer_to_peers(now);
+        if let Some(checkpoint) = discarded {
+            node.await_state_after(checkpoint);
+        }
         if log_began_late {
             node.note_late_log();
         }

@@ -80,7 +80,7 @@ use raft_golden::script::Script;
 
 #[test]
 fn scripts_print_what_they_claim() {
-    runner::check(&["raft", "snapshot", "membership", "space", "takeover"], 100, || {
+    runner::check(&["raft", "snapshot", "membership", "space", "takeover"], 101, || {
         let mut script = Script::default();
         move |command: &str| script.command(command)
     });

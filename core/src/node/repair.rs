@@ -53,6 +53,8 @@ pub struct Losses {
     pub fragments: Fragments,
     /// The state at the checkpoint cannot be loaded, and the store is empty.
     pub lacks_state: bool,
+    /// The member has removed that state itself, to make room for a snapshot.
+    pub has_discarded_state: bool,
 }
 
 #[derive(Debug)]

@@ -44,6 +44,7 @@ pub struct Disk {
     pub hold_install: bool,
     /// A snapshot fits only in place of the state.
     pub lacks_room: bool,
+    pub has_discarded_state: bool,
 }
 
 impl Disk {
@@ -64,6 +65,7 @@ impl Disk {
             hold_ship: false,
             hold_install: false,
             lacks_room: false,
+            has_discarded_state: false,
         }
     }
 
@@ -145,7 +147,7 @@ impl Disk {
         self.written.clear();
         self.entries.clear();
         self.hard_state = hard_state;
-        self.checkpoint = saved.clone();
+        (self.checkpoint, self.has_discarded_state) = (saved.clone(), false);
         saved.store
     }
 }

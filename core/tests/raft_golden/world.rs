@@ -205,8 +205,10 @@ impl World {
         };
         let force_new = self.force_new.take_if(|forced| *forced == id).is_some();
         let boot = Boot { force_new, ..slot.disk.boot() };
-        let lacks_state = self.stateless.take_if(|damaged| *damaged == id).is_some();
-        let losses = Losses { lacks_state, ..Losses::default() };
+        let has_discarded_state = slot.disk.has_discarded_state;
+        let is_damaged = self.stateless.take_if(|damaged| *damaged == id).is_some();
+        let lacks_state = is_damaged || has_discarded_state;
+        let losses = Losses { lacks_state, has_discarded_state, ..Losses::default() };
         let recovered = Recovered { losses, kept: slot.disk.kept(), ..Recovered::intact(boot) };
         let node = Node::start(config, recovered, &slot.store, slot.now);
         match node {
@@ -442,7 +444,7 @@ impl World {
             }
             Effect::Discard { at } => slot.disk.discard(at),
             Effect::DiscardState => {
-                slot.disk.lacks_room = false;
+                (slot.disk.lacks_room, slot.disk.has_discarded_state) = (false, true);
                 slot.inbox.push_front(Input::StateDiscarded);
             }
             Effect::Membership(_) => {}

@@ -5,12 +5,13 @@
 //! Laws:
 //!  1. The superblock and the manifest stay. A start finds a state whose page file is lost, and waits
 //!     for a snapshot, as every release with repairs does.
-//!  2. The page file is renamed first and removed last. A start that finds it under its new name removes
-//!     the other files, so a crash leaves nothing in the snapshot's way.
+//!  2. The page file first becomes a marker by a rename, which needs no room. A start that finds the marker
+//!     removes the other files, so a crash leaves nothing in the snapshot's way. An empty marker stays
+//!     until a snapshot is installed, so that a start does not take the missing files for damage.
 //!  3. The key index stays in memory, because it has the members and the users. Reads of values fail.
 //!
 //! Worked example: the manifest is `…0a.manifest`. `…07.pages` becomes `…0a.discarded`, the value files
-//! and the change files are removed, and then `…0a.discarded` is.
+//! and the change files are removed, and then `…0a.discarded` is replaced by an empty file.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use crate::state_files::load::OPENING;
 use crate::state_files::manifest::Manifest;
 use crate::values::Values;
 
-/// The end of the name that the page file has while the other files are removed.
+/// The end of the marker's name (law 2).
 pub(super) const SUFFIX: &str = ".discarded";
 
 impl Engine {
@@ -46,7 +47,7 @@ impl Engine {
             return false;
         }
         // Only this step can make the room for which a refused superblock waits.
-        self.abandon_refused_commit();
+        self.abandon_refused_superblock();
         if !matches!(self.phase, Phase::Idle | Phase::Writing(_)) {
             return false;
         }
@@ -55,8 +56,8 @@ impl Engine {
         let pages = Kind::Pages.file(self.durable.index.pages.id);
         self.operations.push(Purpose::Remove, DiskOp::Rename { from: pages, to: marker.clone() });
         let files = self.discardable_files();
-        for file in files.iter().map(|file| file.name.clone()).chain([marker]) {
-            self.operations.push(Purpose::Remove, DiskOp::Remove { file });
+        for op in removals(files.iter().map(|file| file.name.clone()), marker) {
+            self.operations.push(Purpose::Remove, op);
         }
         let values = Values::sealed(self.state.values.source.clone(), Vec::new());
         (self.durable.index_files, self.durable.value_files) = (Vec::new(), values.sealed.clone());
@@ -67,10 +68,18 @@ impl Engine {
         true
     }
 
-    /// Whether this run has discarded the state, and has no other one yet.
+    /// Whether the member has discarded its state, and has no other one yet.
     #[doc(hidden)]
     pub fn has_discarded_state(&self) -> bool {
         self.remains.as_ref().is_some_and(|remains| remains.is_discarded)
+    }
+
+    /// Removes the marker, because a durable snapshot replaces the discarded state.
+    pub(super) fn forget_discarded_state(&mut self) {
+        if self.has_discarded_state() {
+            let file = marker(self.durable.superblock.manifest.id);
+            self.operations.push(Purpose::Remove, DiskOp::Remove { file });
+        }
     }
 
     /// The index comes first, so that no start loads a state without its values if the rename has failed.
@@ -80,15 +89,26 @@ impl Engine {
     }
 }
 
-/// Removes the rest of a state whose discarding was interrupted (law 2).
-pub(super) fn finish(disk: &dyn Disk, manifest: &Manifest) -> Result<(), Fault> {
+/// Returns whether a state was discarded, and removes what an interruption has left of it (law 2).
+pub(super) fn finish(disk: &dyn Disk, manifest: &Manifest) -> Result<bool, Fault> {
     let marker = marker(manifest.id);
-    if list(disk, OPENING)?.iter().any(|(file, _)| *file == marker) {
-        for file in manifest.files().map(|file| file.name).chain([marker]) {
-            perform(disk, DiskOp::Remove { file }, OPENING)?;
+    let Some((_, len)) = list(disk, OPENING)?.into_iter().find(|(file, _)| *file == marker) else {
+        return Ok(false);
+    };
+    if len > 0 {
+        for op in removals(manifest.files().map(|file| file.name), marker) {
+            let is_optional = matches!(op, DiskOp::Create { .. });
+            perform(disk, op, OPENING).or_else(|fault| is_optional.then_some(()).ok_or(fault))?;
         }
     }
-    Ok(())
+    Ok(true)
+}
+
+/// Removes the files, and empties the marker. If the empty marker is not made, the next start reports
+/// damage, and waits for a snapshot all the same.
+fn removals(files: impl Iterator<Item = FileName>, marker: FileName) -> Vec<DiskOp> {
+    let removals = files.chain([marker.clone()]).map(|file| DiskOp::Remove { file });
+    removals.chain([DiskOp::Create { file: marker, len: 0 }]).collect()
 }
 
 fn marker(manifest: u64) -> FileName {

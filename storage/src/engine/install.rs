@@ -232,6 +232,7 @@ impl Engine {
     /// Puts a snapshot to use whose superblock is durable.
     pub(super) fn installed(&mut self, new: NewSuperblock, staged: Staged) {
         self.failed_writes = 0;
+        self.forget_discarded_state();
         let Staged { meta, manifest, tree, value_files, held, .. } = staged;
         let values = Values::sealed(self.state.values.source.anew(), value_files);
         let pair = self.durable.pair.other();

@@ -127,11 +127,17 @@ impl Engine {
         }
     }
 
-    /// Gives up a checkpoint whose superblock the full disk has refused. Its files stay, because the
-    /// superblock may have reached the disk.
-    pub(super) fn abandon_refused_commit(&mut self) {
-        if let Phase::Committing { attempt: Attempt::Refused(_), next: None, .. } = self.phase {
-            self.end_phase(Err(io::ErrorKind::StorageFull.into()));
+    /// Gives up a superblock that the full disk has refused, unless a snapshot needs it. The files that
+    /// it names stay, because it may have reached the disk.
+    pub(super) fn abandon_refused_superblock(&mut self) {
+        match self.phase {
+            Phase::Committing { attempt: Attempt::Refused(_), next: None, .. } => {
+                self.end_phase(Err(io::ErrorKind::StorageFull.into()));
+            }
+            Phase::Confirming { attempt: Attempt::Refused(_), next: None } => {
+                self.phase = Phase::Idle;
+            }
+            _ => {}
         }
     }
 

@@ -46,7 +46,7 @@ pub(super) struct Remains {
     pub(super) values: Values,
     /// [`Mark::EMPTY`] if it is unknown which files they are in.
     pub(super) mark: Mark,
-    /// This run has removed the files itself ([`super::discard`]).
+    /// The member has removed the files itself ([`super::discard`]).
     pub(super) is_discarded: bool,
 }
 
@@ -134,9 +134,10 @@ impl Engine {
         fault: Fault,
     ) -> Result<Engine, Fault> {
         let disk = source.disk.clone();
-        if let Some(manifest) = &manifest {
-            super::discard::finish(&*disk, manifest)?;
-        }
+        let is_discarded = match &manifest {
+            Some(manifest) => super::discard::finish(&*disk, manifest)?,
+            None => false,
+        };
         let mut others = list(&*disk, OPENING)?;
         // Without the manifest, every file with a final name may belong to the state.
         let own = match &manifest {
@@ -145,6 +146,7 @@ impl Engine {
         };
         let arrived = Arrived::find(&*disk, &superblock, &others, &own);
         let readable = manifest
+            .filter(|_| !is_discarded)
             .and_then(|manifest| Some((open_values(&manifest, &source).ok()?, manifest.mark)));
         let (value_files, mark) = readable.unwrap_or((Vec::new(), Mark::EMPTY));
         let values = Values::sealed(source.clone(), value_files);
@@ -173,10 +175,12 @@ impl Engine {
             durable,
         );
         (engine.retained_files, engine.remains) =
-            (others, Some(Remains { values, mark, is_discarded: false }));
+            (others, Some(Remains { values, mark, is_discarded }));
         engine.receiver = Receiver::continuing(arrived);
-        // The manifest stands for the whole state, because it is in use until a snapshot has come.
-        engine.repairs.note_file(lost, fault);
+        if !is_discarded {
+            // The manifest stands for the whole state, because it is in use until a snapshot has come.
+            engine.repairs.note_file(lost, fault);
+        }
         Ok(engine)
     }
 }

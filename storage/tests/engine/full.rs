@@ -57,6 +57,24 @@ fn an_engine_opens_on_a_full_disk_and_keeps_both_states_until_there_is_room() {
 }
 
 #[test]
+fn an_engine_that_has_opened_on_a_full_disk_can_discard_both_states() {
+    let rng = &mut Rng::new(1);
+    let mut rig = killed_at_the_superblock(rng);
+    rig.disk.set_full(true);
+    rig.engine = rig.open(1);
+    assert!(rig.engine.waits_for_room());
+
+    let mut ops = Vec::new();
+    assert!(rig.engine.discard_state(&mut ops));
+    rig.ops.extend(ops);
+    rig.disk.set_full(false);
+    assert_eq!(rig.settle(), []);
+    assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
+    let names = rig.disk.names();
+    assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
+}
+
+#[test]
 fn a_superblock_waits_for_room() {
     let rng = &mut Rng::new(1);
     let mut rig = Rig::lived(20, 20, rng);

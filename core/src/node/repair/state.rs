@@ -197,6 +197,8 @@ impl Node {
     pub(in crate::node) fn await_state_after(&mut self, applied: Index) {
         self.repairs.health = StateHealth::Discarded { least: applied.next() };
         self.raft.set(Condition::LacksState, true);
+        // Further entries would take the room of the snapshot.
+        self.space.awaits_snapshot = true;
     }
 
     /// A snapshot has become the state.

@@ -63,8 +63,11 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
         let _ =
             writeln!(text, "the checkpoint has revision {revision}, and ends with entry {entry}");
     }
-    let findings = state.into_findings();
+    let mut findings = state.into_findings();
     let start = Start::tried(&files, owner);
+    if matches!(start, Start::Waits(IN_PLACE_OF_DISCARDED)) {
+        (findings.index, findings.values) = Default::default();
+    }
     let has_peers = has_peers.or(matches!(start, Start::Waits(_)).then_some(true));
     let id = owner.map_or("ID".to_owned(), |owner| Hex(owner.member.0).to_string());
     let advice = Advice { path, id: &id, has_peers };
@@ -120,6 +123,9 @@ fn list(text: &mut String, data: &Findings, log: &LogInspection, has_peers: Opti
     kinds.iter().map(|(findings, _)| findings.len()).sum()
 }
 
+const IN_PLACE_OF_DISCARDED: &str =
+    "a snapshot. The member has removed its outdated state to make room for that";
+
 /// The outcome of a start without an archive.
 enum Start {
     /// The member has its state and its log, which ends with this entry.
@@ -154,6 +160,9 @@ impl Start {
         };
         match boot(Arc::new(files.disk()), &config, Instant(0)) {
             Err(fault) => Start::Refused(fault.to_string()),
+            Ok(booted) if booted.engine.has_discarded_state() => {
+                Start::Waits(IN_PLACE_OF_DISCARDED)
+            }
             Ok(booted) if booted.node.lacks_state() => Start::Waits("a snapshot"),
             Ok(booted) if booted.node.virtual_tail().is_some() => Start::Waits("the lost entries"),
             Ok(booted) => Start::Succeeds(booted.wal.last(), booted.notes),

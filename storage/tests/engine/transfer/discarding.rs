@@ -17,7 +17,7 @@ fn outdated(rng: &mut Rng) -> Pair {
 
 #[test]
 fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
-    let mut removed_at_start = 0;
+    let (mut removed_at_start, mut remembered) = (0, 0);
     for seed in 0..60 {
         let rng = &mut Rng::new(seed);
         let mut pair = outdated(rng);
@@ -28,21 +28,32 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
         receiver.ops.extend(ops);
         if seed % 3 == 0 {
             assert_eq!(receiver.settle(), []);
+            if seed % 2 == 0 {
+                pair.restart_receiver(true, rng);
+                assert!(pair.rigs[1].engine.has_discarded_state());
+            }
         } else {
             (0..=rng.below(4)).for_each(|_| assert_eq!(receiver.complete_one(), []));
-            removed_at_start += receiver.disk.names().len() - 2;
+            removed_at_start += receiver.disk.names().len().saturating_sub(3);
             pair.restart_receiver(seed % 3 == 1, rng);
         }
-        let names = pair.rigs[1].disk.names();
-        assert_eq!(names.len(), 2, "only the superblock and the manifest stay: {names:?}");
-        assert!(pair.rigs[1].engine.lacks_state());
+        let Rig { disk, engine, .. } = &pair.rigs[1];
+        let (names, is_remembered) = (disk.names(), engine.has_discarded_state());
+        let expected = 2 + usize::from(is_remembered);
+        assert_eq!(names.len(), expected, "the superblock, the manifest and the marker: {names:?}");
+        assert!(engine.lacks_state());
+        assert_eq!(engine.damage().places == 0, is_remembered);
+        remembered += usize::from(is_remembered);
         pair.ship(5);
         pair.run_until_staged(rng);
         pair.install();
         assert!(!pair.rigs[1].engine.lacks_state());
+        assert!(!format!("{:?}", pair.rigs[1].disk.names()).contains("discarded"));
         pair.rigs[1].reopen(seed);
     }
     assert!(removed_at_start > 40, "{removed_at_start} files were left to a start");
+    // Only a crash between the marker's removal and its creation forgets the discarding.
+    assert!(remembered > 50, "{remembered}");
 }
 
 #[test]
@@ -76,5 +87,5 @@ fn a_superblock_that_waits_for_room_does_not_keep_the_state() {
     assert!(matches!(rig.settle()[..], [EngineEvent::CheckpointFailed { .. }]));
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
     let names = rig.disk.names();
-    assert_eq!(names.len(), 2, "only the superblock and the manifest stay: {names:?}");
+    assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
 }

@@ -11,7 +11,8 @@
 //!  1. The leader permits the step only if a majority of the voters, without that member, confirms a
 //!     whole state that includes the member's. Each of them compares the fingerprints. A member before
 //!     peer protocol 10 confirms nothing.
-//!  2. One member lacks its state at a time. A member that asks confirms nothing for another one.
+//!  2. One member lacks its state at a time. The leader knows that from the members' reports, and from its
+//!     own last permission. A member that asks confirms nothing for another one.
 //!  3. Any finding, differing data or the alarm CORRUPT forbids asking, confirming and permitting.
 //!  4. The log stays, and with it the term, the vote and the last entry. So the member votes as before.
 //!
@@ -40,6 +41,8 @@ const REQUEST_TIMEOUTS: u32 = 2;
 pub(in crate::node) struct Discarding {
     own: Option<OwnRequest>,
     survey: Option<Survey>,
+    /// The member that got this leader's last permission, until it works again.
+    permitted: Option<MemberId>,
     /// The peers that have reported a full disk since the last tick, and the bytes that they keep.
     full_peers: BTreeMap<MemberId, u64>,
     /// A snapshot would help a full peer if this leader's files had no unreadable records.
@@ -101,6 +104,8 @@ impl Node {
         out: &mut Output,
     ) {
         self.health.discarding.own.take_if(|own| now >= own.until);
+        let is_over = |id: &mut MemberId| self.raft.matched(*id).is_none() || self.raft.works(*id);
+        self.health.discarding.permitted.take_if(is_over);
         if let (Some(OwnRequest { number, state, .. }), Some(leader)) =
             (self.health.discarding.own, self.raft.leader())
             && leader != self.config.member
@@ -138,8 +143,6 @@ impl Node {
     pub(in crate::node) fn state_discarded(&mut self, out: &mut Output) {
         let at = self.applier.published().applied;
         self.await_state_after(at.index);
-        // Further entries would take the room of the snapshot.
-        self.space.awaits_snapshot = true;
         out.facts.push(Fact::StateDiscarded { at });
     }
 
@@ -152,7 +155,7 @@ impl Node {
         out: &mut Output,
     ) {
         let is_busy = self.health.discarding.survey.as_ref().is_some_and(|it| now < it.until);
-        if is_busy || self.raft.matched(request.0).is_none() || !self.may_permit(state) {
+        if is_busy || self.raft.matched(request.0).is_none() || !self.may_permit(request.0, state) {
             return;
         }
         let (term, number, own) = (self.raft.term(), now.0, self.config.member);
@@ -179,18 +182,22 @@ impl Node {
         let (voters, (member, number)) = (self.raft.voters(), survey.request);
         survey.whole.extend(voters.iter().find(|id| **id == voter && voter != member));
         let whole = voters.iter().filter(|id| survey.whole.contains(id) && self.raft.works(**id));
-        if whole.count() > voters.len() / 2 && self.may_permit(survey.state) {
+        if whole.count() > voters.len() / 2 && self.may_permit(member, survey.state) {
             survey.until = now + self.config.limits.election_timeout * REQUEST_TIMEOUTS;
             survey.whole.clear();
+            self.health.discarding.permitted = Some(member);
             send(member, HealthNote::MayDiscard { number }, out);
         }
         self.health.discarding.survey = Some(survey);
     }
 
-    fn may_permit(&self, state: Point) -> bool {
+    fn may_permit(&self, member: MemberId, state: Point) -> bool {
+        // A member that reports another trouble has not used its permission.
+        let is_silent = |id: &MemberId| *id != member && self.raft.trouble(*id).is_none();
         let mut members = self.raft.voters().into_iter().chain(self.raft.learners());
         self.has_whole(state)
             && !self.raft.change_pending()
+            && !self.health.discarding.permitted.as_ref().is_some_and(is_silent)
             && members.all(|id| self.raft.trouble(id) != Some(Trouble::LacksState))
     }
 

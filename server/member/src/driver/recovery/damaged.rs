@@ -65,7 +65,9 @@ impl Opening<'_> {
             return Err(fault);
         }
         let (log, losses) = self.open_log(&checkpoint, birth)?;
-        let losses = Losses { lacks_state: engine.lacks_state(), ..losses };
+        let (lacks_state, has_discarded_state) =
+            (engine.lacks_state(), engine.has_discarded_state());
+        let losses = Losses { lacks_state, has_discarded_state, ..losses };
         Ok((engine, log, losses))
     }
 
@@ -102,7 +104,7 @@ impl Opening<'_> {
             notes.push(RecoveryNote::Damaged { place: file.to_string(), cause, has_lost: true });
         }
         log.notes.append(&mut notes);
-        Ok(((wal, log), Losses { tail: tail.max(named), fragments, lacks_state: false }))
+        Ok(((wal, log), Losses { tail: tail.max(named), fragments, ..Losses::default() }))
     }
 
     /// The virtual tail that a leader has named to an earlier run, if the log still ends before it.
