@@ -17,7 +17,6 @@ use super::super::NodeConfig;
 use crate::api::membership::{MemberChange, Membership};
 use crate::api::rejection::Rejection;
 use crate::api::response::Member;
-use crate::api::withdrawal::Trouble;
 use crate::id::{Index, MemberId};
 use crate::machine;
 use crate::raft::Raft;
@@ -148,12 +147,6 @@ pub(super) fn working_majority(change: &MemberChange, raft: &Raft) -> Result<(),
             0
         }
         MemberChange::Remove { id } if voters.len() > 1 && voters.contains(id) => {
-            // Only a majority of the others can commit the removal of a silent voter. A full voter
-            // acknowledges it.
-            let is_silent = !raft.keeps_up(*id) && raft.trouble(*id) != Some(Trouble::DiskFull);
-            if is_silent && !raft.is_new_leader() {
-                return Ok(());
-            }
             voters.retain(|voter| voter != id);
             0
         }
