@@ -20,6 +20,7 @@
 //! leases n1 COUNT TTL        grants so many leases, and prints nothing
 //! elect n1                   time passes on n1 alone until it leads
 //! run 500ms [n1]             time passes on all members, or on n1 alone
+//! pause n1 2s                time passes on n1, which gets no turn meanwhile
 //! put n1 a=1 b*100 ..        one request for each pair, all in one turn of n1; b gets 100 bytes
 //! put n1 a=                  a put with ignore_value
 //! del n1 KEY [END]   compact n1 REVISION

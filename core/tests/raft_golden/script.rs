@@ -71,6 +71,12 @@ impl Script {
                     }
                 }
             }
+            "pause" => {
+                let duration = duration(rest.get(1).ok_or("how long?")?)?;
+                let slot = self.world()?.slots.get_mut(&member(rest.first())?);
+                let slot = slot.ok_or("no such member")?;
+                slot.now = slot.now + duration;
+            }
             "elect" => self.elect(member(rest.first())?)?,
             "idle" => {
                 let id = member(rest.first())?;

@@ -47,7 +47,7 @@ pub struct Slot {
     pub disk: Disk,
     /// The copy of the disk that a script has made.
     pub copy: Option<Disk>,
-    now: Instant,
+    pub now: Instant,
     run: u64,
     inbox: VecDeque<Input>,
     /// The birth of its data directory.

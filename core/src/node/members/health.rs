@@ -55,6 +55,9 @@ pub(in crate::node) struct Health {
     dropped_in: Option<Term>,
     /// The end of the log when a snapshot last found no room.
     pub no_room_at: Option<Index>,
+    reviewed_at: Instant,
+    /// When the last pause of the process has ended, as after SIGSTOP.
+    resumed_at: Instant,
     confirmed_until: Instant,
     calm_from: Instant,
     /// The entry that this member must apply (law 3), and when a later one takes its place.
@@ -103,6 +106,12 @@ impl Node {
     fn own_trouble(&mut self, now: Instant) -> Option<Trouble> {
         let health = &mut self.health;
         health.no_room_at.take_if(|at| *at != self.raft.last().index);
+        let pause = now.since(std::mem::replace(&mut health.reviewed_at, now));
+        if pause > self.config.limits.election_timeout {
+            health.resumed_at = now;
+        }
+        // The disk may have finished during the pause.
+        let waits_since = self.appends.oldest().map(|batch| batch.since.max(health.resumed_at));
         // Clients that wait longer for the disk would have no time left to try another member.
         let patience = self.config.limits.request_timeout / 2;
         let is_behind = matches!(health.withdrawal, Some(Withdrawal::Trouble(_)))
@@ -113,10 +122,7 @@ impl Node {
             (Trouble::LacksState, self.lacks_state()),
             (Trouble::DiskFull, self.space.is_disk_full()),
             (Trouble::NoRoomForSnapshot, self.health.no_room_at.is_some()),
-            (
-                Trouble::DiskHangs,
-                self.appends.oldest().is_some_and(|batch| now.since(batch.since) > patience),
-            ),
+            (Trouble::DiskHangs, waits_since.is_some_and(|since| now.since(since) > patience)),
         ];
         let trouble = troubles.into_iter().find_map(|(trouble, holds)| holds.then_some(trouble));
         if trouble.is_some() {
