@@ -37,6 +37,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::advice::{Finding, LEFT_OUT};
+use crate::api::auth::AuthOp;
 use crate::api::duties::Condition;
 use crate::api::membership::{MemberChange, Membership, PeerRefusal};
 use crate::api::request::Op;
@@ -120,6 +121,8 @@ pub(in crate::node) struct Disputes {
     committed: Index,
     /// The last entry of a forced start of this member in the log, or 0.
     forced: Index,
+    /// The last entry in the log at the start that enables authentication, or 0.
+    auth_enabled: Index,
     /// The newest revision that the data directory had at the start.
     found: Revision,
     /// This member as the state and the log have listed it at the start.
@@ -133,7 +136,7 @@ impl Disputes {
     pub fn load(config: &NodeConfig, boot: &Boot, view: &dyn View) -> Disputes {
         let (known, checkpoint) = (machine::membership(view), boot.checkpoint.at.index);
         let (member, committed) = (config.member, boot.hard_state.commit);
-        let (mut births, mut forced) = (BTreeMap::new(), Index(0));
+        let (mut births, mut forced, mut auth_enabled) = (BTreeMap::new(), Index(0), Index(0));
         let mut listed = known.members.get(&member).cloned();
         for entry in boot.entries.iter().filter(|entry| entry.at.index > checkpoint) {
             // An entry that cannot be decoded halts the member when it is applied.
@@ -151,6 +154,7 @@ impl Disputes {
                     {
                         forced = entry.at.index;
                     }
+                    Op::Auth(AuthOp::Enable) => auth_enabled = entry.at.index,
                     op => follow_listing(&mut listed, member, op),
                 }
             }
@@ -175,6 +179,7 @@ impl Disputes {
             checkpoint,
             committed,
             forced,
+            auth_enabled,
             found: view.mark().revision,
             listed,
             has_met_data: false,
@@ -213,6 +218,11 @@ impl Disputes {
     /// Whether the state has all entries that were committed at the start.
     pub fn has_replayed(&self, state: Mark) -> bool {
         state.applied.index >= self.committed.max(self.checkpoint)
+    }
+
+    /// The commit index on the disk lags, so an unapplied entry that enables authentication may be committed.
+    pub fn knows_if_auth_is_on(&self, state: Mark) -> bool {
+        state.applied.index >= self.auth_enabled
     }
 
     /// Law 6: whether this member must not help an empty log to win an election.

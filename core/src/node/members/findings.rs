@@ -103,6 +103,7 @@ impl Node {
         self.fence().is_some_and(|finding| finding != Finding::Empty)
             && !self.lacks_state()
             && self.disputes.has_replayed(self.applier.published())
+            && self.disputes.knows_if_auth_is_on(self.applier.published())
     }
 
     pub(in crate::node) fn withdrawal_beside_etcd(&self) -> Option<Finding> {

@@ -92,6 +92,24 @@ async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_name
 }
 
 #[tokio::test]
+async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users() {
+    let mut cluster = Cluster::begin("fenced-before-users", 4, 3);
+    cluster.put(0, "secret").await;
+    for command in [&["user", "add", "root:secret"][..], &["auth", "enable"]] {
+        assert!(run("ctl", &[&["--endpoints", &cluster.client_url(2)], command].concat()).0);
+    }
+    // The commit index of the last entry is not on the disk yet. Under a new name and URL it never arrives.
+    cluster.kill(2);
+    rename_file(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3)).expect("is moved");
+    cluster.start_in(3, &[0, 1, 3], "existing", &[]);
+    cluster.says(3, "do not reach this process").await;
+    let file = cluster.layout.dir.join("rescued.db").display().to_string();
+    let (is_saved, said) =
+        run("ctl", &["--endpoints", &cluster.client_url(3), "snapshot", "save", &file]);
+    assert!(!is_saved, "{said}");
+}
+
+#[tokio::test]
 async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_new_name() {
     let mut cluster = Cluster::begin("renamed-lost", 3, 3);
     for at in [0, 1, 2] {
