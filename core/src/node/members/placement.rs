@@ -14,9 +14,12 @@
 //!     dialled, because that peer has reached the process at an address of its member.
 //!  4. A doubt fences the process if it lasts after the process has met a peer. Until then, the peers may only
 //!     be down.
+//!  5. A process with a listed URL and another name also says that it may be a clone, until a peer has dialled
+//!     it. It is not fenced, because a dial of that URL is all that it needs.
 //!
 //! Price: a clone that keeps the name, and starts while its original is down, counts as the moved member.
-//! A process in doubt that no peer can dial stays fenced until it starts again.
+//! A process in doubt that no peer can dial stays fenced until it starts again. That also holds for an original
+//! whose clone has reached one peer first: two processes must not both go on as one voter.
 //!
 //! Worked example: the disk of m2 starts as m4 on another machine, and is fenced. The operator runs
 //! `member update`. The peers dial the new URL, and the fence ends.
@@ -39,6 +42,8 @@ pub(in crate::node) struct Placement {
     listed: Vec<String>,
     /// The name of this member in that list, if its flags have another one.
     listed_name: Option<String>,
+    /// Whether a peer has dialled this process.
+    is_confirmed: bool,
     /// When this process has first met a peer.
     met_at: Option<Instant>,
     /// When the doubt has begun, and its reason.
@@ -55,20 +60,22 @@ impl Placement {
             listed: own.peer_urls.clone(),
             listed_name: Some(own.name.clone())
                 .filter(|name| !name.is_empty() && *name != flags.name),
+            is_confirmed: false,
             met_at: None,
             doubt: has_moved.then_some((now, MOVED)),
         }
     }
 
-    /// Law 3: the URLs to name in place of the advertised ones. They are empty if the member has joined
-    /// in this run.
+    /// Laws 3 and 5: the URLs to name in place of the advertised ones, if this process may be a clone. They
+    /// are empty if the member has joined in this run.
     pub fn urls_in_doubt(&self) -> Option<&Vec<String>> {
-        Some(&self.listed).filter(|_| self.doubt.is_some())
+        let is_renamed = self.listed_name.is_some() && !self.is_confirmed;
+        Some(&self.listed).filter(|_| self.doubt.is_some() || is_renamed)
     }
 
     /// A peer has reached this process, or nobody else has a vote.
     pub fn confirm(&mut self) {
-        self.doubt = None;
+        (self.doubt, self.is_confirmed) = (None, true);
     }
 
     /// A listed peer runs, so it dials this member.
@@ -80,9 +87,11 @@ impl Placement {
         self.doubt.is_some_and(|(_, reason)| reason == TWIN)
     }
 
-    /// The name with which a new start would not be in doubt (law 1).
+    /// The name with which a new start would get messages (laws 1 and 5). No name helps while no peer answers.
     pub fn name_without_doubt(&self) -> Option<&String> {
-        self.listed_name.as_ref().filter(|_| self.doubt.is_some() && !self.has_twin())
+        self.listed_name
+            .as_ref()
+            .filter(|_| !self.is_confirmed && self.met_at.is_some() && !self.has_twin())
     }
 
     /// Puts this process in doubt, because another one runs for its member (law 2).

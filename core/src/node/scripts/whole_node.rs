@@ -190,9 +190,10 @@ fn heartbeat(from: MemberId, term: u64) -> Input {
 fn a_renamed_member_is_fenced_only_after_it_has_met_a_peer() {
     let mut world = World::renamed();
     world.meet(MemberId(9));
-    assert_eq!(world.wait(20, Vec::new), [(Finding::NoLeader, advice::RENAME_BACK)]);
+    assert_eq!(world.wait(20, Vec::new), [(Finding::NoLeader, advice::START_OTHERS)]);
     world.meet(PEER);
-    assert_eq!(world.wait(5, Vec::new), [], "the peer needs time to dial");
+    let unfenced = [(Finding::NoLeader, advice::RENAME_BACK)];
+    assert_eq!(world.wait(5, Vec::new), unfenced, "the peer needs time to dial");
     assert_eq!(world.wait(5, Vec::new), [(Finding::Elsewhere, advice::RENAME_BACK)]);
     assert!(world.node.status().offers_rescue);
     world.meet(MemberId(3));

@@ -3,7 +3,8 @@
 //! Leaves out when that happens (`dialler.rs`).
 //!
 //! Law: a caller gets messages only if it knows protocol 10, and its Hello says that it is no clone. A peer that
-//! this member would dial only with TLS gets them only over TLS.
+//! this member would dial only with TLS gets them only over TLS. A member's process must name one of its listed
+//! URLs, because a copy of its disk on another machine would otherwise take its place without a dial.
 //!
 //! Worked example: the disk of n2 starts under another name, and dials n1 while n2 is down. Its Hello says that it
 //! may be a clone. n1 answers its pings, and sends it nothing else.
@@ -27,8 +28,10 @@ use super::{Peers, Queue};
 /// The process at the other end of an accepted connection.
 pub(super) struct Caller {
     pub hello: PeerHello,
-    /// Why it must get no messages over this connection.
-    pub obstacle: Option<&'static str>,
+    /// What its Hello or its connection lacks.
+    lack: Option<&'static str>,
+    /// The addresses that its Hello names.
+    named: Vec<String>,
     /// When it has last sent bytes, before it was chosen.
     pub heard_at: Cell<Instant>,
     chosen: Notify,
@@ -37,6 +40,13 @@ pub(super) struct Caller {
 }
 
 impl Caller {
+    /// Why it must get no messages over this connection. `member update` may change that.
+    pub fn obstacle(&self, queue: &Queue) -> Option<&'static str> {
+        let listed = &queue.places.borrow().listed;
+        let is_listed = listed.is_empty() || listed.iter().any(|place| self.named.contains(place));
+        self.lack.or((!is_listed).then_some("the peer advertises none of its listed URLs"))
+    }
+
     /// Lets the task of the connection send the peer's queue, until the connection ends.
     pub async fn carry_queue(&self) -> End {
         self.chosen.notify_one();
@@ -64,7 +74,7 @@ impl<'a> Call<'a> {
         let queue = peers.queues.borrow().get(&peer).cloned().unwrap_or_default();
         let places = queue.places.borrow().all();
         let lacks_tls = security == Security::Plain && places.iter().all(|place| is_secure(place));
-        let obstacle = match link.peer_standing().and_then(|standing| standing.may_be_clone) {
+        let lack = match link.peer_standing().and_then(|standing| standing.may_be_clone) {
             None => Some("the peer is of an earlier release"),
             Some(true) => Some("the peer may be a clone"),
             Some(false) if lacks_tls => Some("that connection lacks TLS"),
@@ -72,7 +82,8 @@ impl<'a> Call<'a> {
         };
         let caller = Rc::new(Caller {
             hello: link.peer_hello(),
-            obstacle,
+            lack,
+            named: queue.places.borrow().told.clone(),
             heard_at: Cell::new(Instant(0)),
             chosen: Notify::new(),
             ended: Notify::new(),
@@ -91,7 +102,7 @@ impl<'a> Call<'a> {
         self.queue.tally.received_bytes.add(received as u64);
         self.queue.tally.sent_bytes.add(sent as u64);
         self.caller.heard_at.set(now);
-        if self.caller.obstacle.is_none() && !self.queue.connected.get() {
+        if !self.queue.connected.get() && self.caller.obstacle(&self.queue).is_none() {
             self.peers.admission.borrow_mut().note_call(self.peer, self.caller.hello.incarnation);
         }
     }

@@ -160,7 +160,7 @@ impl<R: Runtime> Dialler<R> {
             |caller: &Caller| self.queue.last_run.get() == Some(caller.hello.incarnation);
         loop {
             self.runtime.sleep(HURRY).await;
-            let caller = self.caller().filter(|caller| caller.obstacle.is_none());
+            let caller = self.caller().filter(|caller| caller.obstacle(&self.queue).is_none());
             if caller.is_some_and(|caller| self.has_failed || is_known(&caller)) {
                 return;
             }
@@ -175,7 +175,7 @@ impl<R: Runtime> Dialler<R> {
             self.lost_at.is_none_or(|at| caller.heard_at.get() > at + RETRY)
                 && !admission.is_twin(self.peer, caller.hello.incarnation)
         });
-        living.max_by_key(|caller| caller.obstacle.is_none()).cloned()
+        living.max_by_key(|caller| caller.obstacle(&self.queue).is_none()).cloned()
     }
 
     /// After a failed round: sends over the peer's own connection if law 1 allows that, until it ends.
@@ -187,7 +187,7 @@ impl<R: Runtime> Dialler<R> {
         else {
             return;
         };
-        let outcome = match caller.obstacle {
+        let outcome = match caller.obstacle(&self.queue) {
             None => "it sends over the connection that the peer has dialled".to_owned(),
             Some(why) => {
                 format!("it cannot send over the connection that the peer has dialled: {why}")
@@ -196,7 +196,7 @@ impl<R: Runtime> Dialler<R> {
         let error = &self.error;
         self.peers
             .complain(self.peer, &format!("this member cannot dial the peer ({error}); {outcome}"));
-        let mut next = Some(caller).filter(|caller| caller.obstacle.is_none());
+        let mut next = Some(caller).filter(|caller| caller.obstacle(&self.queue).is_none());
         while let Some(caller) = next {
             (self.lost, self.misses) = (None, 0);
             self.peers.connect_to(self.peer, &self.queue, caller.hello);
@@ -209,7 +209,7 @@ impl<R: Runtime> Dialler<R> {
     /// Waits until the process of an ended connection dials again. Reports if it has ended (law 3).
     async fn await_return(&self, before: &Caller, end: End) -> Option<Rc<Caller>> {
         let has_returned = |caller: &Rc<Caller>| {
-            caller.obstacle.is_none()
+            caller.obstacle(&self.queue).is_none()
                 && caller.hello.incarnation == before.hello.incarnation
                 && caller.heard_at.get() > before.heard_at.get()
         };

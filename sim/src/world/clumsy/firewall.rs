@@ -6,8 +6,9 @@
 //! | N3 | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. |
 //!
 //! The first clone may have the name or the URL of its original, so that only its peers can tell that it is one. It
-//! starts while the original serves, and never again: no member could tell it from a moved original. A firewall
-//! against inbound dials stays during the later mistakes, until the operator reads the messages.
+//! starts while the original serves. In half of the runs, a clone that has only one of the two, and that nobody can
+//! dial, also starts while the original is down. A firewall against inbound dials stays during the later mistakes,
+//! until the operator reads the messages.
 //!
 //! Worked example: nobody can dial m1. Its disk starts on m3 with the flags of m1, and is refused. Then m1 stops.
 //! m3 still gets no message. m1 starts again, and serves.
@@ -54,12 +55,30 @@ pub(super) fn raise(site: &mut Site) {
     expect_service(site, at, "N3", "beside its clone");
     site.stop(at);
     site.run_for(MEETING / 3);
+    if site.config.seed % 16 == 13 {
+        start_undialled_clone(site, at, spare);
+    }
     site.start(at);
     expect_service(site, at, "N3", "again after a restart beside its clone");
 
     site.change_disk(spare, None);
     (site.machines[spare].flags, site.machines[spare].is_in_use) = (advertised(spare), false);
+    site.machines[spare].firewall = None;
     site.machines[at].firewall.take_if(|firewall| *firewall == Firewall::Outbound);
+}
+
+/// Replaces the clone by one with either the name or the URL of the stopped original.
+fn start_undialled_clone(site: &mut Site, original: usize, spare: usize) {
+    clone_disk(site, original, spare);
+    let (mut flags, own) = (advertised(original), advertised(spare));
+    match site.rng.chance(50) {
+        true => flags.name = own.name,
+        false => flags.peer_urls = own.peer_urls,
+    }
+    site.say(|| format!("a clone of m{original} starts behind a firewall with {flags:?}"));
+    (site.machines[spare].flags, site.machines[spare].firewall) = (flags, Some(Firewall::Inbound));
+    site.start(spare);
+    site.run_for(MEETING / 3);
 }
 
 /// Ends all firewalls. From now on the operator may give a clone the place of its original.

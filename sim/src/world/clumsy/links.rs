@@ -122,9 +122,15 @@ impl Site {
 
     /// Begins to send over a connection that the peer has dialled, if there is one.
     fn use_accepted(&mut self, at: usize, peer: MemberId) {
+        let listed = self.process(at).and_then(|own| own.admission.membership().members.get(&peer));
+        let is_listed = |other: usize| {
+            let named = &self.machines[other].flags.peer_urls;
+            listed.is_none_or(|member| member.peer_urls.iter().any(|url| named.contains(url)))
+        };
         let is_caller = |other: &usize| {
             self.process(*other).is_some_and(|it| it.id == peer)
                 && self.hello_of(*other, at) == Some(false)
+                && is_listed(*other)
         };
         if let Some(caller) = self.running().into_iter().find(is_caller) {
             self.say(|| format!("m{at} sends over the connection of m{caller}"));

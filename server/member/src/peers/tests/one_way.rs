@@ -42,6 +42,10 @@ fn two_with(
     two
 }
 
+fn listed_urls(one: &Peers) -> Vec<String> {
+    one.admission.borrow().membership().members[&TWO].peer_urls.clone()
+}
+
 fn chunk(bytes: usize) -> Message {
     Message::Transfer(Transfer::Chunk {
         number: 1,
@@ -59,9 +63,18 @@ struct Process {
 
 impl Process {
     fn call(pipes: &Pipes, one: &Rc<Peers>, run: u64, may_be_clone: Option<bool>) -> Process {
+        Process::call_as(pipes, one, (run, listed_urls(one)), may_be_clone)
+    }
+
+    fn call_as(
+        pipes: &Pipes,
+        one: &Rc<Peers>,
+        (run, urls): (u64, Vec<String>),
+        may_be_clone: Option<bool>,
+    ) -> Process {
         let standing = Standing { may_be_clone, ..one.admission.borrow().standing() };
         let hello = PeerHello { incarnation: Incarnation(run), ..local(2).hello };
-        let own = LocalPeer { hello, urls: Vec::new(), ..local(2) };
+        let own = LocalPeer { hello, urls, ..local(2) };
         let link =
             Link::open(Role::Dialer, own, LinkOptions { standing, ..LinkOptions::to(Some(ONE)) });
         Process::run(pipes, link, accept(pipes, one))
@@ -148,6 +161,24 @@ fn a_caller_that_must_get_no_messages_is_logged_with_the_reason() {
 }
 
 #[test]
+fn a_caller_with_another_url_gets_messages_only_after_an_update() {
+    on_pipes(async |pipes| {
+        let (complaints, urls) = (Rc::default(), vec!["http://nowhere:1".to_owned()]);
+        let one = one_with(&pipes, UNDIALLABLE[0], &complaints);
+        let caller = Process::call_as(&pipes, &one, (2, urls.clone()), Some(false));
+        pipes.sleep(SETTLED).await;
+        assert!(!caller.gets_messages(&pipes, &one).await);
+        assert!(complaints.0.borrow().iter().any(|line| line.contains("none of its listed URLs")));
+
+        let mut known = members(&[1, 2]);
+        known.members.get_mut(&TWO).expect("it was made so").peer_urls = urls;
+        one.update(&pipes, known);
+        pipes.sleep(SETTLED).await;
+        assert!(caller.gets_messages(&pipes, &one).await);
+    });
+}
+
+#[test]
 fn a_second_process_is_refused_beside_an_original_that_cannot_be_dialled() {
     on_pipes(async |pipes| {
         let one = one_with(&pipes, UNDIALLABLE[1], &Rc::default());
@@ -204,7 +235,7 @@ fn a_caller_has_ended_only_if_it_closes_its_connection_and_does_not_return() {
             let standing = one.admission.borrow().standing();
             let mut link = Link::open(
                 Role::Dialer,
-                LocalPeer { urls: Vec::new(), ..local(2) },
+                LocalPeer { urls: listed_urls(&one), ..local(2) },
                 LinkOptions { standing, ..LinkOptions::to(Some(ONE)) },
             );
             let mut silent = accept(&pipes, &one);

@@ -82,9 +82,9 @@ async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_name
         assert!(!said.contains("--force-new-cluster") && !said.contains("aside"), "{said}");
         cluster.kill(at);
         cluster.start_in(at, &[0, 3, 4], "existing", &["--name", name]);
-        cluster.put(at, "moved").await;
         let update = advised_command(&said);
         cluster.change(0, &Vec::from_iter(update.iter().map(String::as_str)), "updated");
+        cluster.put(at, "moved").await;
     }
     cluster.kill(0);
     cluster.put(3, "without the first").await;
