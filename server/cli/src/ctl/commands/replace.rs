@@ -131,13 +131,14 @@ impl Replacement {
         members: &'a [pb::Member],
         urls: &[String],
     ) -> Result<Option<&'a pb::Member>, Exit> {
-        let has_urls = |it: &&pb::Member| {
+        // The URLs alone may by now belong to another member, whose data are whole.
+        let is_successor = |it: &&pb::Member| {
             self.has_given_name
-                && !it.name.is_empty()
+                && it.name == self.name
                 && it.peer_ur_ls.iter().any(|url| urls.contains(url))
         };
         let found = operand::find(members, &self.operand).or_else(refuse)?;
-        let found = found.or_else(|| members.iter().find(has_urls));
+        let found = found.or_else(|| members.iter().find(is_successor));
         if let Some(pb::Member { id, name, .. }) = found.filter(|it| it.name != self.name) {
             if name.is_empty() {
                 return refuse(format!(

@@ -116,6 +116,11 @@ async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_
         cluster.put(at, "before").await;
     }
     let id = cluster.id(2).await;
+    // An unknown id does not stand for the member that happens to have the URL.
+    let (url, endpoint) = (cluster.peer_url(2), cluster.client_url(1));
+    let mistaken =
+        ["member", "replace", "abc1", "--name=new", "--peer-urls", &url, "--endpoints", &endpoint];
+    has_all(&run("ctl", &mistaken).1, &["Peer URLs already exists"]);
     cluster.kill(2);
     fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
     let list = cluster.initial_cluster(ALL).replace("m3=", "new=");
