@@ -357,6 +357,7 @@ impl Client {
     async fn note(&self, fault: &Fault, link: &Link) {
         let next = Next::after(fault, true, self.targets.len() > 1);
         if next == Next::MoveOn {
+            self.note_refusal(fault);
             self.leave(link).await;
         }
         if next != Next::GiveUp {
@@ -424,6 +425,7 @@ impl Client {
                     if Next::after(&fault, true, false) == Next::MoveOn
                         || serves_nobody(fault.status.message()) && self.targets.len() > 1 =>
                 {
+                    self.note_refusal(&fault);
                     line.link = None;
                     line.at = (line.at + 1) % self.targets.len();
                     sleep(BETWEEN_ATTEMPTS).await;
@@ -484,6 +486,13 @@ impl Client {
         if let (Some(unreached), Destination::Network(route)) = (&self.unreached, &self.targets[at])
         {
             unreached.note(at, route, error);
+        }
+    }
+
+    fn note_refusal(&self, fault: &Fault) {
+        let text = fault.status.message();
+        if let Some(unreached) = self.unreached.as_ref().filter(|_| serves_nobody(text)) {
+            unreached.note_refusal(text);
         }
     }
 

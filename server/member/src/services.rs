@@ -203,9 +203,11 @@ impl EdgeServices {
     fn end_long_lived(&mut self, why: Rejection, goes_on: impl Fn(Method) -> bool) {
         let ends = |method| is_long_lived(method) && !goes_on(method);
         let streams = self.context.calls.iter().filter(|(_, call)| ends(call.method));
-        let streams: Vec<StreamId> = streams.map(|(stream, _)| stream).collect();
-        for stream in streams {
+        let streams: Vec<_> = streams.map(|(stream, call)| (stream, call.method)).collect();
+        for (stream, method) in streams {
             health::report_not_serving(stream, &mut self.context);
+            let why =
+                if multi_step::is_multi_step(method) { multi_step::cut_short(why) } else { why };
             self.end(stream, wire::status_of(why));
         }
     }

@@ -21,6 +21,11 @@ impl Unreached {
         self.lines().insert(at, line(route, error));
     }
 
+    /// A member has taken the connection, and has refused a call because it serves nobody.
+    pub fn note_refusal(&self, text: &str) {
+        self.lines().insert(usize::MAX, format!("an endpoint has answered: {text}"));
+    }
+
     pub fn clear(&self) {
         self.lines().clear();
     }

@@ -92,6 +92,15 @@ struct Proclaim {
     value: Bytes,
 }
 
+/// The reason with which a call ends that has begun. Clients repeat a call that a fenced or withdrawn member has
+/// refused, but this one may have written already.
+pub(super) fn cut_short(why: Rejection) -> Rejection {
+    match why {
+        Rejection::Fenced | Rejection::Withdrawn => Rejection::Stopped,
+        _ => why,
+    }
+}
+
 pub fn is_multi_step(method: Method) -> bool {
     matches!(
         method,
@@ -143,6 +152,7 @@ impl MultiStepCall {
     }
 
     pub fn answered(&mut self, answered: Answered) -> Step {
+        let answered = answered.map_err(cut_short);
         if let Kind::RangeStream(stream) = &mut self.kind {
             return stream.answered(self.origin, answered);
         }

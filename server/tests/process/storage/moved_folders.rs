@@ -4,9 +4,11 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use holdfast_storage::disk::rename_file;
+use tonic::Code;
 
 use super::member_folder::{files, text};
-use crate::rig::{Server, ctl, has_all, http_get, put, run, util};
+use crate::proto::v3lockpb as lpb;
+use crate::rig::{Server, ctl, has_all, http_get, put, range, refused, run, util};
 
 /// Waits until `/readyz` succeeds, or until it fails.
 async fn becomes(server: &Server, is_ready: bool) {
@@ -90,6 +92,26 @@ async fn a_member_serves_only_while_all_its_folders_have_their_paths() {
     fs::remove_dir_all(&aside).expect("is removed");
     server.stop().await;
     assert!(!data.exists() && !server.said().contains("found damage"), "{}", server.said());
+}
+
+#[tokio::test]
+async fn a_fence_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fence() {
+    let mut server = Server::start("fenced-lock", &[]).await;
+    let mut locks = lpb::LockClient::new(server.channel().await);
+    let door = || lpb::LockRequest { name: "door".into(), lease: 0 };
+    locks.lock(door()).await.expect("is free");
+    let waiting = tokio::spawn(async move { locks.lock(door()).await });
+    let mut kv = server.kv().await;
+    while kv.range(range("door/", "door0")).await.expect("is read").into_inner().count < 2 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    rename_file(&server.layout.member_dir(0), &server.layout.dir.join("aside")).expect("is moved");
+    // The call has written its key, so a client must not take it for one that can be repeated.
+    refused(waiting.await.expect("no panic"), Code::Unavailable, "etcdserver: server stopped");
+    refuses_writes(&mut server).await;
+
+    let endpoints = format!("--endpoints={0},{0}", server.layout.client_url(0));
+    has_all(&run("ctl", &[&endpoints, "get", "door"]).1, &["this member is fenced"]);
 }
 
 #[tokio::test]
