@@ -16,7 +16,8 @@
 //! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
 //! get an answer; (5) a member that is fenced or has withdrawn (`core/src/node/members/health.rs`) greets a
 //! connection only when a call arrives. Go's gRPC sends no call before the greeting, and so takes the
-//! member for dead. `holdfast ctl` sends one.
+//! member for dead. `holdfast ctl` sends one. Such a member also delays TLS handshakes, because a gateway
+//! cannot see that the greeting is missing within TLS.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
@@ -85,6 +86,10 @@ pub trait Gate<IO> {
 
 /// The longest wait for the first bytes of a connection.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The delay of law 5. It is longer than the gateway's wait (`server/cli/src/proxy/tcp/opening.rs`), and shorter
+/// than the second that a probe of Kubernetes has by default.
+const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
 
 /// No more is read from a gRPC connection before the member is ready. HTTP/2 lets a client send 64 KiB
 /// of messages without an answer.
@@ -174,6 +179,9 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         first: Bytes,
         place: OwnedSemaphorePermit,
     ) {
+        if self.ready.is_withdrawn() {
+            self.runtime.sleep(HANDSHAKE_DELAY).await;
+        }
         let session = accept(&self.runtime, credentials, &mut io, &first).await;
         let Some(Session { connection, speaks, user }) = session else { return };
         let stream = Session { connection, speaks, user: None }.on(io);

@@ -1,6 +1,6 @@
 //! Runs `holdfast gateway`, which forwards TCP connections to the members of a cluster.
 //!
-//! The gateway does not read the forwarded bytes. TLS is between the client and the member.
+//! The gateway reads only how a connection begins (`tcp/opening.rs`). TLS is between the client and the member.
 //!
 //! Laws:
 //!  1. A connection goes to a member that is up and has the smallest priority. If several members
@@ -13,6 +13,8 @@
 //!
 //! Worked example: of the members a, b and c, b is killed. The gateway chooses b for the next
 //! client, cannot connect, and uses c instead. b gets no more clients until it is up again.
+
+mod opening;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -195,7 +197,9 @@ fn address_of(url: &str) -> String {
 
 impl Gateway {
     async fn forward(self: Rc<Gateway>, mut client: Socket, place: OwnedSemaphorePermit) {
-        if let Some(mut member) = self.connect().await {
+        if let Some(chosen) = self.connect().await
+            && let Ok(mut member) = self.open(&mut client, chosen).await
+        {
             // Either side may close its connection at any time. The other connection is then
             // closed, too.
             let _ = copy_bidirectional_with_sizes(&mut client, &mut member, BUFFER, BUFFER).await;
@@ -204,10 +208,10 @@ impl Gateway {
     }
 
     /// A connection to a member, if there is one that accepts it.
-    async fn connect(&self) -> Option<Socket> {
+    async fn connect(&self) -> Option<(&Member, Socket)> {
         while let Some(member) = self.choose() {
             match self.dial(member).await {
-                Ok(stream) => return Some(stream),
+                Ok(stream) => return Some((member, stream)),
                 Err(error) => {
                     member.is_down.set(true);
                     warn!(address = member.address, error, "deactivated endpoint");
@@ -219,7 +223,7 @@ impl Gateway {
             match self.dial(member).await {
                 Ok(stream) => {
                     member.rise();
-                    return Some(stream);
+                    return Some((member, stream));
                 }
                 Err(error) => debug!(address = member.address, error, "endpoint is still down"),
             }

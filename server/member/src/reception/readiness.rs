@@ -46,6 +46,10 @@ impl Readiness {
         self.is_ready() && !self.is_withdrawn.get()
     }
 
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.get()
+    }
+
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }

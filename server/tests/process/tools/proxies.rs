@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use holdfast_host::discovery::dns::NAME_SERVER;
 use holdfast_jepsen::client;
+use holdfast_storage::disk::rename_file;
 use pb::KvClient;
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Cluster, Server, binary, get, has_all, put};
+use crate::rig::{Cluster, Server, binary, get, has_all, put, run};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
@@ -91,6 +92,36 @@ async fn a_gateway_leads_to_a_member_that_is_up() {
     has_all(&said, &["should not resolve to the gateway listen addr"]);
     let said = gateway.refuses("gateway", &["--endpoints=unix:///run/etcd.sock"], None);
     has_all(&said, &["unix:///run/etcd.sock", "connects to host:port"]);
+}
+
+#[tokio::test]
+async fn a_gateway_passes_over_a_member_that_serves_no_clients() {
+    let mut servers = ["gateway-fenced", "gateway-healthy"].map(|name| Server::prepare(name, &[]));
+    for server in &mut servers {
+        let address = server.layout.client_address(0);
+        let urls = format!("--listen-client-urls=http://{address},https://{address}");
+        server.layout.flags.extend([urls, "--auto-tls".to_owned()]);
+        server.restart().await;
+    }
+    let [fenced, healthy] = &mut servers;
+    let aside = fenced.layout.dir.join("aside");
+    rename_file(&fenced.layout.member_dir(0), &aside).expect("is moved");
+    fenced.says("is not the one that this member has opened").await;
+    let mut gateway = Proxy::prepare("gateway-beside-fence");
+    let endpoints = format!("{},{}", fenced.layout.client_url(0), healthy.layout.client_url(0));
+    gateway.start("gateway", &["--endpoints", &endpoints], None);
+    gateway.cluster.says(0, "ready to proxy client requests").await;
+    let put_through = |scheme: &str| {
+        let url = format!("--endpoints={scheme}://{}", gateway.address());
+        run("ctl", &[&url, "--insecure-skip-tls-verify", "put", "a", "1"]).1
+    };
+    // The members take turns. On busy cores the healthy one may answer too late for a call.
+    for scheme in ["http", "https"] {
+        let served = (0..8).filter(|_| put_through(scheme).contains("OK")).count();
+        assert!(served > 4, "{served} of 8 calls over {scheme}");
+    }
+    healthy.kill();
+    has_all(&put_through("http"), &["this member is fenced"]);
 }
 
 #[tokio::test]
