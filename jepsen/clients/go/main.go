@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast-client-check/dial"
 )
 
 const prefix = "clients/go/"
@@ -56,22 +56,9 @@ func main() {
 
 // A client of one endpoint, with a user's name where the server asks for it.
 func connect(endpoint, username, password string) (*clientv3.Client, error) {
-	config := clientv3.Config{
+	return dial.New(clientv3.Config{
 		Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second, Username: username, Password: password,
-	}
-	if strings.HasPrefix(endpoint, "https://") {
-		files := transport.TLSInfo{
-			TrustedCAFile: os.Getenv("ETCDCTL_CACERT"),
-			CertFile:      os.Getenv("ETCDCTL_CERT"),
-			KeyFile:       os.Getenv("ETCDCTL_KEY"),
-		}
-		secure, err := files.ClientConfig()
-		if err != nil {
-			return nil, err
-		}
-		config.TLS = secure
-	}
-	return clientv3.New(config)
+	})
 }
 
 func expect(holds bool, what string, got any) error {

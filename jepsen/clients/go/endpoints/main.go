@@ -10,13 +10,13 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast-client-check/dial"
 )
 
 const (
@@ -44,7 +44,7 @@ func main() {
 }
 
 func run(endpoints []string) error {
-	client, err := connect(endpoints)
+	client, err := dial.New(clientv3.Config{Endpoints: endpoints})
 	if err != nil {
 		return err
 	}
@@ -71,23 +71,6 @@ func run(endpoints []string) error {
 	}
 	fmt.Println(calls, failed, len(watches), silent)
 	return nil
-}
-
-func connect(endpoints []string) (*clientv3.Client, error) {
-	config := clientv3.Config{Endpoints: endpoints}
-	if len(endpoints) > 0 && strings.HasPrefix(endpoints[0], "https://") {
-		files := transport.TLSInfo{
-			TrustedCAFile: os.Getenv("ETCDCTL_CACERT"),
-			CertFile:      os.Getenv("ETCDCTL_CERT"),
-			KeyFile:       os.Getenv("ETCDCTL_KEY"),
-		}
-		secure, err := files.ClientConfig()
-		if err != nil {
-			return nil, err
-		}
-		config.TLS = secure
-	}
-	return clientv3.New(config)
 }
 
 // Reads until each member has answered, so that the client's rotation has all members. Returns a revision.
