@@ -63,6 +63,18 @@ pub(super) enum Mark {
     UnreadableOnce,
 }
 
+impl super::State {
+    /// The contents come first, because checkers ask after each turn, and splitting names is slow.
+    fn has_file(
+        &self,
+        is_so: impl Fn(&File) -> bool,
+        is_named: impl Fn(&FileName) -> bool,
+    ) -> bool {
+        self.files.values().any(&is_so)
+            && self.names.iter().any(|(name, id)| is_so(&self.files[id]) && is_named(name))
+    }
+}
+
 impl SimDisk {
     /// Damages a file at a byte that it has. [`Damage::Stale`] brings back zeroes.
     pub fn damage(&self, name: &FileName, at: usize, damage: Damage) {
@@ -183,9 +195,7 @@ impl SimDisk {
 
     /// Whether a file with log entries has a damaged sector now.
     pub fn has_damaged_log(&self) -> bool {
-        let state = self.lock();
-        let mut segments = state.names.iter().filter(|(name, _)| name.name().ends_with(".seg"));
-        segments.any(|(_, id)| !state.files[id].marks.is_empty())
+        self.lock().has_file(|file| !file.marks.is_empty(), |name| name.name().ends_with(".seg"))
     }
 
     /// Whether the running process may write to a file of the log that is cut or gone.
@@ -193,11 +203,8 @@ impl SimDisk {
     pub fn has_lost_log_file(&self) -> bool {
         let state = self.lock();
         let is_cut = |file: &File| file.marks.keys().any(|at| at * SECTOR >= file.bytes.len());
-        state.unlinked.iter().any(|name| name.folder() == "wal")
-            || state
-                .names
-                .iter()
-                .any(|(name, id)| name.folder() == "wal" && is_cut(&state.files[id]))
+        let is_of_log = |name: &FileName| name.folder() == "wal";
+        state.unlinked.iter().any(is_of_log) || state.has_file(is_cut, is_of_log)
     }
 
     /// Whether the running process may still use a value file that is gone.
