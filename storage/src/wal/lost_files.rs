@@ -1,8 +1,8 @@
-//! Notices files of a running log that are cut or gone, and stops using them.
+//! Notices files of a running log that are cut, gone or overwritten, and stops using them.
 //!
-//! Writes to a removed file succeed as long as the file is open. So without this check the log would
-//! acknowledge entries that no start can find. Left out: the entries in a lost segment. They are safe
-//! again when a checkpoint includes them.
+//! Writes to a removed file succeed as long as the file is open. So do writes to a segment whose header
+//! is destroyed. Without this check the log would acknowledge entries that no start can find. Left out:
+//! the entries in a lost segment. They are safe again when a checkpoint includes them.
 //!
 //! Law: a file counts as lost only if the log has needed it both before and after the listing.
 //!
@@ -11,11 +11,11 @@
 
 use holdfast_core::store::Fault;
 
-use super::segment::{FOLDER, file_name};
+use super::segment::{FOLDER, SegmentHeader, file_name};
 use super::spares::Spare;
 use super::witness::Witness;
-use super::{Purpose, Wal};
-use crate::disk::{Disk, DiskOp, FileName, Token};
+use super::{Purpose, Segment, Wal};
+use crate::disk::{BLOCK, Disk, DiskOp, FileName, Token, shows_damage};
 
 /// One look at the files of a running log.
 #[derive(Debug)]
@@ -26,6 +26,9 @@ pub struct FileCheck {
     files: Option<Vec<(FileName, u64)>>,
     /// The offset of a damaged copy of the witness.
     damaged_copy: Option<u64>,
+    /// The segment that takes the writes, if its header is durable. The check leaves it here only if both
+    /// copies of the header are damaged.
+    headless: Option<Segment>,
 }
 
 impl FileCheck {
@@ -33,7 +36,16 @@ impl FileCheck {
     pub fn perform(&mut self, disk: &dyn Disk) {
         self.files = disk.list(FOLDER).ok();
         self.damaged_copy = self.witness_writes.and_then(|_| Witness::damaged_copy(disk));
+        self.headless.take_if(|segment| !has_lost_header(disk, segment.sequence));
     }
+}
+
+fn has_lost_header(disk: &dyn Disk, sequence: u64) -> bool {
+    let (file, mut block) = (file_name(sequence), [0; BLOCK]);
+    [0, BLOCK as u64].into_iter().all(|offset| match disk.read_medium(&file, offset, &mut block) {
+        Ok(()) => SegmentHeader::decode(&block).is_err(),
+        Err(error) => shows_damage(&error),
+    })
 }
 
 impl Wal {
@@ -41,7 +53,8 @@ impl Wal {
     #[doc(hidden)]
     pub fn file_check(&self) -> FileCheck {
         let (needed, witness_writes) = (self.needed_files(), self.witness.writes_at_rest());
-        FileCheck { needed, witness_writes, files: None, damaged_copy: None }
+        let headless = self.segments.back().copied().filter(|it| it.first_number <= self.durable);
+        FileCheck { needed, witness_writes, files: None, damaged_copy: None, headless }
     }
 
     /// Replaces the files that a check has found damaged. Returns the findings, and for each
@@ -57,6 +70,9 @@ impl Wal {
         };
         let len_of = |file| files.iter().find(|(name, _)| *name == file).map(|(_, len)| *len);
         let (mut findings, needed) = (Vec::new(), self.needed_files());
+        // The header of a file that has become a spare meanwhile is zeroed on purpose.
+        let is_in_use = |found: &Segment| self.segments.iter().any(|it| it.uuid == found.uuid);
+        let headless = check.headless.filter(is_in_use).map(|segment| segment.sequence);
         for segment in check.needed.into_iter().filter(|segment| needed.contains(segment)) {
             let file = file_name(segment.sequence);
             let fault = match len_of(file.clone()) {
@@ -64,6 +80,10 @@ impl Wal {
                 Some(len) if len < segment.geometry.len => {
                     Fault::damage(format!("{file} at offset {len}"), "the file is cut")
                 }
+                Some(_) if headless == Some(segment.sequence) => Fault::damage(
+                    format!("{file} at offset 0"),
+                    "both copies of the header are damaged",
+                ),
                 Some(_) => continue,
             };
             findings.push((fault, self.give_up(segment.sequence, ops)));

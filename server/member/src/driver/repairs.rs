@@ -128,7 +128,7 @@ impl Driver {
         *known = upto.max(*known);
     }
 
-    /// A file of the log is cut or gone.
+    /// A file of the log is cut, gone or overwritten.
     pub(super) fn log_lost(&mut self, fault: Fault) {
         self.repairs.log.0 = self.wal.last().index;
         self.repairs.log.1.push(fault.place.clone());

@@ -231,6 +231,28 @@ fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
 }
 
 #[test]
+fn a_running_log_leaves_a_segment_whose_header_is_overwritten() {
+    for (copies, is_lost) in [(1, false), (2, true)] {
+        let mut world = with_entries(3);
+        let mut image = world.disk.image();
+        image.get_mut(&file_name(1)).expect("it is there")[..copies * BLOCK].fill(0x5a);
+        world.disk = MemoryDisk::from_image(image);
+        let mut check = world.wal.file_check();
+        check.perform(&world.disk);
+        let findings = world.wal.files_checked(check, &mut world.waiting);
+        let had_entries: Vec<bool> = findings.iter().map(|(_, had_entries)| *had_entries).collect();
+        assert_eq!(had_entries, Vec::from_iter(is_lost.then_some(true)));
+
+        let checkpoint = world.wal.last();
+        append(&mut world, 4);
+        world.settle();
+        let left = salvage(&world.disk, identity(9), checkpoint).expect("is read");
+        let entries = left.expect("has the vote").entries;
+        assert_eq!(entries, [entry(4, 1, 2_000)], "a start finds the later entry");
+    }
+}
+
+#[test]
 fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
     let mut world = with_entries(3);
     let voted = hard_state(7, 2, 2);
