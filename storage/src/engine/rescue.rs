@@ -178,7 +178,7 @@ impl Engine {
             (others, Some(Remains { values, mark, is_discarded }));
         engine.receiver = Receiver::continuing(arrived);
         if !is_discarded {
-            // The manifest stands for the whole state, because it is in use until a snapshot has come.
+            // The damage is noted under the manifest, because only a snapshot replaces that file.
             engine.repairs.note_file(lost, fault);
         }
         Ok(engine)

@@ -15,7 +15,7 @@
 //!  4. A doubt fences the process if it lasts after the process has met a peer. Until then, the peers may only
 //!     be down.
 //!  5. A process with a listed URL and another name also says that it may be a clone, until a peer has dialled
-//!     it. It is not fenced, because a dial of that URL is all that it needs.
+//!     it. The process is not fenced, because its peers already dial the listed URL.
 //!
 //! Price: a clone that keeps the name, and starts while its original is down, counts as the moved member.
 //! A process in doubt that no peer can dial stays fenced until it starts again. That also holds for an original
@@ -66,8 +66,8 @@ impl Placement {
         }
     }
 
-    /// Laws 3 and 5: the URLs to name in place of the advertised ones, if this process may be a clone. They
-    /// are empty if the member has joined in this run.
+    /// Laws 3 and 5: the URLs to name in place of the advertised ones, if this process may be a clone. The
+    /// list is empty if the member has joined the cluster since this process started.
     pub fn urls_in_doubt(&self) -> Option<&Vec<String>> {
         let is_renamed = self.listed_name.is_some() && !self.is_confirmed;
         Some(&self.listed).filter(|_| self.doubt.is_some() || is_renamed)

@@ -28,7 +28,7 @@ use super::{Peers, Queue};
 /// The process at the other end of an accepted connection.
 pub(super) struct Caller {
     pub hello: PeerHello,
-    /// What its Hello or its connection lacks.
+    /// Why its release, its Hello or missing TLS forbids messages over this connection.
     lack: Option<&'static str>,
     /// The addresses that its Hello names.
     named: Vec<String>,
