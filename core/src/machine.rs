@@ -217,7 +217,7 @@ impl Machine {
         };
         if self.cannot_apply(store, command) {
             let cause = "Holdfast cannot read this request of etcd: use the data of an etcd";
-            return Err(Fault::new("applying a log entry", at.to_string(), cause));
+            return Err(Fault::new("cannot apply a log entry", at.to_string(), cause));
         }
         let substitute = match self.task {
             Some(_) => self.substitute.take(),

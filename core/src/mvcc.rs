@@ -160,8 +160,9 @@ pub(crate) fn decode(record: &Record) -> Result<KeyValue<'_>, Fault> {
 }
 
 pub(crate) fn decode_pair(at: RevSub, pair: &[u8]) -> Result<KeyValue<'_>, Fault> {
-    KeyValue::decode(pair)
-        .ok_or_else(|| Fault::new("decode a record", at.to_string(), "it holds no mvccpb.KeyValue"))
+    KeyValue::decode(pair).ok_or_else(|| {
+        Fault::new("cannot decode a record", at.to_string(), "it holds no mvccpb.KeyValue")
+    })
 }
 
 #[cfg(test)]

@@ -11,6 +11,20 @@ pub use crate::node::{fact, input, lessor, output};
 pub use crate::support::mutant;
 pub use crate::support::{arena, ascending, rng};
 
+mod finding_methods {
+    use crate::api::advice::{Case, Finding, Remedy};
+
+    #[doc(hidden)]
+    impl Finding {
+        pub fn likely_remedy(self, cause: &str) -> Remedy {
+            match cause.starts_with("they were restored without this member") {
+                true => self.remedy(Case::OthersWereRestored),
+                false => self.usual_remedy(),
+            }
+        }
+    }
+}
+
 mod raft_methods {
     use crate::id::{Index, MemberId};
     use crate::limits::Limits;

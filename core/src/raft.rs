@@ -154,7 +154,7 @@ impl Raft {
         let entries = boot.entries.into_iter().map(message::entry_to_raft).collect();
         let log = Log::new(boot.checkpoint, hard_state, entries);
         let raw = Raw::new(&config, log)
-            .map_err(|error| Fault::new("starting consensus", "the log", error))?;
+            .map_err(|error| Fault::new("cannot start consensus", "the log", error))?;
         let mut raft = Raft {
             raw,
             rng,
@@ -187,7 +187,7 @@ impl Raft {
             // The only voter wins its election in any case. Waiting for the election timeout would
             // only delay the start.
             let campaigned = self.call(|raw| raw.campaign());
-            campaigned.map_err(|error| Fault::new("starting an election", "the log", error))?;
+            campaigned.map_err(|error| Fault::new("cannot start an election", "the log", error))?;
         }
         Ok(())
     }

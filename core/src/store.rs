@@ -18,7 +18,8 @@
 //! Worked example: `Put("a")` at r17 over a version at r12 becomes `Change::Write { key: "a", row,
 //! record }` with `row.modified == r17.0` and `record.prev == r12.0`.
 
-use std::fmt;
+mod fault;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -26,6 +27,9 @@ use bytes::Bytes;
 use crate::api::key_range::{KeyRange, RangeEnd};
 pub use crate::api::pairs::Pair;
 use crate::id::{LeaseId, Position, RevSub, Revision};
+pub use fault::Fault;
+#[doc(hidden)]
+pub use fault::{Cause, FaultKind, SystemError};
 
 /// The newest version of a key, as the index holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -317,47 +321,3 @@ impl Batch {
 
 /// Number of changes for which a reused batch keeps memory.
 const CHANGES_KEPT: usize = 256;
-
-/// A local fault. It tells the operator what has failed, where and why. It halts the node, unless it
-/// is [damage](Fault::damage).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    /// What could not be done.
-    pub what: String,
-    /// The file, and the offset where it matters.
-    pub place: String,
-    /// The cause, as the system or the check gave it.
-    pub cause: String,
-}
-
-const DAMAGE: &str = "cannot read values that are damaged on the disk";
-
-impl Fault {
-    /// `what` at `place` failed for `cause`.
-    pub fn new(
-        what: impl Into<String>,
-        place: impl Into<String>,
-        cause: impl fmt::Display,
-    ) -> Fault {
-        Fault { what: what.into(), place: place.into(), cause: cause.to_string() }
-    }
-
-    /// A value at `place` cannot be read now. The store is being repaired, so the same read may
-    /// succeed later. Each `step` of a read or of a command that fails with it may be repeated.
-    pub fn damage(place: impl Into<String>, cause: impl fmt::Display) -> Fault {
-        Fault::new(DAMAGE, place, cause)
-    }
-
-    /// Whether [`Fault::damage`] has made this fault.
-    pub fn is_damage(&self) -> bool {
-        self.what == DAMAGE
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}): {}", self.what, self.place, self.cause)
-    }
-}
-
-impl std::error::Error for Fault {}

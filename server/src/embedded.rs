@@ -92,11 +92,11 @@ impl Member {
                 ended
             };
             let panicked =
-                |_| Err(Fault::new("running the member", "its thread", "it panicked").into());
+                |_| Err(Fault::new("cannot run the member", "its thread", "it panicked").into());
             shared.end(catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(panicked));
         });
         let thread =
-            thread.map_err(|error| Fault::new("starting a thread", "the process", error))?;
+            thread.map_err(|error| Fault::system("cannot start a thread", "the process", error))?;
         member.thread = Mutex::new(Some(thread));
         Ok(member)
     }

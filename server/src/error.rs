@@ -11,9 +11,10 @@ use holdfast_client::client::Failure;
 use holdfast_client::local::GONE;
 use holdfast_client::lock_queue::WaitError;
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::node;
-use holdfast_core::store::Fault;
+use holdfast_core::{node, store};
 use tonic::Code;
+
+use crate::fault::Fault;
 
 /// Why a member has ended, or why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +138,16 @@ impl From<ConfigError> for Error {
 
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Error {
-        if node::is_removal(&fault) { Error::Removed(fault) } else { Error::Fault(fault) }
+        store::Fault::from(fault).into()
+    }
+}
+
+impl From<store::Fault> for Error {
+    fn from(fault: store::Fault) -> Error {
+        match node::is_removal(&fault) {
+            true => Error::Removed(fault.into()),
+            false => Error::Fault(fault.into()),
+        }
     }
 }
 

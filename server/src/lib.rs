@@ -94,6 +94,7 @@
 mod client;
 mod embedded;
 mod error;
+mod fault;
 mod old_paths;
 
 #[doc(no_inline)]
@@ -109,12 +110,12 @@ pub use embedded::Member;
 pub use embedded::cluster::Cluster;
 pub use embedded::config::{Address, Config, Tls};
 pub use error::{ConfigError, Error};
+pub use fault::Fault;
 #[doc(inline)]
 pub use holdfast_core::{
     api::rejection::Rejection,
     id::{LeaseId, MemberId, Revision},
     mvcc::compactor::AutoCompaction,
-    store::Fault,
 };
 #[doc(inline)]
 pub use holdfast_settings::config::ClusterState;

@@ -78,8 +78,8 @@ fn run(config: Config) -> ExitCode {
     };
     let ended = Member::run(config.clone().into(), async |member| operate(member, &config).await);
     let ended = ended.map_err(|error| match error {
-        Error::Fault(fault) | Error::Removed(fault) => fault,
-        other => Fault::new("starting the member", "the command line", other),
+        Error::Fault(fault) | Error::Removed(fault) => fault.into(),
+        other => Fault::new("cannot start the member", "the command line", other),
     });
     end(ended, &log)
 }

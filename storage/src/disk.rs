@@ -25,10 +25,13 @@
 use std::io;
 use std::sync::Arc;
 
+use holdfast_core::store::{Cause, FaultKind, SystemError};
+
 mod buffer;
 #[cfg(feature = "test-aids")]
 mod conformance;
 mod descriptors;
+mod errors;
 mod file;
 mod folders;
 mod memory;
@@ -46,6 +49,8 @@ mod uring;
 pub use buffer::Buffer;
 #[cfg(feature = "test-aids")]
 pub use conformance::conformance;
+#[doc(hidden)]
+pub use errors::{advice, explained};
 pub use file::{FileDisk, FileOptions, room_beside};
 pub use folders::{make_folder, rename_file, sync_name, write_file};
 pub use memory::{Image, MemoryDisk};
@@ -299,12 +304,10 @@ pub fn shows_damage(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(STRUCTURE_NEEDS_CLEANING)
 }
 
-/// Whether a message quotes an error of the system that shows no damage, such as a missing permission.
-#[doc(hidden)]
-pub fn quotes_other_error(message: &str) -> bool {
-    let codes = message.split("(os error ").skip(1);
-    let mut codes = codes.filter_map(|rest| rest.split_once(')')?.0.parse().ok());
-    codes.next().is_some_and(|code| !shows_damage(&io::Error::from_raw_os_error(code)))
+/// The cause of a failed read. It has the kind `damage` if the error [shows damage](shows_damage).
+pub(crate) fn unreadable(error: &io::Error, damage: FaultKind) -> Cause {
+    if shows_damage(error) { damage } else { FaultKind::Disk(SystemError::of(error)) }
+        .because(error)
 }
 
 /// Whether the error of a write shows a disk that fails, or that may not be written any more.

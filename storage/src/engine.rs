@@ -31,7 +31,8 @@ use holdfast_core::api::key_range::KeyRange;
 use holdfast_core::id::{MemberId, Position, RevSub};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{
-    Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
+    Batch, Fault, FaultKind, Mark, Record, Row, Store, SystemError, Table, View, VisitRow,
+    VisitTable,
 };
 
 pub use crate::data_files::Formats;
@@ -292,11 +293,14 @@ impl Engine {
         }
         self.failed_writes += 1;
         if self.failed_writes == FAILED_WRITES_MAX {
-            let cause = format!(
-                "{FAILED_WRITES_MAX} attempts have failed, the last one with: {error}. Repair \
-                 or replace the disk, and start this member again"
+            let cause =
+                format!("{FAILED_WRITES_MAX} attempts have failed, the last one with: {error}");
+            let fault = Fault::of(
+                FaultKind::Disk(SystemError::of(error)),
+                "cannot save the state",
+                FOLDER,
+                cause,
             );
-            let fault = Fault::new("cannot save the state", FOLDER, cause);
             self.events.push(EngineEvent::Poisoned(fault));
         }
     }

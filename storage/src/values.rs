@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::machine::RECORD_OVERHEAD;
-use holdfast_core::store::{Fault, Pair, Record, VisitPair};
+use holdfast_core::store::{Fault, FaultKind, Pair, Record, VisitPair};
 
 pub(crate) mod active;
 pub(crate) mod block;
@@ -278,5 +278,10 @@ pub(crate) fn kept_bytes(kv_bytes: u64, records: u64) -> u64 {
 }
 
 fn missing(at: RevSub, place: &str) -> Fault {
-    Fault::new("cannot read a value that must exist", place, format!("there is no record {at}"))
+    Fault::of(
+        FaultKind::DamagedState,
+        "cannot read a value that must exist",
+        place,
+        format!("there is no record {at}"),
+    )
 }

@@ -45,7 +45,7 @@ use std::{fmt, io};
 use holdfast_core::entry::{Append, HardState};
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, WalSeq};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind, SystemError};
 
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token};
 
@@ -90,6 +90,10 @@ pub(crate) use witness::Witness;
 
 /// The bytes of appends that may wait for a slow or a full disk. With more, the log stops.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
+
+/// The kind of a fault if a write that waits for room cannot wait any longer.
+const NO_ROOM: FaultKind =
+    FaultKind::Disk(SystemError { kind: io::ErrorKind::StorageFull, number: None });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalOptions {
@@ -143,7 +147,9 @@ impl WalOptions {
 
     fn check(&self) -> Result<(), Fault> {
         let valid = self.validate();
-        valid.map_err(|cause| Fault::new("open the log", "its options", cause))
+        valid.map_err(|cause| {
+            Fault::of(FaultKind::Setting, "cannot open the log", "its options", cause)
+        })
     }
 }
 
@@ -288,17 +294,18 @@ impl Wal {
     ) -> Result<Wal, Fault> {
         options.check()?;
         let files = disk.list(segment::FOLDER);
-        let files = files.map_err(|error| Fault::new("list the log's files", "wal", error))?;
+        let files =
+            files.map_err(|error| Fault::disk("cannot list the log's files", "wal", error))?;
         if let Some((file, _)) = files.iter().find(|(file, _)| segment::sequence_of(file).is_some())
         {
             let cause = "there is a log already: recover it, or use an empty directory";
-            return Err(Fault::new("create the log", file.to_string(), cause));
+            return Err(Fault::new("cannot create the log", file.to_string(), cause));
         }
         // These files may be left of an earlier log.
         for (file, _) in files {
             if file == Witness::file() || file == Reserve::file() || file.name().ends_with(".new") {
                 let (place, done) = (file.to_string(), disk.perform(DiskOp::Remove { file }));
-                done.map_err(|error| Fault::new("create the log", place, error))?;
+                done.map_err(|error| Fault::disk("cannot create the log", place, error))?;
             }
         }
         let spares = Spares::new(&options, 1);
@@ -324,9 +331,12 @@ impl Wal {
         wal.perform_all(disk, ops)?;
         match wal.durable() >= number {
             true => Ok(()),
-            false => {
-                Err(Fault::new("create the log", "wal", "there is no room for its first batches"))
-            }
+            false => Err(Fault::of(
+                NO_ROOM,
+                "cannot create the log",
+                "wal",
+                "there is no room for its first batches",
+            )),
         }
     }
 
@@ -338,7 +348,7 @@ impl Wal {
                 Some(WalEvent::NoSpace { cause }) => cause,
                 _ => String::from("its first batch did not complete"),
             };
-            return Err(Fault::new("create the log", "wal", cause));
+            return Err(Fault::of(NO_ROOM, "cannot create the log", "wal", cause));
         }
         Ok(wal)
     }
@@ -396,7 +406,7 @@ impl Wal {
         self.queue_bytes += bytes_of(&append);
         if self.queue_bytes > QUEUE_BYTES_MAX {
             let cause = format!("{} bytes wait already", self.queue_bytes);
-            self.poison(Fault::new("append to the log", "wal", cause));
+            self.poison(Fault::new("cannot append to the log", "wal", cause));
             return;
         }
         self.spares.retry();

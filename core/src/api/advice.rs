@@ -133,9 +133,6 @@ const RESTORE_SAME: Remedy =
     (Case::OthersWereRestored, &[Step::MoveAside, Step::RestoreSame, Step::Start]);
 const JOIN_AS_SHADOW: Remedy = (Case::TakeoverGoesOn, &[Step::JoinAsShadow]);
 
-/// How the cause of [`Finding::OtherHistory`] begins if the member knows that its peers were restored.
-pub(crate) const LEFT_OUT: &str = "they were restored without this member";
-
 impl Finding {
     pub const ALL: [Finding; 16] = {
         use Finding::*;
@@ -274,10 +271,17 @@ impl Finding {
         }
     }
 
-    /// The remedy that fits best if only the finding and the text of its `cause` are known (law 4).
-    pub fn likely_remedy(self, cause: &str) -> Remedy {
+    /// The remedy for a case, or else the usual one.
+    #[doc(hidden)]
+    pub fn remedy(self, case: Case) -> Remedy {
+        let fitting = self.remedies().iter().find(|remedy| remedy.0 == case);
+        fitting.copied().unwrap_or(self.usual_remedy())
+    }
+
+    /// The remedy that fits best if only the finding is known (law 4).
+    #[doc(hidden)]
+    pub fn usual_remedy(self) -> Remedy {
         match self {
-            Finding::OtherHistory if cause.starts_with(LEFT_OUT) => RESTORE_SAME,
             Finding::OtherHistory | Finding::LostData | Finding::OldCopy => REPLACE,
             Finding::FoundedTwice => BEGIN_ANEW,
             Finding::LostDataInTakeover => JOIN_AS_SHADOW,
@@ -387,7 +391,7 @@ mod tests {
         use Finding::*;
         let refused = [Contradicted, OtherHistory, LostData, OldCopy, Removed, LostDataInTakeover];
         for finding in Finding::ALL {
-            let remedy = finding.likely_remedy("");
+            let remedy = finding.usual_remedy();
             let advice = finding.advice(&remedy, &Addressee::ANY);
             let is_said = |it: &&Remedy| advice.contains(&sentence(it, &Addressee::ANY));
             assert_eq!(Vec::from_iter(finding.remedies().iter().filter(is_said)), [&remedy]);

@@ -46,7 +46,11 @@ pub(super) fn put(
 fn present_value(draft: &Draft<'_>, row: Row) -> Result<Bytes, Fault> {
     let pair = draft.pair(row.modified)?;
     let kv = KeyValue::decode(&pair).ok_or_else(|| {
-        Fault::new("keep a value", row.modified.to_string(), "its record is no mvccpb.KeyValue")
+        Fault::new(
+            "cannot keep a value",
+            row.modified.to_string(),
+            "its record is no mvccpb.KeyValue",
+        )
     })?;
     Ok(pair.slice_ref(kv.value))
 }

@@ -116,7 +116,8 @@ impl View for MemoryStore {
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         let record = self.records.get(&at).cloned();
-        record.ok_or_else(|| Fault::new("read a record", at.to_string(), "it does not exist"))
+        record
+            .ok_or_else(|| Fault::new("cannot read a record", at.to_string(), "it does not exist"))
     }
 
     /// Half of the revisions, so that tests cover both ways of reading.

@@ -421,6 +421,8 @@ fn read_previous(
 fn unrefusable(error: ReadError) -> Fault {
     match error {
         ReadError::Fault(fault) => fault,
-        ReadError::Rejection(rejection) => Fault::new("resolve a range", "transaction", rejection),
+        ReadError::Rejection(rejection) => {
+            Fault::new("cannot resolve a range", "transaction", rejection)
+        }
     }
 }

@@ -193,7 +193,7 @@ impl Applier {
         };
         if begun.at != entry.at {
             let other = format!("{} was begun in its place", begun.at);
-            return Err(Fault::new("applying a log entry", entry.at.to_string(), other));
+            return Err(Fault::new("cannot apply a log entry", entry.at.to_string(), other));
         }
         Ok(begun)
     }
@@ -204,7 +204,7 @@ impl Applier {
     /// This version cannot decode it.
     pub fn decode(&self, entry: &Entry) -> Result<DecodedEntry, Fault> {
         let commands = codec::decode_entry(&entry.data)
-            .map_err(|error| Fault::new("reading a log entry", entry.at.to_string(), error))?;
+            .map_err(|error| Fault::new("cannot read a log entry", entry.at.to_string(), error))?;
         let mut results = EntryResults::default();
         results.events.reserve(commands.len());
         results.answers.reserve(commands.len());

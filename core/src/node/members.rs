@@ -626,25 +626,25 @@ fn refuse(waiting: AskedChange, error: ChangeError, requests: &mut Requests, out
 
 /// Whether a fault means that the member was removed. That is no failure.
 pub fn is_removal(fault: &Fault) -> bool {
-    Finding::named(&fault.what) == Some(Finding::Removed)
+    fault.finding() == Some(Finding::Removed)
 }
 
 /// The fault with which a removed member halts, no matter how it has learned of the removal.
 pub fn removed(member: MemberId) -> Fault {
     let cause = "it must not come back under this id";
-    Fault::new(Finding::Removed.message(), member.to_string(), cause)
+    Fault::found(Finding::Removed, member.to_string(), cause)
 }
 
 /// Whether a fault means that the cluster knows the member by another birth. Its present data must
 /// not be used again.
 pub fn is_rebirth(fault: &Fault) -> bool {
-    Finding::named(&fault.what) == Some(Finding::LostData)
+    fault.finding() == Some(Finding::LostData)
 }
 
 /// The fault with which a member halts that has come back without its former data directory.
 pub fn reborn(member: MemberId) -> Fault {
     let cause = "what it had promised is lost with its data, so it needs a new id";
-    Fault::new(Finding::LostData.message(), member.to_string(), cause)
+    Fault::found(Finding::LostData, member.to_string(), cause)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_net::runtime::thread::PeriodicThread;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::Semaphore;
@@ -247,7 +247,9 @@ impl MemberTls {
     /// # Errors
     /// See [`Credentials::open`].
     pub fn open(config: &impl TlsSettings) -> Result<MemberTls, Fault> {
-        let fault = |cause: String| Fault::new("preparing TLS", "the command line", cause);
+        let fault = |cause: String| {
+            Fault::of(FaultKind::Setting, "cannot prepare TLS", "the command line", cause)
+        };
         let open = |side| {
             let Some((options, hosts)) = config.wanted(side) else { return Ok(None) };
             Credentials::open(options.clone(), config.data_dir(), &hosts).map(Some).map_err(fault)

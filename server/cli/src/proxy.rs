@@ -14,7 +14,7 @@ pub mod endpoints;
 pub mod grpc;
 pub mod tcp;
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_host::start::supervisor;
 use holdfast_host::start::supervisor::Ended;
 use tracing::warn;
@@ -33,6 +33,6 @@ pub fn run(order: &Order) -> Result<Ended, Fault> {
 }
 
 /// An error at a proxy's start: the failed action, its flag, and the cause.
-fn fault(what: &str, flag: &str, cause: impl std::fmt::Display) -> Fault {
-    Fault::new(what, flag, cause)
+fn fault(what: &'static str, flag: &str, cause: impl std::fmt::Display) -> Fault {
+    Fault::of(FaultKind::Setting, what, flag, cause)
 }

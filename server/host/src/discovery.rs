@@ -17,7 +17,7 @@ pub mod service;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_members};
 
 /// The configuration of a new member with the initial cluster from discovery; `None` if no
@@ -48,7 +48,7 @@ fn fault(discovery: &Discovery, cause: String) -> Fault {
         Discovery::Records { domain, .. } => domain.clone(),
         Discovery::Service(service) => service.endpoints.join(","),
     };
-    Fault::new("discovering the cluster", place, cause)
+    Fault::of(FaultKind::Setting, "cannot discover the cluster", place, cause)
 }
 
 async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> {

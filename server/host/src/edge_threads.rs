@@ -108,7 +108,7 @@ impl EdgeThreads {
         for seed in seeds {
             let mailboxes = seed.mailboxes.clone();
             let running = all.spawn(seed.number, &mailboxes, || seed).map_err(|error| {
-                Fault::new("starting a thread that serves clients", "the process", error)
+                Fault::system("cannot start a thread that serves clients", "the process", error)
             })?;
             all.threads.push(Thread { mailboxes, dormant: None, running: running.into() });
         }
@@ -329,7 +329,7 @@ impl Drop for PanicGuard {
             return;
         }
         let fault =
-            Fault::new("serving clients", format!("edge thread {}", self.edge), "it panicked");
+            Fault::new("cannot serve clients", format!("edge thread {}", self.edge), "it panicked");
         *self.failure.fault.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
         self.failure.bell.notify_one();
     }

@@ -2,7 +2,7 @@
 //!
 //! Law: a setting that needs a missing feature is refused before the data directory is opened.
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_settings::config::{Config, Discovery};
 use holdfast_settings::log_options::Level;
 
@@ -18,7 +18,12 @@ pub fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
     ];
     for (flag, is_set, feature, is_built) in needs {
         if is_set && !is_built {
-            return Err(Fault::new("checking the settings", flag, missing(feature)));
+            return Err(Fault::of(
+                FaultKind::Setting,
+                "cannot use a setting",
+                flag,
+                missing(feature),
+            ));
         }
     }
     Ok(())

@@ -23,7 +23,7 @@ use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::node;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Cause, Fault, FaultKind};
 use holdfast_member::auth::jwt::Signer;
 use holdfast_member::auth::{AuthOptions, TokenOptions};
 use holdfast_member::config::MemberConfig;
@@ -47,7 +47,7 @@ use budget::Budget;
 use connection::PeerNetwork;
 use control::{Control, Failure};
 use descriptors::Shares;
-use join::MemberIdentity;
+use join::{MemberIdentity, wrong};
 use machine::{Directory, Machine, RealMachine};
 use newcomer::Past;
 
@@ -136,7 +136,9 @@ pub async fn run_on(
     loop {
         let is_return = loss.is_some();
         match attempt(loss.take()).await {
-            Err(Failure::Refused(fault)) if fault.what == CHANGED && changes < CHANGES_MAX => {
+            Err(Failure::Refused(fault))
+                if fault.kind == FaultKind::DirectoryChanged && changes < CHANGES_MAX =>
+            {
                 warn!(
                     seen = fault.cause,
                     "the data directory has changed: the start begins again when its files are at rest"
@@ -159,10 +161,7 @@ pub async fn run_on(
 
 /// Whether a member whose start has ended with this fault asks the cluster for a new id.
 fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
-    let is_lost = has_lost_identity(fault)
-        || node::is_rebirth(fault)
-        || node::is_removal(fault)
-        || fault.what == ONLY_DATA_LEFT;
+    let is_lost = has_lost_identity(fault) || node::is_rebirth(fault) || node::is_removal(fault);
     is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
 }
 
@@ -189,11 +188,9 @@ async fn while_unchanged<T>(
 
 /// The fault of a start whose findings are about another directory than the present one.
 fn changed(config: &Config, seen: String) -> Fault {
-    Fault::new(CHANGED, config.data_dir.display().to_string(), seen)
+    let what = "cannot start while the data directory changes";
+    Fault::of(FaultKind::DirectoryChanged, what, config.data_dir.display().to_string(), seen)
 }
-
-/// The `what` of the fault that [`changed`] returns.
-const CHANGED: &str = "checking that the data directory is still the same";
 
 /// How often a start begins again. A file system whose inode numbers change would never let it end.
 const CHANGES_MAX: usize = 16;
@@ -370,7 +367,7 @@ fn member_config(
     tls: MemberTls,
 ) -> Result<MemberConfig, Fault> {
     let budget = Budget::of(config);
-    let entropy = |error| Fault::new("drawing random numbers", "/dev/urandom", error);
+    let entropy = |error| Fault::system("cannot draw random numbers", "/dev/urandom", error);
     let MemberIdentity { member, cluster, genesis, members } = identity;
     if config.force_new_cluster {
         info!(member_id = %identity::Hex(member.0), "forcing restart member, if it has data to go on with");
@@ -418,7 +415,12 @@ fn member_config(
         spans: None,
         slow: config.slow,
         auth: auth_options(&config.auth).map_err(|cause| {
-            Fault::new("reading the keys of --auth-token", "the command line", cause)
+            Fault::of(
+                FaultKind::Setting,
+                "cannot read the keys of --auth-token",
+                "the command line",
+                cause,
+            )
         })?,
         further_edges: config.edge_threads.unwrap_or_else(|| chosen(cores())),
         pool_bytes: budget.0 / 16,
@@ -486,12 +488,12 @@ async fn member_identity(
         return Ok(MemberIdentity { member, cluster, genesis: Vec::new(), members: Vec::new() });
     }
     let place = config.data_dir.display().to_string();
-    let refused = |cause| Fault::new("starting a new member", place.clone(), cause);
+    let refused = |cause: Cause| cause.at("cannot start a new member", place.clone());
     if config.awaits_takeover
         && (config.initial_cluster_state == ClusterState::New || config.initial_cluster.len() < 2)
     {
         let needs = "--initial-cluster-state=existing, and an etcd in --initial-cluster";
-        return Err(refused(format!("--await-takeover needs {needs}")));
+        return Err(refused(wrong(format!("--await-takeover needs {needs}"))));
     }
     if config.initial_cluster_state == ClusterState::Existing
         && config.initial_flaw.is_none()
@@ -508,7 +510,7 @@ async fn member_identity(
         }
     }
     let found = match (&config.initial_flaw, config.initial_cluster_state) {
-        (Some(flaw), _) => Err(format!("failed to verify flags: {flaw}")),
+        (Some(flaw), _) => Err(wrong(format!("failed to verify flags: {flaw}"))),
         (None, ClusterState::New) => join::begin_on(config, network).await,
         (None, ClusterState::Existing) => join::join_on(config, network).await,
     };
@@ -523,7 +525,12 @@ async fn member_identity(
 #[doc(hidden)]
 pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
     if let Some(flaw) = &config.initial_flaw {
-        return Err(Fault::new("reading --initial-cluster", "the command line", flaw));
+        return Err(Fault::of(
+            FaultKind::Setting,
+            "cannot use --initial-cluster",
+            "the command line",
+            flaw,
+        ));
     }
     let directory = machine::RealDirectory::open(config, Duration::MAX).map_err(
         |(Failure::InUse(fault) | Failure::Refused(fault) | Failure::Halted(fault))| fault,
@@ -544,7 +551,7 @@ pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
 /// Data files exist without a log. A first start creates the log before them, so the log is lost.
 fn past(config: &Config, disk: &dyn Disk) -> Result<Past, Fault> {
     let list =
-        |folder| disk.list(folder).map_err(|error| Fault::new("listing files", folder, error));
+        |folder| disk.list(folder).map_err(|error| Fault::disk("cannot list files", folder, error));
     if list("wal")?.iter().any(|(file, _)| file.name().ends_with(".seg")) {
         let (member, cluster) = ids::of(config);
         let identity = WalIdentity { cluster, member, incarnation: Incarnation(0), boot: 0 };
@@ -556,11 +563,9 @@ fn past(config: &Config, disk: &dyn Disk) -> Result<Past, Fault> {
     }
     let cause = "there are data files, but neither a superblock nor a log: put them back, or \
                  move the data directory aside";
-    Err(Fault::new(ONLY_DATA_LEFT, config.data_dir.display().to_string(), cause))
+    let what = "cannot find the identity of this member";
+    Err(Fault::of(FaultKind::LostBirth, what, config.data_dir.display().to_string(), cause))
 }
-
-/// The step of the fault of [`past`].
-const ONLY_DATA_LEFT: &str = "looking for the identity of this member";
 
 /// As [`tell_service_manager`], but only logs a failure.
 #[doc(hidden)]

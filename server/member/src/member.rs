@@ -17,7 +17,7 @@ use holdfast_core::api::response as core;
 use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_core::machine;
 use holdfast_core::message::PeerHello;
-use holdfast_core::store::{Fault, View};
+use holdfast_core::store::{Fault, FaultKind, View};
 use holdfast_core::takeover::Rules;
 use holdfast_net::grpc::{GrpcOptions, Services, Streams};
 use holdfast_net::peer::LocalPeer;
@@ -313,7 +313,12 @@ impl<R: Runtime> Member<R> {
                      the cluster, and add it again. Never do that to the only member: \
                      start it without the gate InitialCorruptCheck"
                 );
-                Err(Fault::new("comparing the data with the peers'", place.clone(), cause))
+                Err(Fault::of(
+                    FaultKind::Diverged,
+                    "cannot serve data that differ from the peers'",
+                    place.clone(),
+                    cause,
+                ))
             }
             // An `Err` means that the member stops, and another fault gives the reason.
             Ok(Ok(())) | Err(_) => Ok(()),
@@ -397,7 +402,7 @@ impl<R: Runtime> Member<R> {
 
     async fn listen(&self, address: &str, flag: &str) -> Result<R::Listener, Fault> {
         let cause = |error: io::Error| {
-            Fault::new(format!("listening, as {flag} wants"), address.to_string(), error)
+            Fault::system("cannot listen", format!("{address} of {flag}"), error)
         };
         self.runtime.listen(address).await.map_err(cause)
     }
@@ -420,7 +425,7 @@ impl DriverEnd {
 impl Drop for DriverEnd {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.report(Fault::new("running the member", "the driver", "it panicked"));
+            self.report(Fault::new("cannot run the member", "the driver", "it panicked"));
         }
     }
 }
@@ -435,8 +440,14 @@ fn warn_of(notes: &[RecoveryNote], observer: &dyn Observer) {
 /// snapshot restore` without `--name` calls every member `default`.
 fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fault> {
     let MemberConfig { name, data_dir, boot, .. } = config;
-    let refused =
-        |cause: String| Err(Fault::new("opening the data directory", data_dir.clone(), cause));
+    let refused = |cause: String| {
+        Err(Fault::of(
+            FaultKind::Setting,
+            "cannot open the data directory",
+            data_dir.clone(),
+            cause,
+        ))
+    };
     match members.iter().find(|member| member.id == boot.member) {
         Some(own) if may_be_called(own, name, members) => Ok(()),
         Some(own) => refused(format!(

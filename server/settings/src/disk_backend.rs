@@ -9,7 +9,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_storage::disk::{DiskQueue, FileDisk, Pool};
 use tokio::sync::Notify;
 use tracing::info;
@@ -54,8 +54,9 @@ impl DiskBackend {
                     return Ok(queue);
                 }
                 Err(error) if self == DiskBackend::IoUring => {
-                    return Err(Fault::new(
-                        "starting the disk driver",
+                    return Err(Fault::of(
+                        FaultKind::Setting,
+                        "cannot start the disk driver",
                         "--disk-driver=io_uring",
                         format!("{error}; choose auto or pool"),
                     ));

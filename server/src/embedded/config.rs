@@ -423,7 +423,8 @@ impl From<Settings> for Config {
 /// next files to another place.
 fn make_paths_absolute(settings: &mut Settings) -> Result<(), Fault> {
     let absolute = |path: &Path| {
-        let refused = |error| Fault::new("resolving a path", path.display().to_string(), error);
+        let refused =
+            |error| Fault::system("cannot resolve a path", path.display().to_string(), error);
         std::path::absolute(path).map_err(refused)
     };
     let mut paths = vec![&mut settings.data_dir];
@@ -445,7 +446,11 @@ fn make_paths_absolute(settings: &mut Settings) -> Result<(), Fault> {
 
 pub(super) fn temporary_folder() -> Result<TempDir, Fault> {
     TempDir::with_prefix("holdfast-").map_err(|error| {
-        Fault::new("making a temporary folder", std::env::temp_dir().display().to_string(), error)
+        Fault::system(
+            "cannot make a temporary folder",
+            std::env::temp_dir().display().to_string(),
+            error,
+        )
     })
 }
 

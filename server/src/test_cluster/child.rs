@@ -36,7 +36,7 @@ impl Child {
     }
 
     pub async fn ended(&self) -> Result<ExitStatus, Fault> {
-        let failed = |error| Fault::new("waiting for the command", "the process", error);
+        let failed = |error| Fault::system("cannot wait for the command", "the process", error);
         loop {
             if let Some(status) = self.0.borrow_mut().try_wait().map_err(failed)? {
                 return Ok(status);
@@ -119,7 +119,7 @@ impl Signals {
         let streams: std::io::Result<_> = streams.collect();
         streams
             .map(Signals)
-            .map_err(|error| Fault::new("listening for signals", "the process", error))
+            .map_err(|error| Fault::system("cannot listen for signals", "the process", error))
     }
 
     pub async fn next(&mut self) -> Signal {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_host::start::control::{Control, Failure};
 use holdfast_host::start::machine::{Directory, Machine};
 use holdfast_host::start::serving::serve_until_stopped;
@@ -49,7 +49,10 @@ impl<H: SimHost> Machine for SimMachine<H> {
 
     fn open_directory(self, _: &Config) -> Result<SimDirectory<H>, Failure> {
         match self.0.mark() {
-            Some(fault) => Err(Fault::new("opening the data directory", "its mark", fault).into()),
+            Some(fault) => Err(FaultKind::Disowned
+                .because(fault)
+                .at("cannot open the data directory", "its mark")
+                .into()),
             None => Ok(SimDirectory { host: self.0, disk: self.0.disk() }),
         }
     }

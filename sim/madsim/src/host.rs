@@ -14,7 +14,7 @@ mod observer;
 use std::time::Duration;
 
 use holdfast_core::node;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_core::time::Instant;
 use holdfast_host::start::control::Failure;
 use holdfast_settings::config::Config;
@@ -110,8 +110,7 @@ fn judge(world: &World, host: &Host, failure: &Failure) {
 /// directory.
 fn is_of_lost_disk(host: &Host, fault: &Fault) -> bool {
     let state = host.state.borrow();
-    let is_refused =
-        fault.cause.contains("has already been bootstrapped") || node::is_rebirth(fault);
+    let is_refused = matches!(fault.kind, FaultKind::AlreadyStarted(..)) || node::is_rebirth(fault);
     state.is_wiped && (is_refused || state.unusable.is_some())
 }
 

@@ -24,7 +24,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node;
-use holdfast_core::store::{Fault, View};
+use holdfast_core::store::{Fault, FaultKind, View};
 
 use super::RunOptions;
 use super::report::Report;
@@ -160,10 +160,10 @@ impl Scenario {
             let halt = &self.world.cluster[member].halt;
             // Only the victim of a restore may be told to restore.
             let is_right = |fault: &Fault| {
-                let (case, _) = Finding::OtherHistory.likely_remedy(&fault.cause);
-                Finding::named(&fault.what) == Some(Finding::OtherHistory)
+                let restore = FaultKind::Finding(Finding::OtherHistory, Case::OthersWereRestored);
+                fault.finding() == Some(Finding::OtherHistory)
                     && fault.place == member_id(member).to_string()
-                    && (how != 2 || case != Case::OthersWereRestored)
+                    && (how != 2 || fault.kind != restore)
             };
             if !halt.as_ref().is_some_and(is_right) {
                 return Err(format!("the stale m{member} must stop, and ends with {halt:?}"));

@@ -34,6 +34,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use holdfast_core::store::SystemError;
 use rustix::fs::{Advice, FlockOperation, OFlags};
 use rustix::io::Errno;
 
@@ -599,7 +600,7 @@ fn wait_for_writes(folder: &OpenFolder, patience: std::time::Duration) -> io::Re
 const WRITES_LAST: std::time::Duration = std::time::Duration::from_secs(60);
 
 fn named(what: &str, path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display()))
+    super::explained(SystemError::of(error), format!("cannot {what} {}: {error}", path.display()))
 }
 
 /// Writes one block through the cache and makes the kernel write it back at once, in parallel to

@@ -21,6 +21,8 @@
 use std::io;
 use std::sync::Arc;
 
+use holdfast_core::store::SystemError;
+
 use super::{Completion, Disk, DiskOp, DiskQueue, FileName, NoRoom, Owner, Token};
 
 mod disk_thread;
@@ -112,7 +114,7 @@ fn perform_run(disk: &dyn Disk, mut run: Vec<(Token, DiskOp)>, into: &mut Vec<Co
 
 /// Why an operation failed that others share a sync with.
 struct Failure {
-    kind: io::ErrorKind,
+    error: SystemError,
     cause: String,
     /// The disk was full, and the error returns the write.
     is_for_room: bool,
@@ -120,11 +122,15 @@ struct Failure {
 
 impl Failure {
     fn new(error: &io::Error) -> Failure {
-        Failure { kind: error.kind(), cause: error.to_string(), is_for_room: NoRoom::is_in(error) }
+        Failure {
+            error: SystemError::of(error),
+            cause: error.to_string(),
+            is_for_room: NoRoom::is_in(error),
+        }
     }
 
     fn error(&self) -> io::Error {
-        io::Error::new(self.kind, self.cause.clone())
+        super::explained(self.error, self.cause.clone())
     }
 
     /// The error of an operation behind the failed one. It is not performed.

@@ -118,7 +118,7 @@ impl Engine {
             Err(error) => {
                 let place = writing.place();
                 self.merges_skipped = MERGES_SKIPPED;
-                self.abandon_checkpoint(Fault::new(CHECKPOINT, place, error));
+                self.abandon_checkpoint(Fault::disk(CHECKPOINT, place, error));
             }
         }
     }
@@ -204,7 +204,7 @@ impl Engine {
     /// the superblock reached it. So the files of both states stay until a later superblock is
     /// durable. The next attempt writes the same pair of copies. Any other error stops the engine.
     pub(super) fn commit_failed(&mut self, error: io::Error, written: Written) {
-        let cause = Fault::new(CHECKPOINT, Superblock::file().to_string(), &error);
+        let cause = Fault::disk(CHECKPOINT, Superblock::file().to_string(), &error);
         if !is_full(&error) {
             return self.poison(cause);
         }

@@ -32,7 +32,7 @@ pub(super) fn confirm(
     match disk.perform(superblock.write(file.clone(), pair)).map_err(NoRoom::take) {
         Ok(_) => Ok(None),
         Err(Ok(refused)) => Ok(Some(refused.into_order())),
-        Err(Err(error)) => Err(Fault::new(OPENING, file.to_string(), error)),
+        Err(Err(error)) => Err(Fault::disk(OPENING, file.to_string(), error)),
     }
 }
 
@@ -57,6 +57,6 @@ pub fn files_behind(
     copy: &[u8],
     read: impl FnOnce(&FileName, u64) -> io::Result<Vec<u8>>,
 ) -> Result<Vec<(FileName, u64)>, String> {
-    let files = Superblock::decode(copy)?.files(read)?;
+    let files = Superblock::decode(copy).map_err(|cause| cause.text)?.files(read)?;
     Ok(files.into_iter().map(|file| (file.name, file.len)).collect())
 }

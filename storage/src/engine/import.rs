@@ -166,7 +166,7 @@ impl Import {
             move || write_values(id, &values, sizes, &mut |op| output_of(&*disk, op, CREATING));
         if self.has_threads {
             let thread = std::thread::Builder::new().name("import".into()).spawn(write);
-            let thread = thread.map_err(|error| Fault::new(CREATING, FOLDER, error))?;
+            let thread = thread.map_err(|error| Fault::system(CREATING, FOLDER, error))?;
             self.writing.push_back((run, Writer(Some(thread))));
         } else {
             let value_file = write()?;

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use holdfast_core::api::key_range::KeyRange;
 use holdfast_core::id::{Position, RevSub};
 use holdfast_core::store::{
-    Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
+    Batch, Fault, FaultKind, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
 };
 
 use super::open::{list, read_manifest, source};
@@ -41,7 +41,7 @@ use crate::state_files::superblock::{COPIES, STRIDE, Superblock};
 use crate::values::Values;
 use index::Rows;
 
-const CHECKING: &str = "check the data";
+const CHECKING: &str = "cannot read a part of the data";
 
 /// The damaged places in a data folder.
 #[derive(Debug, Default)]
@@ -185,10 +185,11 @@ fn read_superblock(
         let mut bytes = vec![0; BLOCK];
         disk.read(&file, copy * STRIDE, &mut bytes).map(|()| bytes).map_err(|e| e.to_string())
     };
+    let decode = |bytes: Vec<u8>| Superblock::decode(&bytes).map_err(|cause| cause.text);
     let is_blank = |copy| read(copy).is_ok_and(|bytes| bytes.iter().all(|byte| *byte == 0));
     // A new file has only one pair.
     for copy in (0..COPIES).filter(|copy| !is_blank(*copy) || !is_blank(copy ^ 1)) {
-        if let Err(cause) = read(copy).and_then(|bytes| Superblock::decode(&bytes)) {
+        if let Err(cause) = read(copy).and_then(decode) {
             findings.redundant.push(damage(&file, copy * STRIDE, cause));
         }
     }
@@ -211,7 +212,12 @@ fn find_manifest(
     };
     if let Some(later) = manifest::newest(disk, files, superblock.mark.applied) {
         let cause = "its newest valid copy names an older state than another manifest has";
-        findings.redundant.push(Fault::new(CHECKING, Superblock::file().to_string(), cause));
+        findings.redundant.push(Fault::of(
+            FaultKind::DamagedState,
+            CHECKING,
+            Superblock::file().to_string(),
+            cause,
+        ));
         return Ok(Some(later));
     }
     let exists = files.iter().any(|(name, _)| name.to_string() == fault.place);
@@ -222,8 +228,7 @@ fn find_manifest(
 /// Separates a file of a newer release, which is the outer error, from a damaged one.
 fn unless_newer<T>(read: Result<T, Fault>) -> Result<Result<T, Fault>, Fault> {
     match read {
-        Err(fault) if fault.cause.contains("this program reads") => Err(fault),
-        Err(fault) if fault.cause == crate::tree::row::UNKNOWN => Err(fault),
+        Err(fault) if fault.kind == FaultKind::NewerFormat => Err(fault),
         read => Ok(read),
     }
 }
@@ -231,7 +236,7 @@ fn unless_newer<T>(read: Result<T, Fault>) -> Result<Result<T, Fault>, Fault> {
 const MISSING: &str = "the file is missing";
 
 fn missing(file: &FileName) -> Fault {
-    Fault::new(CHECKING, file.to_string(), MISSING)
+    Fault::of(FaultKind::DamagedState, CHECKING, file.to_string(), MISSING)
 }
 
 fn is_missing(disk: &dyn Disk, file: &FileName) -> bool {
@@ -239,7 +244,7 @@ fn is_missing(disk: &dyn Disk, file: &FileName) -> bool {
 }
 
 fn damage(file: &FileName, offset: u64, cause: impl std::fmt::Display) -> Fault {
-    Fault::new(CHECKING, format!("{file} at offset {offset}"), cause)
+    Fault::of(FaultKind::DamagedState, CHECKING, format!("{file} at offset {offset}"), cause)
 }
 
 impl View for Inspection {

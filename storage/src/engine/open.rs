@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_core::id::{Position, RevSub};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::{Batch, Fault};
+use holdfast_core::store::{Batch, Fault, FaultKind};
 use holdfast_core::support::rng::Rng;
 
 use super::confirm::{confirm, files_of};
@@ -183,7 +183,7 @@ impl Engine {
 
 pub(super) fn check_sizes(options: &EngineOptions) -> Result<(), Fault> {
     let valid = options.sizes.validate();
-    valid.map_err(|cause| Fault::new("cannot open the data of this member", "its options", cause))
+    valid.map_err(|cause| Fault::of(FaultKind::Setting, OPENING, "its options", cause))
 }
 
 pub(super) fn check_identity(found: EngineIdentity, wanted: EngineIdentity) -> Result<(), Fault> {
@@ -195,14 +195,15 @@ pub(super) fn check_identity(found: EngineIdentity, wanted: EngineIdentity) -> R
          --data-dir, --name and --initial-cluster",
         found.member, found.cluster, wanted.member, wanted.cluster
     );
-    let what = "refuses to use the data of another member";
-    Err(Fault::new(what, Superblock::file().to_string(), cause))
+    let what = "cannot use the data of another member";
+    Err(Fault::of(FaultKind::Setting, what, Superblock::file().to_string(), cause))
 }
 
 pub(super) fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<Manifest, Fault> {
     let reference = superblock.manifest;
     let file = Kind::Manifest.file(reference.id);
-    let damaged = |cause: String| Fault::new(OPENING, file.to_string(), cause);
+    let damaged =
+        |cause: String| Fault::of(FaultKind::DamagedState, OPENING, file.to_string(), cause);
     let (manifest, crc) =
         load_manifest(disk, &Arc::new(DataFile::new(Kind::Manifest, reference.id, reference.len)))?;
     if crc != reference.crc || manifest.id != reference.id {
@@ -281,18 +282,18 @@ fn remove_others(
     Ok(())
 }
 
-pub(super) fn list(disk: &dyn Disk, what: &str) -> Result<Vec<(FileName, u64)>, Fault> {
-    disk.list(FOLDER).map_err(|error| Fault::new(what, FOLDER, error))
+pub(super) fn list(disk: &dyn Disk, what: &'static str) -> Result<Vec<(FileName, u64)>, Fault> {
+    disk.list(FOLDER).map_err(|error| Fault::disk(what, FOLDER, error))
 }
 
-pub(super) fn perform(disk: &dyn Disk, op: DiskOp, what: &str) -> Result<(), Fault> {
+pub(super) fn perform(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Result<(), Fault> {
     output_of(disk, op, what).map(drop)
 }
 
-pub(super) fn output_of(disk: &dyn Disk, op: DiskOp, what: &str) -> Result<Done, Fault> {
+pub(super) fn output_of(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Result<Done, Fault> {
     let op = op.computed();
     let place = op.file().map(FileName::to_string).unwrap_or_default();
-    disk.perform(op).map_err(|error| Fault::new(what, place, error))
+    disk.perform(op).map_err(|error| Fault::disk(what, place, error))
 }
 
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {

@@ -177,8 +177,8 @@ impl Engine {
     }
 
     /// Stops the engine, because it is unknown which state is the durable one.
-    fn fail(&mut self, what: &str, error: io::Error, next: Option<Install>) {
+    fn fail(&mut self, what: &'static str, error: io::Error, next: Option<Install>) {
         self.phase = Phase::Failed { next };
-        self.poison(Fault::new(what, Superblock::file().to_string(), error));
+        self.poison(Fault::disk(what, Superblock::file().to_string(), error));
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use holdfast_core::id::{Position, RevSub};
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::{Fault, Mark};
+use holdfast_core::store::{Fault, FaultKind, Mark};
 
 use super::open::{
     Loaded, check_identity, check_sizes, list, name_rng, perform, read_manifest, source,
@@ -35,7 +35,6 @@ use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
 use crate::state_files::superblock::{Pair, Superblock};
 use crate::transfer::{Arrived, Receiver};
 use crate::tree::PageRef;
-use crate::tree::row;
 use crate::values::Values;
 use crate::values::damaged::successor;
 use crate::values::sealed::{Sealed, Source};
@@ -68,7 +67,7 @@ impl Engine {
         let (superblock, pair) = match Superblock::read(&*disk) {
             Ok(found) => found,
             Err(fault) => {
-                let known = of_witness(&*disk).filter(|_| !is_of_newer_release(&fault));
+                let known = of_witness(&*disk).filter(|_| fault.kind == FaultKind::LostBirth);
                 let known = known.ok_or_else(|| fault.clone())?;
                 check_identity(known.identity, identity)?;
                 let (mut later, loaded) =
@@ -89,7 +88,7 @@ impl Engine {
             Ok(loaded) => return Engine::with_state(options, (superblock, pair), loaded),
             Err(fault) => fault,
         };
-        if is_of_newer_release(&fault) {
+        if fault.kind != FaultKind::DamagedState {
             return Err(fault);
         }
         let Some((later, loaded)) = later_state(&superblock, &source, log_reaches)? else {
@@ -120,7 +119,7 @@ impl Engine {
             perform(disk, DiskOp::Write { file, parts: Vec::new(), sync: true }, OPENING)?;
         }
         let written = superblock.replace_file(disk, pair);
-        written.map_err(|error| Fault::new(OPENING, Superblock::file().to_string(), error))?;
+        written.map_err(|error| Fault::disk(OPENING, Superblock::file().to_string(), error))?;
         let mut engine = Engine::with_state(options, (superblock, pair), loaded)?;
         let fault = Fault::damage(Superblock::file().to_string(), cause);
         engine.repairs.report(fault, "a manifest has named the state");
@@ -190,10 +189,6 @@ fn is_final(name: &FileName) -> bool {
     Kind::parse(name.name()).is_some()
 }
 
-fn is_of_newer_release(fault: &Fault) -> bool {
-    fault.cause.contains("this program reads") || fault.cause == row::UNKNOWN
-}
-
 /// A superblock that names no state, with the identity and the birth that the log's witness has.
 fn of_witness(disk: &dyn Disk) -> Option<Superblock> {
     let (cluster, member, birth) = Witness::owner(disk)?;
@@ -227,6 +222,7 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
     while let Some((reference, file)) = opened.pop() {
         let file = match (file, opened.last()) {
             (Ok(file), _) => Arc::new(file),
+            (Err(fault), _) if fault.kind != FaultKind::DamagedState => return Err(fault),
             (Err(fault), before) => {
                 let before =
                     before.map(|(_, before)| before.as_ref().map(|file| successor(file.last())));

@@ -21,12 +21,12 @@ use bytes::Bytes;
 use holdfast_core::id::{MemberId, RevSub, Revision};
 use holdfast_core::message::repair::{RecordsAnswer, Repair};
 use holdfast_core::node::fact::Fact;
-use holdfast_core::store::{Fault, Record, View};
+use holdfast_core::store::{Fault, FaultKind, Record, View};
 use holdfast_core::support::rng::Rng;
 
 use super::needed::Search;
 use super::{Context, Damage, Outcome, Work};
-use crate::disk::{Disk, FileName, quotes_other_error};
+use crate::disk::{Disk, FileName};
 use crate::state_files::checked::StateFile;
 use crate::values::gaps::Patch;
 use crate::values::sealed::Sealed;
@@ -352,9 +352,9 @@ impl Fetcher {
         let mut open = self.gaps.iter().filter(|gap| gap.is_used && gap.phase != Phase::Patched);
         let gap = open.next()?;
         let file = gap.file.upgrade()?;
-        let (revisions, Fault { place, cause, .. }) =
+        let (revisions, Fault { place, cause, kind, .. }) =
             (file.revisions(gap.number), file.gaps.get(gap.number)?.fault);
-        if quotes_other_error(&cause) {
+        if let FaultKind::Unreadable(Some(_)) = kind {
             let what = format!(
                 "cannot read {place}: {cause}. This error is no sign of damage. Reads of its values fail \
                  until you remove its cause"

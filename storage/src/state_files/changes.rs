@@ -21,6 +21,8 @@
 
 use std::collections::VecDeque;
 
+use holdfast_core::store::{Cause, FaultKind};
+
 use crate::disk::{BLOCK, Buffer};
 use crate::numbers::{Reader, put_varint};
 use crate::tree::Tree;
@@ -145,27 +147,32 @@ impl Changes {
 }
 
 /// Applies the changes in a file to a tree. Accepts any bytes.
-pub(crate) fn apply(file: &[u8], tree: &mut Tree) -> Result<(), &'static str> {
+pub(crate) fn apply(file: &[u8], tree: &mut Tree) -> Result<(), Cause> {
+    let damaged = |cause: &str| FaultKind::DamagedState.because(cause);
     let mut reader = Reader::new(file);
     while let Some(tag) = reader.u8().filter(|tag| *tag != 0) {
         let mut field = || {
             let len = reader.varint().and_then(|len| usize::try_from(len).ok());
-            len.and_then(|len| reader.take(len)).ok_or("a change goes beyond the end of the file")
+            len.and_then(|len| reader.take(len))
+                .ok_or_else(|| damaged("a change goes beyond the end of the file"))
         };
         match (tag, field()?) {
             (SET, key) => match field()? {
                 value if row::is_valid(key, value) => {
                     tree.insert(key, value, row::is_live(key, value))
                 }
-                _ => return Err(row::UNKNOWN),
+                _ => return Err(FaultKind::NewerFormat.because(row::UNKNOWN)),
             },
             (REMOVE, key) => drop(tree.remove(key)),
-            _ => return Err("a change is of a kind that this program does not know"),
+            _ => {
+                let cause = "a change is of a kind that this program does not know";
+                return Err(FaultKind::NewerFormat.because(cause));
+            }
         }
     }
     match reader.rest().iter().all(|byte| *byte == 0) {
         true => Ok(()),
-        false => Err("there are bytes after the last change"),
+        false => Err(damaged("there are bytes after the last change")),
     }
 }
 

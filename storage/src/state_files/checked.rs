@@ -86,7 +86,7 @@ impl CheckedReader {
     fn unreadable(&self, offset: u64, error: &io::Error) -> Fault {
         match shows_damage(error) {
             true => self.damaged(offset, error),
-            false => Fault::new("read a file", self.file.file().name.to_string(), error),
+            false => Fault::disk("cannot read a file", self.file.file().name.to_string(), error),
         }
     }
 

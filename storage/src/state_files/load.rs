@@ -11,10 +11,10 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use crate::data_files::{DataFile, Kind};
-use crate::disk::{BLOCK, Disk};
+use crate::disk::{BLOCK, Disk, FileName, unreadable};
 use crate::state_files::changes;
 use crate::state_files::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Manifest};
 use crate::tree::row;
@@ -26,13 +26,14 @@ pub(crate) const OPENING: &str = "cannot open the data of this member";
 
 /// Reads a manifest, and its checksum.
 pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifest, u32), Fault> {
-    let damaged = |cause: String| Fault::new(OPENING, file.name.to_string(), cause);
+    let damaged =
+        |cause: String| Fault::of(FaultKind::DamagedState, OPENING, file.name.to_string(), cause);
     if file.len > MANIFEST_BYTES_MAX {
         return Err(damaged(format!("a manifest of {} bytes is not ours", file.len)));
     }
     let mut bytes = vec![0; file.len as usize];
-    disk.read(&file.name, 0, &mut bytes).map_err(|error| damaged(error.to_string()))?;
-    Manifest::decode(&bytes).map_err(damaged)
+    disk.read(&file.name, 0, &mut bytes).map_err(|error| unread(&file.name, &error))?;
+    Manifest::decode(&bytes).map_err(|cause| cause.at(OPENING, file.name.to_string()))
 }
 
 /// Loads a key tree at once.
@@ -111,8 +112,8 @@ impl IndexLoader {
             };
         }
         self.bytes.resize(len / BLOCK * BLOCK, 0);
-        let read = disk.read(&Kind::Pages.file(self.files.pages.id), offset, &mut self.bytes);
-        read.map_err(|error| self.damaged_pages(error))?;
+        let file = Kind::Pages.file(self.files.pages.id);
+        disk.read(&file, offset, &mut self.bytes).map_err(|error| unread(&file, &error))?;
         crc.update(&self.bytes);
         for page in self.bytes.as_chunks_mut().0 {
             if !pages.is_complete() {
@@ -135,27 +136,40 @@ impl IndexLoader {
         });
         match is_valid {
             true => Ok(next),
-            false => Err(self.damaged_pages(row::UNKNOWN)),
+            false => {
+                Err(Fault { kind: FaultKind::NewerFormat, ..self.damaged_pages(row::UNKNOWN) })
+            }
         }
     }
 
     fn apply(&mut self, disk: &dyn Disk, file: FileRef, tree: &mut Tree) -> Result<(), Fault> {
         let name = Kind::Changes.file(file.id);
-        let damaged = |cause: &dyn std::fmt::Display| Fault::new(OPENING, name.to_string(), cause);
+        let damaged = |cause: &dyn std::fmt::Display| {
+            Fault::of(FaultKind::DamagedState, OPENING, name.to_string(), cause)
+        };
         if file.len > changes::FILE_BYTES_MAX {
             return Err(damaged(&format!("a change file of {} bytes is not ours", file.len)));
         }
         self.bytes.resize(file.len as usize, 0);
-        disk.read(&name, 0, &mut self.bytes).map_err(|error| damaged(&error))?;
+        disk.read(&name, 0, &mut self.bytes).map_err(|error| unread(&name, &error))?;
         if crc32fast::hash(&self.bytes) != file.crc {
             return Err(damaged(&"the checksum of the changes does not match"));
         }
-        changes::apply(&self.bytes, tree).map_err(|cause| damaged(&cause))
+        changes::apply(&self.bytes, tree).map_err(|cause| cause.at(OPENING, name.to_string()))
     }
 
     fn damaged_pages(&self, cause: impl std::fmt::Display) -> Fault {
-        Fault::new(OPENING, Kind::Pages.file(self.files.pages.id).to_string(), cause)
+        Fault::of(
+            FaultKind::DamagedState,
+            OPENING,
+            Kind::Pages.file(self.files.pages.id).to_string(),
+            cause,
+        )
     }
+}
+
+fn unread(file: &FileName, error: &std::io::Error) -> Fault {
+    unreadable(error, FaultKind::DamagedState).at(OPENING, file.to_string())
 }
 
 /// Opens a value file of a manifest. `before` is the value file before it.
@@ -165,7 +179,14 @@ pub(crate) fn open_value_file(
     file: Arc<DataFile>,
     before: Option<&Sealed>,
 ) -> Result<Sealed, Fault> {
-    let damaged = |cause| Fault::new(OPENING, Kind::Values.file(reference.id).to_string(), cause);
+    let damaged = |cause| {
+        Fault::of(
+            FaultKind::DamagedState,
+            OPENING,
+            Kind::Values.file(reference.id).to_string(),
+            cause,
+        )
+    };
     let value_file = Sealed::open(disk, file)?;
     if FileRef::of(&value_file) != reference {
         return Err(damaged("it is another segment than the manifest names"));

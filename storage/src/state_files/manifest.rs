@@ -19,7 +19,7 @@
 //! and lists both with their lengths and checksums.
 
 use holdfast_core::id::{ClusterId, Index, Position, Revision, Term};
-use holdfast_core::store::Mark;
+use holdfast_core::store::{Cause, FaultKind, Mark};
 
 use crate::data_files::{DataFile, Kind};
 use crate::disk::BLOCK;
@@ -122,21 +122,24 @@ impl Manifest {
     }
 
     /// Decodes a manifest. Also returns its crc.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<(Manifest, u32), String> {
-        let (covered, stated) = bytes.split_last_chunk::<4>().ok_or("it is too short")?;
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Manifest, u32), Cause> {
+        let damaged = |cause: &str| FaultKind::DamagedState.because(cause);
+        let short = || damaged("it is too short");
+        let (covered, stated) = bytes.split_last_chunk::<4>().ok_or_else(short)?;
         let mut reader = Reader::new(covered);
         if reader.take(8) != Some(MAGIC) {
-            return Err("it is not a manifest".into());
+            return Err(damaged("it is not a manifest"));
         }
         let crc = crc32fast::hash(covered);
         if crc != u32::from_le_bytes(*stated) {
-            return Err("its checksum does not match".into());
+            return Err(damaged("its checksum does not match"));
         }
-        let format = reader.u32().ok_or("it is too short")?;
+        let format = reader.u32().ok_or_else(short)?;
         if !(FORMAT_PAGES..=FORMAT_CHANGES).contains(&format) {
-            return Err(format!("its format is {format}; this program reads formats 1 and 2"));
+            let cause = format!("its format is {format}; this program reads formats 1 and 2");
+            return Err(FaultKind::NewerFormat.because(cause));
         }
-        let manifest = Manifest::fields(&mut reader, format).ok_or("it is too short")?;
+        let manifest = Manifest::fields(&mut reader, format).ok_or_else(short)?;
         Ok((manifest, crc))
     }
 

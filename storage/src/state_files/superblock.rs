@@ -29,10 +29,10 @@ use std::io;
 
 use holdfast_core::id::{ClusterId, MemberId, Position};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::{Fault, Mark};
+use holdfast_core::store::{Cause, Fault, FaultKind, Mark, SystemError};
 
 use crate::data_files::{DataFile, FOLDER, Kind};
-use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, explained, unreadable};
 use crate::numbers::{Reader, put_u16, put_u32, put_u64};
 use crate::state_files::manifest::{
     Manifest, ManifestRef, put_mark, put_page, put_position, take_mark, take_page, take_position,
@@ -51,6 +51,7 @@ pub(crate) const MEMBERS_MAX: usize = 400;
 const MAGIC: &[u8; 8] = b"HFSUPERB";
 const FORMAT: u32 = 2;
 const CRC_AT: usize = 12;
+const READING: &str = "cannot read the state of this member";
 
 /// The owner of the state in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +123,7 @@ impl Superblock {
         disk.perform(DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES })?;
         // The caller repeats all steps, so it must not get a single write back to repeat.
         disk.perform(self.write(file.clone(), pair))
-            .map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
+            .map_err(|error| explained(SystemError::of(&error), error.to_string()))?;
         disk.perform(DiskOp::Rename { from: file, to: Superblock::file() }).map(drop)
     }
 
@@ -134,8 +135,8 @@ impl Superblock {
                 Err(error) if !crate::disk::shows_damage(&error) => return Ok(()),
                 read => read.map_err(|error| error.to_string()),
             };
-            let is_same =
-                read.and_then(|()| Superblock::decode(&bytes)).map(|found| found == *self);
+            let decode = |()| Superblock::decode(&bytes).map_err(|cause| cause.text);
+            let is_same = read.and_then(decode).map(|found| found == *self);
             let cause = is_same
                 .and_then(|is_same| is_same.then_some(()).ok_or("it is another superblock".into()));
             cause.map_err(|cause| Fault::damage(format!("{file} at offset {offset}"), cause))
@@ -153,6 +154,10 @@ impl Superblock {
                     best = Some((found, if copy < 2 { Pair::Low } else { Pair::High }));
                 }
                 Ok(_) => {}
+                // The other pair may have an older state, which must not replace the later one.
+                Err(cause) if cause.kind == FaultKind::NewerFormat => {
+                    return Err(cause.at(READING, file.to_string()));
+                }
                 Err(cause) => causes.push(format!("copy {copy}: {cause}")),
             }
         }
@@ -160,11 +165,11 @@ impl Superblock {
             // A missing permission must not look like the loss of the member's identity.
             let unreadable = disk.read(&file, 0, &mut [0]).err();
             if let Some(error) = unreadable.filter(|error| !crate::disk::shows_damage(error)) {
-                return Fault::new("cannot read the state of this member", file.to_string(), error);
+                return Fault::disk(READING, file.to_string(), error);
             }
             let what = "cannot find the state of this member";
             let cause = format!("no copy of the superblock is valid ({})", causes.join(", "));
-            Fault::new(what, file.to_string(), cause)
+            Fault::of(FaultKind::LostBirth, what, file.to_string(), cause)
         })
     }
 
@@ -185,16 +190,17 @@ impl Superblock {
         let ManifestRef { id, len, crc } = self.manifest;
         let manifest = DataFile::new(Kind::Manifest, id, len);
         let bytes = read(&manifest.name, len).map_err(|error| error.to_string())?;
-        let (state, stated) = Manifest::decode(&bytes)?;
+        let (state, stated) = Manifest::decode(&bytes).map_err(|cause| cause.text)?;
         match stated == crc {
             true => Ok(state.files().chain([manifest]).collect()),
             false => Err(format!("{} is another manifest than it names", manifest.name)),
         }
     }
 
-    fn read_copy(disk: &dyn Disk, file: &FileName, copy: u64) -> Result<Superblock, String> {
+    fn read_copy(disk: &dyn Disk, file: &FileName, copy: u64) -> Result<Superblock, Cause> {
         let mut bytes = vec![0; BLOCK];
-        disk.read(file, copy * STRIDE, &mut bytes).map_err(|error| error.to_string())?;
+        let read = disk.read(file, copy * STRIDE, &mut bytes);
+        read.map_err(|error| unreadable(&error, FaultKind::DamagedState))?;
         Superblock::decode(&bytes)
     }
 
@@ -226,21 +232,23 @@ impl Superblock {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Superblock, String> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Superblock, Cause> {
+        let damaged = |cause: &str| FaultKind::DamagedState.because(cause);
         let mut reader = Reader::new(bytes);
         if reader.take(8) != Some(MAGIC) {
-            return Err("it is empty or not a superblock".into());
+            return Err(damaged("it is empty or not a superblock"));
         }
         let mut covered = bytes.to_vec();
         covered[CRC_AT..CRC_AT + 4].fill(0);
         let format = reader.u32().unwrap_or(0);
         if reader.u32() != Some(crc32fast::hash(&covered)) {
-            return Err("its checksum does not match".into());
+            return Err(damaged("its checksum does not match"));
         }
         if !(1..=FORMAT).contains(&format) {
-            return Err(format!("its format is {format}; this program reads up to {FORMAT}"));
+            let cause = format!("its format is {format}; this program reads up to {FORMAT}");
+            return Err(FaultKind::NewerFormat.because(cause));
         }
-        Superblock::fields(&mut reader).ok_or_else(|| "its fields do not fit".into())
+        Superblock::fields(&mut reader).ok_or_else(|| damaged("its fields do not fit"))
     }
 
     fn fields(reader: &mut Reader<'_>) -> Option<Superblock> {

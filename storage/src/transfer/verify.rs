@@ -65,7 +65,7 @@ struct Totals {
     last: Option<RevSub>,
 }
 
-const WHAT: &str = "a snapshot from a peer is not accepted";
+const WHAT: &str = "cannot accept the snapshot of a peer";
 
 /// The pieces of work in one disk operation.
 pub(super) const PIECES_PER_STEP: usize = 8;
@@ -191,7 +191,7 @@ impl Verifier {
         let count = (1..rest.len()).take_while(|nth| end(*nth) <= self.piece_bytes).count() + 1;
         let mut bytes = vec![0; end(count - 1)];
         let read = self.disk.read(&value_file.file.name, start, &mut bytes);
-        read.map_err(|error| value_file.damaged_block(first, &error))?;
+        read.map_err(|error| value_file.unread_block(first, &error))?;
         self.disk.expect_no_read(&value_file.file.name, start..start + bytes.len() as u64);
         let mut bytes = Bytes::from(bytes);
         for (number, place) in (first..).zip(&rest[..count]) {

@@ -14,7 +14,7 @@
 //! Worked example: pages 0 and 1 are leaves. Page 2 is a branch that refers to them with their
 //! checksums. The stack is first `0`, then `0 1`, then `2`, and page 2 is the root.
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::check::inspect;
 use super::frame::{Frame, Frames, View};
@@ -83,7 +83,12 @@ impl TreeLoader {
 }
 
 fn fault(place: &str, page: u64, cause: impl std::fmt::Display) -> Fault {
-    Fault::new("the key index cannot be loaded", format!("{place}, page {page}"), cause)
+    Fault::of(
+        FaultKind::DamagedState,
+        "cannot load the key index",
+        format!("{place}, page {page}"),
+        cause,
+    )
 }
 
 struct Loader {

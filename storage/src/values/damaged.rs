@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::id::RevSub;
-use holdfast_core::store::{Fault, Record};
+use holdfast_core::store::{Fault, FaultKind, Record};
 
 use super::block::{BLOCK_HEADER, Block, BlockAddress};
 use super::footer::{BlockRef, Footer};
@@ -27,7 +27,11 @@ impl Sealed {
     pub(crate) fn note_gap(self: &Arc<Self>, source: &Source, number: usize, fault: Fault) -> Gap {
         // Only the file itself needs its footer, so nothing has to be fetched for it.
         let patch = (number == self.footer.blocks.len()).then(|| Patch::whole(Vec::new()));
-        let gap = Gap { fault: Fault::damage(fault.place, fault.cause), patch };
+        let kind = FaultKind::Unreadable(match fault.kind {
+            FaultKind::Disk(error) => Some(error),
+            _ => None,
+        });
+        let gap = Gap { fault: Fault { kind, ..Fault::damage(fault.place, fault.cause) }, patch };
         if self.gaps.add(number, gap.clone()) {
             source.findings.push(Finding::Block(Arc::downgrade(self), number));
         }
@@ -113,7 +117,7 @@ impl Sealed {
         let whole = read(start, (end - start) as usize);
         if let Some(error) = whole.as_ref().err().filter(|error| !crate::disk::shows_damage(error))
         {
-            return Err(Fault::new("read values", self.file.name.to_string(), error));
+            return Err(Fault::disk("cannot read values", self.file.name.to_string(), error));
         }
         let mut found = None;
         for (number, place) in places {
@@ -132,7 +136,7 @@ impl Sealed {
             }
         }
         found.map_or(Ok(()), Err)?;
-        let whole = whole.map_err(|error| self.damaged_block(first, &error))?;
+        let whole = whole.map_err(|error| self.unread_block(first, &error))?;
         Ok(whole.slice((part.start - start) as usize..(part.end - start) as usize))
     }
 

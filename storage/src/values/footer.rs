@@ -24,6 +24,7 @@
 //! follow up to 4024, and the trailer ends the file at 4096.
 
 use holdfast_core::id::RevSub;
+use holdfast_core::store::{Cause, FaultKind};
 
 use super::block::BLOCK_HEADER;
 use crate::disk::BLOCK;
@@ -61,6 +62,7 @@ pub(crate) struct Footer {
 pub(crate) struct Trailer {
     pub(crate) index_offset: u64,
     blocks: u32,
+    format: u32,
 }
 
 impl Trailer {
@@ -73,9 +75,6 @@ impl Trailer {
         }
         let short = "the footer is too short";
         let format = reader.u32().ok_or(short)?;
-        if !(FORMAT_PLAIN..=FORMAT_COMPRESSED).contains(&format) {
-            return Err(format!("its format is {format}; this program reads formats 1 and 2"));
-        }
         let blocks = reader.u32().ok_or(short)?;
         reader.u64().ok_or(short)?;
         let index_offset = reader.u64().ok_or(short)?;
@@ -84,7 +83,7 @@ impl Trailer {
             .and_then(|len| len.checked_add(index_offset));
         match index_end {
             Some(end) if blocks > 0 && end <= file_len.saturating_sub(TRAILER as u64) => {
-                Ok(Trailer { index_offset, blocks })
+                Ok(Trailer { index_offset, blocks, format })
             }
             _ => Err("the footer points outside of the file".into()),
         }
@@ -120,12 +119,23 @@ impl Footer {
     }
 
     /// Decodes the bytes from the index to the end of the file. Also returns their crc.
-    pub(crate) fn decode(bytes: &[u8], trailer: Trailer) -> Result<(Footer, u32), &'static str> {
-        let (covered, stated) = bytes.split_last_chunk::<4>().ok_or("the footer is too short")?;
+    pub(crate) fn decode(bytes: &[u8], trailer: Trailer) -> Result<(Footer, u32), Cause> {
+        let damaged = |cause: &str| FaultKind::DamagedState.because(cause);
+        let split = bytes.split_last_chunk::<4>();
+        let (covered, stated) = split.ok_or_else(|| damaged("the footer is too short"))?;
         let crc = crc32fast::hash(covered);
         if crc != u32::from_le_bytes(*stated) {
-            return Err("the footer's checksum does not match");
+            return Err(damaged("the footer's checksum does not match"));
         }
+        let format = trailer.format;
+        if !(FORMAT_PLAIN..=FORMAT_COMPRESSED).contains(&format) {
+            let cause = format!("its format is {format}; this program reads formats 1 and 2");
+            return Err(FaultKind::NewerFormat.because(cause));
+        }
+        Ok((Footer::fields(covered, trailer).map_err(damaged)?, crc))
+    }
+
+    fn fields(covered: &[u8], trailer: Trailer) -> Result<Footer, &'static str> {
         let mut index = Reader::new(covered);
         let blocks = (0..trailer.blocks)
             .map(|_| {
@@ -138,7 +148,7 @@ impl Footer {
         let mut tail = Reader::new(&covered[tail..]);
         let footer = Footer::totals(&mut tail, blocks).ok_or("the footer is too short")?;
         footer.check(trailer.index_offset)?;
-        Ok((footer, crc))
+        Ok(footer)
     }
 
     fn totals(tail: &mut Reader<'_>, blocks: Vec<BlockRef>) -> Option<Footer> {

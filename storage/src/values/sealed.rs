@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use holdfast_core::id::RevSub;
-use holdfast_core::store::{Fault, Record};
+use holdfast_core::store::{Cause, Fault, FaultKind, Record};
 
 use super::block::{BLOCK_BYTES_MAX, Block, BlockAddress};
 use super::cache::{BlockId, History, ValueCache};
@@ -20,7 +20,7 @@ use super::footer::{BlockRef, Footer, TRAILER, Trailer};
 use super::gaps::{Findings, Gap, Gaps};
 use super::kept_bytes;
 use crate::data_files::DataFile;
-use crate::disk::{Disk, FileName};
+use crate::disk::{Disk, FileName, unreadable};
 
 /// Everything that is needed to read values from files.
 #[derive(Clone)]
@@ -59,14 +59,16 @@ impl Sealed {
     /// Reads and checks the footer of `file`.
     pub(crate) fn open(disk: &dyn Disk, file: Arc<DataFile>) -> Result<Sealed, Fault> {
         let damaged = |cause: &dyn std::fmt::Display| damaged(&file.name, cause);
+        let placed = |cause: Cause| cause.at(READING, file.name.to_string());
+        let unread = |error| placed(unreadable(&error, FaultKind::DamagedState));
         let tail =
             file.len.checked_sub(TRAILER as u64).ok_or_else(|| damaged(&"it is too short"))?;
         let mut bytes = vec![0; TRAILER];
-        disk.read(&file.name, tail, &mut bytes).map_err(|error| damaged(&error))?;
+        disk.read(&file.name, tail, &mut bytes).map_err(unread)?;
         let trailer = Trailer::decode(&bytes, file.len).map_err(|cause| damaged(&cause))?;
         let mut bytes = vec![0; (file.len - trailer.index_offset) as usize];
-        disk.read(&file.name, trailer.index_offset, &mut bytes).map_err(|error| damaged(&error))?;
-        let (footer, crc) = Footer::decode(&bytes, trailer).map_err(|cause| damaged(&cause))?;
+        disk.read(&file.name, trailer.index_offset, &mut bytes).map_err(unread)?;
+        let (footer, crc) = Footer::decode(&bytes, trailer).map_err(placed)?;
         match file.id() == Some(footer.file_id) {
             true => Ok(Sealed { file, footer, crc, gaps: Gaps::default() }),
             false => Err(damaged(&"the segment is another one than its name says")),
@@ -105,7 +107,7 @@ impl Sealed {
         let BlockRef { offset, len, .. } = self.footer.blocks[number];
         let mut bytes = vec![0; len as usize];
         let read = source.disk.read(&self.file.name, offset, &mut bytes);
-        let read = read.map_err(|error| self.damaged_block(number, &error));
+        let read = read.map_err(|error| self.unread_block(number, &error));
         let block = read.and_then(|()| self.verify(number, bytes.into()));
         let block = block.map_err(|fault| self.note_gap(source, number, fault))?;
         source.cache.insert_read(source.history, id, &block, wanted);
@@ -183,7 +185,7 @@ impl Sealed {
         let mut read = vec![0; end(&all[count - 1])];
         match source.disk.read(&self.file.name, start, &mut read) {
             Err(_) if count > 1 => return self.blocks(source, first, 0),
-            result => result.map_err(|error| self.damaged_block(first, &error))?,
+            result => result.map_err(|error| self.unread_block(first, &error))?,
         }
         // Each block gets memory of its own, because a reader that keeps a large value keeps the
         // memory of the whole block.
@@ -213,20 +215,30 @@ impl Sealed {
         BlockAddress { file_id: self.footer.file_id, number: number as u32, first }
     }
 
+    pub(crate) fn unread_block(&self, number: usize, error: &std::io::Error) -> Fault {
+        let Cause { kind, text } = unreadable(error, FaultKind::DamagedState);
+        Fault { kind, ..self.damaged_block(number, &text) }
+    }
+
     pub(crate) fn damaged_block(&self, number: usize, cause: &dyn std::fmt::Display) -> Fault {
         let offset = self
             .footer
             .blocks
             .get(number)
             .map_or(self.footer.end_of_blocks(), |block| block.offset);
-        Fault::new(READING, format!("{} at offset {offset}", self.file.name), cause)
+        Fault::of(
+            FaultKind::DamagedState,
+            READING,
+            format!("{} at offset {offset}", self.file.name),
+            cause,
+        )
     }
 }
 
 const READING: &str = "cannot read values";
 
 fn damaged(file: &FileName, cause: &dyn std::fmt::Display) -> Fault {
-    Fault::new(READING, file.to_string(), cause)
+    Fault::of(FaultKind::DamagedState, READING, file.to_string(), cause)
 }
 
 #[cfg(test)]

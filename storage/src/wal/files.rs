@@ -46,7 +46,9 @@ impl Wal {
                 self.report_full(error.to_string());
                 self.order(Purpose::Discard, op, ops);
             }
-            Err(error) => self.poison(Fault::new("make the log's next segment", "wal", error)),
+            Err(error) => {
+                self.poison(Fault::disk("cannot make the log's next segment", "wal", error))
+            }
         }
     }
 
@@ -77,7 +79,11 @@ impl Wal {
         match result {
             Ok(done) => done.buffers.into_iter().for_each(|buffer| self.keep(buffer)),
             Err(error) => {
-                return self.poison(Fault::new("complete a directory of the log", "wal", error));
+                return self.poison(Fault::disk(
+                    "cannot complete a directory of the log",
+                    "wal",
+                    error,
+                ));
             }
         }
         self.settle_flights(ops);
@@ -89,7 +95,7 @@ impl Wal {
             Ok(done) => done.buffers.into_iter().for_each(|buffer| self.keep(buffer)),
             Err(error) => {
                 let place = file_name(spare.sequence).to_string();
-                self.poison(Fault::new("retire a segment of the log", place, error));
+                self.poison(Fault::disk("cannot retire a segment of the log", place, error));
                 return;
             }
         }

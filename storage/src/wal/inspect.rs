@@ -20,7 +20,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{ClusterId, Index, MemberId};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::WalIdentity;
 use super::batch::{HEADER, Header, RECORD, RESTART, VOID, header_crc, readable_records};
@@ -31,7 +31,7 @@ use super::witness::{Reached, Witness};
 use crate::disk::{BLOCK, Disk, FileName, MemoryDisk};
 use crate::numbers::Reader;
 
-const CHECKING: &str = "check the log";
+const CHECKING: &str = "cannot read a part of the log";
 
 /// The entries and the damage that a read-only check finds in a range of the log.
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl LogInspection {
         identity: &WalIdentity,
         wanted: RangeInclusive<Index>,
     ) -> Result<LogInspection, Fault> {
-        let files = disk.list(FOLDER).map_err(|error| Fault::new(CHECKING, FOLDER, error))?;
+        let files = disk.list(FOLDER).map_err(|error| Fault::disk(CHECKING, FOLDER, error))?;
         let witnessed = Witness::read(disk, &files, identity)?.1;
         let (mut log, mut batches) = (LogInspection::default(), BTreeMap::new());
         let (mut proven, mut has_witness) = (witnessed.map_or(0, |one| one.number), false);
@@ -138,7 +138,12 @@ impl LogInspection {
         let file = Witness::file();
         if !is_readable {
             let cause = "it is missing or damaged, so the end of the log cannot be checked";
-            return self.damaged.push(Fault::new(CHECKING, file.to_string(), cause));
+            return self.damaged.push(Fault::of(
+                FaultKind::DamagedLog,
+                CHECKING,
+                file.to_string(),
+                cause,
+            ));
         }
         for offset in [0, BLOCK as u64] {
             let mut copy = vec![0; BLOCK];
@@ -218,7 +223,12 @@ impl LogInspection {
         };
         let is_needed = from <= to && to >= first.0;
         let list = if is_needed { &mut self.damaged } else { &mut self.redundant };
-        list.push(Fault::new(CHECKING, place, format!("{cause}, with {content}")));
+        list.push(Fault::of(
+            FaultKind::DamagedLog,
+            CHECKING,
+            place,
+            format!("{cause}, with {content}"),
+        ));
     }
 
     /// `end` is the number of the last known batch, and the place after it.
@@ -237,7 +247,7 @@ impl LogInspection {
                 format!("the end of the log is missing; it went at least up to entry {}", last.0)
             }
         };
-        self.damaged.push(Fault::new(CHECKING, place, cause));
+        self.damaged.push(Fault::of(FaultKind::DamagedLog, CHECKING, place, cause));
     }
 }
 
@@ -284,5 +294,5 @@ fn place(file: &FileName, offset: u64) -> String {
 }
 
 fn damage(file: &FileName, offset: u64, cause: impl std::fmt::Display) -> Fault {
-    Fault::new(CHECKING, place(file, offset), cause)
+    Fault::of(FaultKind::DamagedLog, CHECKING, place(file, offset), cause)
 }

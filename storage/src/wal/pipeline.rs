@@ -44,8 +44,8 @@ const BUFFER_BYTES_MIN: usize = 64 << 10;
 
 /// The cause of a fault if the disk is full at a sync. It is then unknown which data is on the
 /// disk.
-const FULL_AT_SYNC: &str = "the disk was full when this was to be synced. Nothing that was acknowledged is lost: free \
-                            some room and start this member again";
+const FULL_AT_SYNC: &str =
+    "the disk was full when this was to be synced. Nothing that was acknowledged is lost";
 
 impl Wal {
     /// Issues waiting batches while there is room in the pipeline and in a segment. Also keeps a
@@ -201,11 +201,10 @@ impl Wal {
             Ok(done) => done.buffers.into_iter().for_each(|buffer| self.keep(buffer)),
             Err(error) => {
                 let place = file_name(self.flights[at].sequence).to_string();
-                let what = format!("write batch {} of the log", self.flights[at].header.number);
-                let fault = match is_full(&error) {
-                    false => Fault::new(what, place, error),
-                    true => Fault::new(what, place, format!("{FULL_AT_SYNC} ({error})")),
-                };
+                let mut fault = Fault::disk("cannot write to the log", place, &error);
+                if is_full(&error) {
+                    fault.cause = format!("{FULL_AT_SYNC} ({error})");
+                }
                 return self.poison(fault);
             }
         }

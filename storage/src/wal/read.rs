@@ -9,13 +9,13 @@
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
 use holdfast_core::node::KeptLog;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::Wal;
 use super::batch::{self, HEADER, Header};
 use super::segment::file_name;
 use super::spans::Span;
-use crate::disk::Disk;
+use crate::disk::{Disk, unreadable};
 
 /// A read of entries that any thread can do. The log may give up their files meanwhile. Then the
 /// read fails, and never returns other entries.
@@ -162,7 +162,9 @@ impl LogRead {
             true => disk.read_medium(&file, span.offset, &mut bytes),
             false => disk.read(&file, span.offset, &mut bytes),
         };
-        read.map_err(|error| Fault::new("read the log", place(), error))?;
+        read.map_err(|error| {
+            unreadable(&error, FaultKind::DamagedLog).at("cannot read the log", place())
+        })?;
         let own = |header: &Header| header.uuid == uuid && header.offset == span.offset;
         let header = Header::decode(&bytes).filter(own).filter(|header| {
             header.body_len == span.body_len && batch::body_is_whole(header, &bytes[HEADER..])
@@ -170,7 +172,7 @@ impl LogRead {
         let entries = header.and_then(|header| batch::decode_records(&header, &bytes[HEADER..]));
         entries.ok_or_else(|| {
             let cause = format!("entries {} to {} are damaged on disk", span.first, span.last);
-            Fault::new("read the log", place(), cause)
+            Fault::of(FaultKind::DamagedLog, "cannot read the log", place(), cause)
         })
     }
 }

@@ -18,17 +18,17 @@ use holdfast_core::entry::{Append, Entry, EntryKind, HardState};
 use holdfast_core::id::{Index, MemberId, Position, Term};
 use holdfast_core::message::repair::Fragment;
 use holdfast_core::node::repair::Fragments;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::salvage::Salvage;
 use super::segment::{FOLDER, sequence_of};
-use super::{Wal, WalIdentity, WalOptions};
+use super::{NO_ROOM, Wal, WalIdentity, WalOptions};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, read_what_is_left};
 use crate::numbers::{Reader, put_u32, put_u64};
 
 const MAGIC: &[u8; 8] = b"HFWALOST";
 const FORMAT: u32 = 1;
-const REBUILDING: &str = "replace the damaged log";
+const REBUILDING: &str = "cannot replace the damaged log";
 
 /// The bytes of entries in one batch of the new log.
 const APPEND_BYTES: usize = 1 << 20;
@@ -79,7 +79,7 @@ impl Salvage {
         (identity, options): (WalIdentity, WalOptions),
         after: Position,
     ) -> Result<(), Fault> {
-        let files = disk.list(FOLDER).map_err(|error| Fault::new(REBUILDING, FOLDER, error))?;
+        let files = disk.list(FOLDER).map_err(|error| Fault::disk(REBUILDING, FOLDER, error))?;
         for (file, _) in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
             perform(disk, DiskOp::Remove { file })?;
         }
@@ -100,8 +100,8 @@ impl Salvage {
             );
             wal.perform_all(disk, ops)?;
             if wal.synced().next() != wal.next_seq() {
-                let cause = "the disk has no room for it: free some, and start this member again";
-                return Err(Fault::new(REBUILDING, FOLDER, cause));
+                let cause = "the disk has no room for it";
+                return Err(Fault::of(NO_ROOM, REBUILDING, FOLDER, cause));
             }
             rest = &rest[count..];
             if rest.is_empty() {
@@ -130,8 +130,9 @@ impl Salvage {
     ) -> Result<Option<Salvage>, Fault> {
         let mut bytes = vec![0; *len as usize];
         read_what_is_left(disk, file, &mut bytes);
-        Salvage::decode(&bytes, after)
-            .map_err(|cause| Fault::new("read the log", file.to_string(), cause))
+        Salvage::decode(&bytes, after).map_err(|cause| {
+            Fault::of(FaultKind::NewerFormat, "cannot read the log", file.to_string(), cause)
+        })
     }
 
     fn encode(&self, after: Position) -> Buffer {
@@ -226,12 +227,12 @@ fn fragment_of(record: &[u8]) -> Option<Fragment> {
 
 fn replace_file(disk: &dyn Disk, to: FileName, content: Buffer) -> Result<(), Fault> {
     crate::disk::replace_file(disk, to, content)
-        .map_err(|(file, error)| Fault::new(REBUILDING, file.to_string(), error))
+        .map_err(|(file, error)| Fault::disk(REBUILDING, file.to_string(), error))
 }
 
 fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {
     let place = op.file().map(FileName::to_string).unwrap_or_default();
-    disk.perform(op).map(drop).map_err(|error| Fault::new(REBUILDING, place, error))
+    disk.perform(op).map(drop).map_err(|error| Fault::disk(REBUILDING, place, error))
 }
 
 #[cfg(test)]

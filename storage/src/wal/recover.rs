@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 use holdfast_core::entry::{Entry, HardState};
 use holdfast_core::id::{Index, Position, WalSeq};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::batch::{HEADER, Header, RESTART, VOID, header_crc};
 use super::room::reserve::Reserve;
@@ -84,9 +84,9 @@ impl Wal {
         recovery.resume(&judgement)
     }
 
-    /// Whether a fault of [`Wal::reopen`] is about what the files contain, and not about a write.
+    /// Whether a fault of [`Wal::reopen`] says that the files are damaged.
     pub fn refuses_content(fault: &Fault) -> bool {
-        ["read the log", "recover the log", "replay the log"].contains(&fault.what.as_str())
+        matches!(fault.kind, FaultKind::DamagedLog | FaultKind::LostVote)
     }
 
     /// Whether the folder shows that the log has ever had an entry or a vote. Changes nothing.
@@ -105,7 +105,8 @@ impl Wal {
 }
 
 fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
-    disk.list(segment::FOLDER).map_err(|error| Fault::new("list the log's files", "wal", error))
+    disk.list(segment::FOLDER)
+        .map_err(|error| Fault::disk("cannot list the log's files", "wal", error))
 }
 
 struct Recovery<'a> {
@@ -232,7 +233,12 @@ impl<'a> Recovery<'a> {
                 if let Some(other) = batches.insert(*number, at) {
                     let other = &self.live[other].file;
                     let cause = format!("batch {number} is in {other}, too: one of them is a copy");
-                    return Err(Fault::new("read the log", scan.file.to_string(), cause));
+                    return Err(Fault::of(
+                        FaultKind::DamagedLog,
+                        "cannot read the log",
+                        scan.file.to_string(),
+                        cause,
+                    ));
                 }
             }
         }
@@ -339,7 +345,7 @@ impl<'a> Recovery<'a> {
             Body::Absent => "was durable and is missing now",
         };
         let cause = format!("batch {number} {what}; {lost}. Replace the disk if it reports errors");
-        Fault::new("recover the log", place, cause)
+        Fault::of(FaultKind::DamagedLog, "cannot recover the log", place, cause)
     }
 
     /// Refuses a log that has lost its witness and may have gone on in a further file.
@@ -356,7 +362,12 @@ impl<'a> Recovery<'a> {
              may be lost. Put the files back if they were moved",
             scan.file
         );
-        Err(Fault::new("recover the log", Witness::file().to_string(), cause))
+        Err(Fault::of(
+            FaultKind::DamagedLog,
+            "cannot recover the log",
+            Witness::file().to_string(),
+            cause,
+        ))
     }
 
     /// Replaces a lost witness before any batch gets a descriptor. After a power failure, the next start
@@ -387,7 +398,12 @@ impl<'a> Recovery<'a> {
             "{what} was durable and is missing now, so acknowledged writes are lost; the log went \
              at least up to entry {last}. Put the file back if it was moved"
         );
-        Some(Fault::new("recover the log", segment::file_name(sequence).to_string(), cause))
+        Some(Fault::of(
+            FaultKind::DamagedLog,
+            "cannot recover the log",
+            segment::file_name(sequence).to_string(),
+            cause,
+        ))
     }
 
     /// Refuses a log that seems to end before batch `number` if the file there was truncated: more
@@ -401,7 +417,12 @@ impl<'a> Recovery<'a> {
             scan.geometry.len,
             number - 1
         );
-        Err(Fault::new("recover the log", scan.file.to_string(), cause))
+        Err(Fault::of(
+            FaultKind::DamagedLog,
+            "cannot recover the log",
+            scan.file.to_string(),
+            cause,
+        ))
     }
 
     /// The file and the offset where batch `number` should begin. No complete header of that batch
@@ -482,7 +503,7 @@ impl<'a> Recovery<'a> {
         match done.map_err(NoRoom::take) {
             Ok(_) => {}
             Err(Ok(refused)) => self.refused.push(refused.into_order()),
-            Err(Err(error)) => return Err(Fault::new("clean up the log", place, error)),
+            Err(Err(error)) => return Err(Fault::disk("cannot clean up the log", place, error)),
         }
         Ok(())
     }
@@ -548,7 +569,12 @@ impl<'a> Recovery<'a> {
         let (Some(first), Some(newest)) = (headers.first(), headers.last().cloned()) else {
             let cause = "the log is missing or holds no batch, and there is a checkpoint: put the \
                          files back if they were moved";
-            return Err(Fault::new("recover the log", segment::FOLDER, cause));
+            return Err(Fault::of(
+                FaultKind::DamagedLog,
+                "cannot recover the log",
+                segment::FOLDER,
+                cause,
+            ));
         };
         let undone: Vec<bool> =
             (0..headers.len()).map(|nth| self.is_undone(&headers[nth..])).collect();
@@ -607,7 +633,7 @@ impl<'a> Recovery<'a> {
             return Ok(());
         };
         let cause = format!("the checkpoint is at {after}; the log does not meet it: {cause}");
-        Err(Fault::new("recover the log", segment::FOLDER, cause))
+        Err(Fault::of(FaultKind::DamagedLog, "cannot recover the log", segment::FOLDER, cause))
     }
 
     fn segments(&self) -> std::collections::VecDeque<Segment> {
@@ -667,7 +693,7 @@ fn parts_to_clean(scan: &mut Scan, start: u64, end: u64, whole_lap: bool) -> Vec
 fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {
     let place = op.file().map(FileName::to_string).unwrap_or_default();
     let done = disk.perform(op);
-    done.map(|_| ()).map_err(|error| Fault::new("clean up the log", place, error))
+    done.map(|_| ()).map_err(|error| Fault::disk("cannot clean up the log", place, error))
 }
 
 /// The position behind which the log continues after a restart.

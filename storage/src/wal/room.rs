@@ -159,7 +159,7 @@ impl Wal {
                 let op = self.reserve.give_up();
                 self.order(Purpose::Release, op, ops);
             }
-            Err(error) => self.poison(Fault::new("make the log's reserve", "wal", error)),
+            Err(error) => self.poison(Fault::disk("cannot make the log's reserve", "wal", error)),
         }
     }
 
@@ -180,7 +180,7 @@ impl Wal {
         match result {
             // A purge may have removed the file while the write was waiting.
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                self.poison(Fault::new("clean up the log", "wal", error));
+                self.poison(Fault::disk("cannot clean up the log", "wal", error));
             }
             _ => self.cleaning -= 1,
         }

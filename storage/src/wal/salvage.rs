@@ -64,8 +64,9 @@ pub fn salvage(
     identity: WalIdentity,
     after: Position,
 ) -> Result<Option<Salvage>, Fault> {
-    let files =
-        disk.list(FOLDER).map_err(|error| Fault::new("list the log's files", FOLDER, error))?;
+    let files = disk
+        .list(FOLDER)
+        .map_err(|error| Fault::disk("cannot list the log's files", FOLDER, error))?;
     let Some(witnessed) = Witness::read(disk, &files, &identity)?.1 else { return Ok(None) };
     let (mut batches, mut proven, mut bytes) = (BTreeMap::new(), witnessed.number, Vec::new());
     // The checkpoint's own entry is read, because the next one must name its term.

@@ -28,7 +28,7 @@ use std::cell::Cell;
 use std::io;
 
 use holdfast_core::id::{ClusterId, Index, MemberId, Term, WalSeq};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::batch::{Header, Reader, Writer};
 use super::room::reserve::Reserve;
@@ -113,7 +113,12 @@ impl Content {
                 "it is of format {format}, this program reads format {FORMAT}: use the version \
                  that wrote it"
             );
-            return Err(Fault::new("read the log", Witness::file().to_string(), cause));
+            return Err(Fault::of(
+                FaultKind::NewerFormat,
+                "cannot read the log",
+                Witness::file().to_string(),
+                cause,
+            ));
         }
         let owner = (ClusterId(reader.u64()), MemberId(reader.u64()));
         let (number, sequence) = (reader.u64(), reader.u64());
@@ -208,7 +213,7 @@ impl Witness {
             reserve.released();
         }
         let place = Witness::file().to_string();
-        written.map_err(|error| Fault::new("note the end of the log", place, error))
+        written.map_err(|error| Fault::disk("cannot note the end of the log", place, error))
     }
 
     fn write_both(
@@ -357,7 +362,7 @@ impl Wal {
             }
             (Err(error), _) => {
                 let place = Witness::file().to_string();
-                return self.poison(Fault::new("note the end of the log", place, error));
+                return self.poison(Fault::disk("cannot note the end of the log", place, error));
             }
         }
         self.witness.naming = None;

@@ -191,7 +191,7 @@ impl Node {
     ) -> Result<EntryResults, Fault> {
         let ApplyContext { now, store, out } = context;
         let command = codec::decode_change(&entry.data)
-            .map_err(|error| Fault::new("reading a log entry", entry.at.to_string(), error))?;
+            .map_err(|error| Fault::new("cannot read a log entry", entry.at.to_string(), error))?;
         let mut applied = Applied::default();
         self.machine.apply(entry.at, &command, *store, &mut applied)?;
         if let (Op::Member(change), Ok(_)) = (&command.op, &applied.result) {

@@ -36,7 +36,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::advice::{Finding, LEFT_OUT};
+use crate::api::advice::{Case, Finding};
 use crate::api::auth::AuthOp;
 use crate::api::duties::Condition;
 use crate::api::membership::{MemberChange, Membership, PeerRefusal};
@@ -50,7 +50,7 @@ use crate::machine;
 use crate::message::{Message, RaftKind};
 use crate::node::{NodeConfig, NodeContext};
 use crate::raft::{Boot, Raft};
-use crate::store::{Fault, Mark, View};
+use crate::store::{Fault, FaultKind, Mark, View};
 use crate::time::Instant;
 
 /// Election timeouts for which the word of a peer counts. Peers that refuse each other dial again
@@ -537,12 +537,12 @@ fn follow_listing(listed: &mut Option<Member>, own: MemberId, op: Op) {
 /// Whether a fault means that the only voter has met a later configuration of its own history. It
 /// must not serve from its present data again.
 pub fn is_old_copy(fault: &Fault) -> bool {
-    Finding::named(&fault.what) == Some(Finding::OldCopy)
+    fault.finding() == Some(Finding::OldCopy)
 }
 
 /// The fault for which [`is_old_copy`] holds.
 pub fn old_copy(place: String, cause: String) -> Fault {
-    Fault::new(Finding::OldCopy.message(), place, cause)
+    Fault::found(Finding::OldCopy, place, cause)
 }
 
 /// The fault with which the only voter halts when `peer` has a later configuration. It has started
@@ -566,15 +566,15 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
 fn founded_twice(member: MemberId) -> Fault {
     let cause = "the peer knows this member with another data directory. Nothing was changed. If this member \
                  has lost its data, the earlier cluster lacks all that was written here";
-    Fault::new(Finding::FoundedTwice.message(), member.to_string(), cause)
+    Fault::found(Finding::FoundedTwice, member.to_string(), cause)
 }
 
 /// The fault with which a member halts whose voters were restored without it.
 fn left_out(member: MemberId) -> Fault {
-    let cause = format!(
-        "{LEFT_OUT}. Nothing was changed, and this member may have the last copy of later writes"
-    );
-    Fault::new(Finding::OtherHistory.message(), member.to_string(), cause)
+    let cause = "they were restored without this member. Nothing was changed, and this member may have the \
+                 last copy of later writes";
+    let kind = FaultKind::Finding(Finding::OtherHistory, Case::OthersWereRestored);
+    Fault::of(kind, Finding::OtherHistory.message(), member.to_string(), cause)
 }
 
 /// The fault with which a member halts whose voters have another history.
@@ -582,5 +582,5 @@ pub fn left_behind(member: MemberId) -> Fault {
     let cause = "either they were restored or founded anew without this member, or only this member was \
                  restored. Nothing was changed, and the others go on. If they have lost their data, this \
                  member may have the last copy";
-    Fault::new(Finding::OtherHistory.message(), member.to_string(), cause)
+    Fault::found(Finding::OtherHistory, member.to_string(), cause)
 }

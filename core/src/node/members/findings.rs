@@ -52,7 +52,7 @@ pub struct Found {
 
 impl Found {
     pub(in crate::node) fn new(finding: Finding, seen: String) -> Found {
-        let remedy = finding.likely_remedy(&seen);
+        let remedy = finding.usual_remedy();
         Found { finding, peers: Vec::new(), seen, remedy, listed_name: None }
     }
 }

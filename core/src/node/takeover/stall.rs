@@ -80,5 +80,5 @@ pub(in crate::node) fn check_forced_start(boot: &Boot) -> Result<(), Fault> {
     };
     let cause = "Holdfast cannot read this entry of etcd: use the flag on an etcd. If etcd has refused the \
         entry, `util snapshot restore` makes a new cluster from this directory";
-    Err(Fault::new("starting with --force-new-cluster", entry.at.to_string(), cause))
+    Err(Fault::new("cannot start with --force-new-cluster", entry.at.to_string(), cause))
 }

@@ -48,7 +48,7 @@ pub async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
         return named(given, "there are none");
     }
     let place = format!("--discovery-srv {domain}");
-    let failed = |why: String| fault("discovering the cluster", &place, why);
+    let failed = |why: String| fault("cannot discover the cluster", &place, why);
     let resolver = Resolver::of_process().map_err(failed)?;
     let found = endpoints(&resolver, domain, flags.text("discovery-srv-name")).await;
     let mut found = found.map_err(failed)?;
@@ -84,7 +84,7 @@ pub async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
 
 fn named(given: Vec<Target>, why: &str) -> Result<Vec<Target>, Fault> {
     if given.is_empty() {
-        Err(fault("reading the endpoints", "--endpoints", why))
+        Err(fault("cannot use the endpoints", "--endpoints", why))
     } else {
         Ok(given)
     }

@@ -128,11 +128,12 @@ pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
 
 async fn start(flags: &Flags) -> Result<Started, Fault> {
     let options =
-        Options::of(flags).map_err(|why| fault("reading the flags", "grpc-proxy", why))?;
+        Options::of(flags).map_err(|why| fault("cannot use the flags", "grpc-proxy", why))?;
     options.warnings.iter().for_each(|warning| warn!("{warning}"));
     let targets = endpoints::of(flags, "cacert").await?;
     let urls: Vec<String> = targets.into_iter().map(|target| target.url).collect();
-    let failed = |why: String| fault("preparing the connections to members", &urls.join(","), why);
+    let failed =
+        |why: String| fault("cannot prepare the connections to members", &urls.join(","), why);
     let client = options.client(&urls).await.map_err(failed)?;
     let upstream = options.upstream(&client);
     let upstream = Upstream::new(upstream, &urls).map_err(failed)?;
@@ -155,7 +156,7 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     let proxy = Rc::new(proxy);
     let runtime = TokioRuntime::new();
     let credentials =
-        options.credentials().map_err(|why| fault("preparing TLS", "--cert-file", why))?;
+        options.credentials().map_err(|why| fault("cannot prepare TLS", "--cert-file", why))?;
     let listener = bind(runtime, &options.address, "--listen-addr").await?;
     let demands_certificate =
         credentials.as_ref().is_some_and(|it| it.options().demands_certificate());

@@ -125,7 +125,7 @@ async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
     let is_file = |url: &str| url.starts_with("unix:") || url.starts_with("unixs:");
     if let Some(target) = targets.iter().find(|target| is_file(&target.url)) {
         let why = "a gateway connects to host:port, not to unix sockets";
-        return Err(fault("reading the endpoints", &target.url, why));
+        return Err(fault("cannot use the endpoints", &target.url, why));
     }
     let address = flags.text("listen-addr");
     let members: Vec<Member> = targets.into_iter().map(Member::from).collect();
@@ -150,7 +150,7 @@ async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
 async fn refuse_itself(address: &str, members: &[Member]) -> Result<(), Fault> {
     let hosts = async |address: &str, flag: &str| {
         let found = lookup_host(address).await;
-        let found = found.map_err(|error| fault("resolving an address", flag, error))?;
+        let found = found.map_err(|error| fault("cannot resolve an address", flag, error))?;
         Ok::<_, Fault>(found.map(|place| place.ip()).collect::<BTreeSet<IpAddr>>())
     };
     let port = |address: &str| address.rsplit_once(':').map(|(_, port)| port.to_owned());
@@ -159,7 +159,7 @@ async fn refuse_itself(address: &str, members: &[Member]) -> Result<(), Fault> {
         let there = hosts(&member.address, &format!("--endpoints {}", member.address)).await?;
         if port(&member.address) == port(address) && !own.is_disjoint(&there) {
             return Err(fault(
-                "reading the endpoints",
+                "cannot use the endpoints",
                 &member.address,
                 format!(
                     "SRV or endpoint should not resolve to the gateway listen addr ({address})"

@@ -97,8 +97,13 @@ impl<R: Runtime> PeerNetwork<'_, R> {
     }
 
     pub async fn listen(&self, url: &MemberUrl) -> Result<PeerListener<R>, Fault> {
-        let refused =
-            |error| Fault::new("listening, as --listen-peer-urls wants", url.address(), error);
+        let refused = |error| {
+            Fault::system(
+                "cannot listen",
+                format!("{} of --listen-peer-urls", url.address()),
+                error,
+            )
+        };
         let listener = self.runtime.listen(url.address()).await.map_err(refused)?;
         Ok(PeerListener { listener, has_tls: url.is_secure() })
     }

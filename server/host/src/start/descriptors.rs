@@ -9,7 +9,7 @@
 //! Worked example: with a limit of 256 the disk keeps 16 files open. 16 unidentified connections
 //! at the peer URLs, 8 scrapers and 128 clients may be connected.
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_settings::config::Config;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
@@ -94,7 +94,7 @@ impl Shares {
                  value",
                 self.limit
             );
-            Fault::new("starting a member", "the limit of open files", cause)
+            Fault::of(FaultKind::Setting, "cannot start the member", "the limit of open files", cause)
         })
     }
 

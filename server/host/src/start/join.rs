@@ -19,9 +19,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use holdfast_core::api::advice::Finding;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_member::identity::Hex;
 use holdfast_net::peer::{
     FrameError, Link, LinkError, LinkEvent, LinkOptions, LocalPeer, MemberList, MemberListRequest,
@@ -70,7 +72,7 @@ pub struct MemberIdentity {
 pub(super) async fn join_on(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
-) -> Result<MemberIdentity, String> {
+) -> Result<MemberIdentity, Cause> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     let mut roster = None;
     for url in others.flat_map(|member| &member.peer_urls) {
@@ -79,17 +81,18 @@ pub(super) async fn join_on(
             break;
         }
     }
-    let roster = roster.ok_or(
+    let roster = roster.ok_or_else(|| wrong(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
          given URLs: check that a member of --initial-cluster runs and can be reached",
-    )?;
+    ))?;
     let unmatched = unmatched_urls(config, &roster);
-    let own =
-        late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?;
+    let own = late_names::compared(network.runtime, &unmatched, || find_own(config, &roster))
+        .await
+        .map_err(wrong)?;
     if roster.genesis.is_empty() {
-        return Err("the cluster was made before members could join it".into());
+        return Err(wrong("the cluster was made before members could join it"));
     }
-    refuse_started(own)?;
+    refuse_started(own, Finding::LostData)?;
     let member = own.id;
     let MemberList { cluster, members, genesis } = roster;
     Ok(MemberIdentity { member, cluster, genesis, members })
@@ -102,7 +105,7 @@ pub(super) async fn join_on(
 pub(super) async fn begin_on(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
-) -> Result<MemberIdentity, String> {
+) -> Result<MemberIdentity, Cause> {
     let advertised = &config.initial_advertise_peer;
     check_founder(config, network.runtime).await?;
     let (member, cluster) = ids::of(config);
@@ -111,14 +114,14 @@ pub(super) async fn begin_on(
         let Some(roster) = ask(url, network, OPTIONAL_PATIENCE).await else { continue };
         let is_ours = roster.cluster == cluster;
         match roster.members.iter().find(|known| known.id == member) {
-            Some(own) if is_ours => refuse_started(own)?,
+            Some(own) if is_ours => refuse_started(own, Finding::LostData)?,
             _ => match successor(config, &roster) {
                 Some(own) if own.is_learner && own.name.is_empty() => {
                     let member = own.id;
                     let MemberList { cluster, members, genesis } = roster;
                     return Ok(MemberIdentity { member, cluster, genesis, members });
                 }
-                Some(own) if is_ours => refuse_started(own)?,
+                Some(own) if is_ours => refuse_started(own, Finding::LostData)?,
                 _ => {}
             },
         }
@@ -130,14 +133,14 @@ pub(super) async fn begin_on(
         }
         let local = LocalPeer { cluster, member, hello: PeerHello::default(), urls: Vec::new() };
         if is_dialled_by_peers(listeners, &local, network).await {
-            return Err(bootstrapped(member));
+            return Err(bootstrapped(member, Finding::LostData));
         }
     }
     Ok(founder(config))
 }
 
 /// Checks that `--initial-cluster` has the advertised peer URLs for this member.
-pub(super) async fn check_founder(config: &Config, runtime: &impl Runtime) -> Result<(), String> {
+pub(super) async fn check_founder(config: &Config, runtime: &impl Runtime) -> Result<(), Cause> {
     let (members, advertised) = (&config.initial_cluster, &config.initial_advertise_peer);
     let own = members.iter().filter(|member| member.name == config.name);
     // No address makes lists of different lengths equal.
@@ -148,7 +151,7 @@ pub(super) async fn check_founder(config: &Config, runtime: &impl Runtime) -> Re
         let checked = check_advertised(members, &config.name, advertised);
         checked.map_err(|flaw| format!("failed to verify flags: {flaw}"))
     };
-    late_names::compared(runtime, &urls, compare).await
+    late_names::compared(runtime, &urls, compare).await.map_err(wrong)
 }
 
 /// The identity of this member in the new cluster that its flags describe.
@@ -168,16 +171,23 @@ fn successor<'a>(config: &Config, roster: &'a MemberList) -> Option<&'a Member> 
 
 /// Refuses a member that has started before. It has published its client URLs then. Without its
 /// data it could break the promises of its votes and acknowledgements.
-fn refuse_started(own: &Member) -> Result<(), String> {
+fn refuse_started(own: &Member, finding: Finding) -> Result<(), Cause> {
     match own.client_urls.is_empty() {
         true => Ok(()),
-        false => Err(bootstrapped(own.id)),
+        false => Err(bootstrapped(own.id, finding)),
     }
 }
 
-fn bootstrapped(member: MemberId) -> String {
+fn bootstrapped(member: MemberId, finding: Finding) -> Cause {
     let id = Hex(member.0);
-    format!("member {id} has already been bootstrapped: its data directory is lost or another one")
+    FaultKind::AlreadyStarted(finding, member).because(format!(
+        "member {id} has already been bootstrapped: its data directory is lost or another one"
+    ))
+}
+
+/// The flags disagree with each other, or with the cluster.
+pub(super) fn wrong(text: impl std::fmt::Display) -> Cause {
+    FaultKind::Setting.because(text)
 }
 
 /// Whether a peer dials these listeners for a member of this cluster. A member that founds a
@@ -376,9 +386,9 @@ mod tests {
     #[test]
     fn a_started_member_does_not_begin_again() {
         let mut own = member(7, "http://127.0.0.1:2");
-        assert_eq!(refuse_started(&own), Ok(()));
+        assert_eq!(refuse_started(&own, Finding::LostData), Ok(()));
         own.client_urls = vec!["http://127.0.0.1:9".into()];
-        let error = refuse_started(&own).expect_err("it has published itself");
-        assert!(error.starts_with("member 7 has already been bootstrapped"), "{error}");
+        let error = refuse_started(&own, Finding::LostData).expect_err("it has published itself");
+        assert!(error.text.starts_with("member 7 has already been bootstrapped"), "{error}");
     }
 }

@@ -3,7 +3,7 @@
 //! Law: the limit of locked memory must be unlimited. Otherwise a later allocation would fail, and
 //! end the process.
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -25,5 +25,5 @@ fn refused(error: Errno) -> Fault {
         "{error}: let this process lock memory (LimitMEMLOCK=infinity in a unit of systemd, ulimit -l unlimited), or \
          leave --memory-mlock out"
     );
-    Fault::new("locking the memory", "--memory-mlock", cause)
+    Fault::of(FaultKind::Setting, "cannot lock the memory", "--memory-mlock", cause)
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::config::MemberConfig;
 use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::identity::Hex;
@@ -206,7 +206,8 @@ impl RealMachine {
         let budget = Budget::of(config);
         let mut _budget_thread = None;
         if hosting.owns_process {
-            let refused = |error| Fault::new("starting a thread", "the memory budget", error);
+            let refused =
+                |error| Fault::system("cannot start a thread", "the memory budget", error);
             let (cache, thread) = budget.adjusted_cache(member.answers.clone()).map_err(refused)?;
             (member.boot.engine.cache, _budget_thread) = (cache, Some(thread));
         }
@@ -267,7 +268,8 @@ fn fit_to_volumes(
     boot.limits = volumes.limits(boot.limits.clone());
     if !Engine::exists(disk)? {
         let place = config.data_dir.display().to_string();
-        let refused = |cause| Fault::new("starting a new member", place, cause);
+        let refused =
+            |cause| Fault::of(FaultKind::Setting, "cannot start a new member", place, cause);
         volumes.check_new(boot.wal).map_err(refused)?;
     }
     volumes.warn_of_risks(&boot.limits);
@@ -276,17 +278,24 @@ fn fit_to_volumes(
 
 fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {
     let started = Exporter::start(flags);
-    started.map_err(|error| Fault::new("preparing to send traces", flags.address.clone(), error))
+    started.map_err(|error| Fault::system("cannot send traces", flags.address.clone(), error))
 }
 
 impl RealDirectory {
     /// `patience` is the longest wait for a directory that is in use.
     pub(super) fn open(config: &Config, patience: Duration) -> Result<RealDirectory, Failure> {
         let place = config.data_dir.display().to_string();
-        let refused =
-            |cause: String| Fault::new("opening the data directory", place.clone(), cause);
+        let refused = |cause: String| {
+            Fault::of(FaultKind::Setting, "cannot open the data directory", place.clone(), cause)
+        };
         if let Some(Err(cause)) = config.wal_dir.as_deref().map(log::check_usable) {
-            return Err(Fault::new("opening the directory of the log", "--wal-dir", cause).into());
+            return Err(Fault::of(
+                FaultKind::Setting,
+                "cannot open the directory of the log",
+                "--wal-dir",
+                cause,
+            )
+            .into());
         }
         let folders = DataDir::prepare(&config.data_dir).map_err(refused)?;
         let folders = folders.with_log(config.wal_dir.as_deref()).served();
@@ -300,7 +309,9 @@ impl RealDirectory {
         let disk = Arc::new(disk.ok_or_else(|| Failure::InUse(refused("it is in use".into())))?);
         // The directory may have changed while this process has waited for it.
         if let Some(etcd) = import::find(config).map_err(refused)? {
-            let refused = |cause: String| Fault::new("taking over the data of etcd", place, cause);
+            let refused = |cause: String| {
+                Fault::of(FaultKind::Setting, "cannot take over the data of etcd", place, cause)
+            };
             import::run(config, &disk, &etcd).map_err(refused)?;
         }
         folders.conclude_import();
@@ -324,7 +335,14 @@ impl Directory for RealDirectory {
     }
 
     fn give_up_files(self) -> Result<(), Fault> {
-        let refused = |cause| Fault::new("moving the files aside", self.folders.place(), cause);
+        let refused = |cause| {
+            Fault::of(
+                FaultKind::Setting,
+                "cannot move the files aside",
+                self.folders.place(),
+                cause,
+            )
+        };
         self.folders.give_up_files(self.disk.clone()).map_err(refused)
     }
 

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Cause, Fault};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::Config;
@@ -98,10 +98,10 @@ pub fn begin(config: &Config, tls: &MemberTls) -> Result<MemberIdentity, String>
 /// Asks on a thread of its own, because the caller's thread may already run an event loop.
 fn blocking(
     tls: &MemberTls,
-    ask: impl AsyncFnOnce(&PeerNetwork<'_, TokioRuntime>) -> Result<MemberIdentity, String> + Send,
+    ask: impl AsyncFnOnce(&PeerNetwork<'_, TokioRuntime>) -> Result<MemberIdentity, Cause> + Send,
 ) -> Result<MemberIdentity, String> {
     let network = PeerNetwork { runtime: &TokioRuntime::new(), tls };
     let asked = std::thread::scope(|scope| scope.spawn(|| on_own_event_loop(ask(&network))).join());
     let asked = asked.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    asked.map_err(|fault| fault.to_string())?
+    asked.map_err(|fault| fault.to_string())?.map_err(|cause| cause.text)
 }

@@ -11,12 +11,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_core::api::advice::{Addressee, Finding};
+use holdfast_core::api::advice::{Addressee, Finding, Remedy};
 use holdfast_core::id::MemberId;
-use holdfast_core::store::Fault;
+use holdfast_core::store::FaultKind;
 use holdfast_member::identity::Hex;
 use holdfast_settings::config::Config;
-use holdfast_storage::disk::quotes_other_error;
+use holdfast_storage::disk;
 use holdfast_storage::wal::Wal;
 use tracing::{error, info};
 
@@ -36,7 +36,6 @@ pub(super) async fn run_with_help(
 ) -> Result<(), Failure> {
     let mut ended = member().await;
     if let Err(Failure::Refused(fault)) = &mut ended
-        && !quotes_other_error(&fault.cause)
         && let Some(flags) = config.archive.clone().filter(|_| Wal::refuses_content(fault))
     {
         let own = config.clone();
@@ -54,8 +53,7 @@ pub(super) async fn run_with_help(
         drop(thread.join());
         match refilled {
             Ok((timeline, count)) => {
-                // The rest of the cause is advice for a start that is refused.
-                let (place, cause) = (&fault.place, fault.cause.split(". ").next());
+                let (place, cause) = (&fault.place, fault.bare_cause());
                 error!(place, cause, "found damage in a file");
                 let how = format!(
                     "timeline {} of the archive has given the lost entries: {count}",
@@ -69,68 +67,60 @@ pub(super) async fn run_with_help(
         }
     }
     if let Err(Failure::Refused(fault) | Failure::Halted(fault)) = &mut ended
-        && let Some(advice) = advice(fault, config, control.id())
+        && let Some(advice) = advice(fault.kind, config, control.id())
     {
         fault.cause = format!("{}. {advice}", fault.cause.trim_end());
     }
     ended
 }
 
-/// What helps with a fault. `None` if its cause says enough.
-fn advice(fault: &Fault, config: &Config, id: Option<MemberId>) -> Option<String> {
-    let (name, dir) = (&config.name, config.data_dir.display());
+/// What helps with a fault of this kind. `None` if its cause says enough.
+fn advice(kind: FaultKind, config: &Config, id: Option<MemberId>) -> Option<String> {
+    let (name, dir) = (&config.name, &config.data_dir.display().to_string());
+    let id = if let FaultKind::AlreadyStarted(_, known) = kind { Some(known) } else { id };
     // Without any id, `member replace` finds the member by its peer URLs.
-    let id = id.map(|id| Hex(id.0).to_string());
-    let id = bootstrapped_id(fault).or(id.as_deref()).unwrap_or(name);
+    let id = &id.map_or(name.clone(), |id| Hex(id.0).to_string());
     let urls: Vec<String> =
         config.initial_advertise_peer.iter().map(|url| url.to_string()).collect();
     let peer_urls = &urls.join(",");
-    let says = |words: &[&str]| words.iter().any(|words| fault.cause.contains(words));
     let replace = format!(
         "`holdfast ctl member replace {id} --name {name} --peer-urls {peer_urls}` replaces this member \
          while a majority runs: move its files aside first"
     );
-    let folder = fault.place.split(['/', ' ']).next();
-    let is_about_files =
-        matches!(folder, Some("data" | "wal")) || says(&["superblock", "the log in "]);
-    if let Some(finding) = finding_of(fault) {
-        let to = Addressee { name, listed_name: name, id, data_dir: &dir.to_string(), peer_urls };
-        Some(finding.advice(&finding.likely_remedy(&fault.cause), &to))
-    } else if says(&["this program reads"]) {
-        None
-    } else if says(&["No space left on device", "Disk quota exceeded"]) {
-        Some(format!("Free some space on the disk of {dir}, and start the member again"))
-    } else if is_about_files && quotes_other_error(&fault.cause) {
-        Some(format!(
-            "This error is no sign of damage. Check the owner, the permissions and the mount of {dir}, and \
-             the limits of the process. Then start the member again"
-        ))
-    } else if says(&["may not be used again"]) {
-        Some(replace)
-    } else if is_about_files {
-        Some(format!(
+    let to = Addressee { name, listed_name: name, id, data_dir: dir, peer_urls };
+    let follow = |finding: Finding, remedy: Remedy| finding.advice(&remedy, &to);
+    Some(match kind {
+        FaultKind::Finding(finding, case) => follow(finding, finding.remedy(case)),
+        FaultKind::AlreadyStarted(finding, _) => follow(finding, finding.usual_remedy()),
+        FaultKind::Disowned => follow(Finding::LostData, Finding::LostData.usual_remedy()),
+        FaultKind::Disk(error) | FaultKind::Unreadable(Some(error)) => {
+            let log = config.wal_dir.iter().map(|log| format!(" or {}", log.display()));
+            let place = dir.clone() + &log.collect::<String>();
+            format!("{}. Then start the member again", disk::advice(error, &place))
+        }
+        FaultKind::DamagedState
+        | FaultKind::DamagedLog
+        | FaultKind::LostVote
+        | FaultKind::LostBirth
+        | FaultKind::Unreadable(None) => format!(
             "`holdfast util check {dir}` lists all damage. In a cluster, {replace}. For a lone member, \
              `holdfast util salvage {dir}` saves what can be read, and `holdfast util snapshot restore` \
              makes a new data directory from that file, a backup or an archive"
-        ))
-    } else if says(&["add it again"]) {
-        Some(format!(
+        ),
+        FaultKind::IncompleteCopy => format!(
+            "Copy the original again if it still exists. Otherwise `holdfast util salvage {dir}` saves the \
+             rest, and `holdfast util snapshot restore` makes a new data directory from that file"
+        ),
+        FaultKind::Diverged => format!(
             "{replace}. `holdfast util snapshot restore` makes a data directory from a backup"
-        ))
-    } else {
-        None
-    }
+        ),
+        FaultKind::NewerFormat
+        | FaultKind::System(_)
+        | FaultKind::Setting
+        | FaultKind::DirectoryChanged
+        | FaultKind::Other => return None,
+    })
 }
 
-/// The finding that has ended this start, or an earlier one that has marked the data.
-fn finding_of(fault: &Fault) -> Option<Finding> {
-    let quoted = || Finding::ALL.into_iter().find(|it| fault.cause.contains(it.message()));
-    Finding::named(&fault.what)
-        .or_else(quoted)
-        .or(bootstrapped_id(fault).map(|_| Finding::LostData))
-}
-
-/// The id under which the peers know a member that has started without its data.
-fn bootstrapped_id(fault: &Fault) -> Option<&str> {
-    fault.cause.split_once(" has already been bootstrapped")?.0.rsplit(' ').next()
-}
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_core::id::ClusterId;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::edge::HelperThreads;
@@ -82,7 +82,7 @@ pub fn event_loop() -> Result<Runtime, Fault> {
         // of timers and sockets.
         .event_interval(31)
         .build()
-        .map_err(|error| Fault::new("starting the event loop", "the process", error))
+        .map_err(|error| Fault::system("cannot start the event loop", "the process", error))
 }
 
 /// Blocks until `work` has ended on a new event loop.
@@ -102,7 +102,10 @@ pub(super) fn on_start_thread<T: Send + 'static>(
     let thread = std::thread::Builder::new().name("start".into());
     // Sending fails if nobody waits any more.
     let thread = thread.spawn(move || drop(answer.send(work())));
-    Ok((thread.map_err(|error| Fault::new("starting a thread", "the process", error))?, answered))
+    Ok((
+        thread.map_err(|error| Fault::system("cannot start a thread", "the process", error))?,
+        answered,
+    ))
 }
 
 /// Runs a member on `disk` until an order or a fault ends it. `flags` has the address from which it
@@ -124,7 +127,7 @@ pub(super) async fn run_until_stopped(
     }
     let bell = wake.clone();
     let helpers = HelperThreads::start(move || bell.notify_one()).map_err(|error| {
-        Fault::new("starting the threads beside the driver", "the process", error)
+        Fault::system("cannot start the threads beside the driver", "the process", error)
     })?;
     let cluster = config.member.boot.cluster;
     let archive = config.archive.clone().map(|flags| open_archive(flags, cluster, wake.clone()));
@@ -183,14 +186,14 @@ fn open_archive(
 ) -> Result<ArchiveConfig, Fault> {
     let url = flags.url.clone();
     let opened = archive::open(flags, cluster, Arc::new(move || wake.notify_one()));
-    opened.map_err(|cause| Fault::new("opening the archive", url, cause))
+    opened.map_err(|cause| Fault::of(FaultKind::Setting, "cannot open the archive", url, cause))
 }
 
 /// Opens the folder for the member's temporary files. Without flags, the disk's directory serves.
 fn open_data_dir(disk: &FileDisk, flags: Option<&Config>) -> Result<Arc<OpenFolder>, Fault> {
     let path = flags.map_or(disk.directory().path(), |flags| &flags.data_dir);
     let refused =
-        |error| Fault::new("opening the data directory", path.display().to_string(), error);
+        |error| Fault::disk("cannot open the data directory", path.display().to_string(), error);
     OpenFolder::open(path).map(Arc::new).map_err(refused)
 }
 
@@ -222,7 +225,8 @@ impl Signals {
     #[doc(hidden)]
     pub fn listen() -> Result<Signals, Fault> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Fault::new("listening for signals", "the process", error))
+            signal(kind)
+                .map_err(|error| Fault::system("cannot listen for signals", "the process", error))
         };
         let terminate = listen(SignalKind::terminate())?;
         Ok(Signals { terminate, interrupt: listen(SignalKind::interrupt())? })

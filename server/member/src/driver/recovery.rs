@@ -13,7 +13,7 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::Losses;
 use holdfast_core::node::{self, Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers};
@@ -73,7 +73,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     let (mut engine, (mut wal, recovered), losses) = if Engine::exists(&*disk)? {
         let files = disk
             .list("data")
-            .map_err(|error| Fault::new("opening the data directory", "data", error))?;
+            .map_err(|error| Fault::disk("cannot open the data directory", "data", error))?;
         old_copy::refuse(&*disk, &files, config.force_new)?;
         let (log, is_forced) = ((wal_identity, config.wal), config.force_new);
         Opening { disk: &disk, files, log, is_forced }.open(&config.engine, |engine| {
@@ -120,11 +120,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
 /// return only under a new id.
 #[doc(hidden)]
 pub fn has_lost_identity(fault: &Fault) -> bool {
-    let causes =
-        ["there is a log, but data/superblock is missing", "no copy of the superblock is valid"];
-    let is_of_newer_release = fault.cause.contains("this program reads");
-    fault.cause.ends_with(damaged::VOTE_IS_LOST)
-        || causes.iter().any(|cause| fault.cause.starts_with(cause)) && !is_of_newer_release
+    matches!(fault.kind, FaultKind::LostVote | FaultKind::LostBirth)
 }
 
 /// The log of a member without a superblock: a new one, or that of an interrupted first start. If
@@ -134,14 +130,17 @@ fn first_log(
     identity: WalIdentity,
     options: WalOptions,
 ) -> Result<(Wal, RecoveredLog), Fault> {
-    let files = disk.list("wal").map_err(|error| Fault::new("listing the log", "wal", error))?;
+    let files = disk
+        .list("wal")
+        .map_err(|error| Fault::disk("cannot list the log's files", "wal", error))?;
     let Some((file, _)) = files.iter().find(|(file, _)| file.name().ends_with(".seg")) else {
         return Ok((Wal::create(disk, identity, options)?, RecoveredLog::default()));
     };
     // A log that is damaged, or has another identity than the flags give, may have been used.
     if Wal::was_used(disk, identity).unwrap_or(true) {
-        return Err(Fault::new(
-            "starting a new member",
+        return Err(Fault::of(
+            FaultKind::LostBirth,
+            "cannot start a new member",
             file.to_string(),
             "there is a log, but data/superblock is missing; put that file back if it was moved",
         ));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::member::Member;
 use holdfast_member::reception::{ConnectionLimit, Gate};
 use holdfast_net::grpc::pages::PageRequest;
@@ -71,7 +71,12 @@ impl ClientHttp {
             let credentials = member.config.tls.clients.clone().filter(|_| url.is_secure());
             if url.is_secure() && credentials.is_none() {
                 let cause = "this URL needs a certificate: set --cert-file and --key-file";
-                return Err(Fault::new("serving HTTPS", url.as_str(), cause));
+                return Err(Fault::of(
+                    FaultKind::Setting,
+                    "cannot serve HTTPS",
+                    url.as_str(),
+                    cause,
+                ));
             }
             let listener = bind(runtime, url.address(), "--listen-client-http-urls").await?;
             listeners.push((listener, credentials));

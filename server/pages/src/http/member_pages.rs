@@ -308,8 +308,7 @@ fn sleep(duration: Duration) -> Sleep {
 /// # Errors
 /// The process cannot listen there.
 pub async fn bind(runtime: TokioRuntime, address: &str, flag: &str) -> Result<Listener, Fault> {
-    let cause =
-        |error| Fault::new(format!("listening, as {flag} wants"), address.to_string(), error);
+    let cause = |error| Fault::system("cannot listen", format!("{address} of {flag}"), error);
     runtime.listen(address).await.map_err(cause)
 }
 

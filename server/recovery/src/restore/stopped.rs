@@ -324,7 +324,7 @@ pub(super) fn commands_of(entry: &Entry) -> Result<Vec<Command>, Fault> {
         EntryKind::Normal => codec::decode_entry(&entry.data),
         _ => codec::decode_change(&entry.data).map(|change| vec![change]),
     };
-    commands.map_err(|error| Fault::new("reading a log entry", entry.at.to_string(), error))
+    commands.map_err(|error| Fault::new("cannot read a log entry", entry.at.to_string(), error))
 }
 
 fn apply(entry: &Entry, machine: &mut Machine, engine: &mut Engine) -> Result<(), Fault> {

@@ -53,7 +53,8 @@ impl RelayThread {
             Err(fault) => drop(report.send(Err(fault))),
         };
         let thread = std::thread::Builder::new().name("holdfast-relay".into()).spawn(run);
-        let thread = thread.map_err(|error| Fault::new("starting a thread", "the relay", error))?;
+        let thread =
+            thread.map_err(|error| Fault::system("cannot start a thread", "the relay", error))?;
         let event_loop = reported.recv().expect("the thread reports first")?;
         let handle = RelayHandle { relay: Arc::default(), event_loop };
         Ok(RelayThread { handle, stop, thread: Some(thread) })

@@ -185,7 +185,7 @@ const FILES: [(&str, &str); 7] = [
     ("--cert-file=cert.pem --key-file=§", "--key-file"),
     ("--peer-cert-file=cert.pem ETCD_PEER_KEY_FILE=§", "--peer-key-file"),
     ("--auth-token=jwt,sign-method=ES256,priv-key=§", JWT),
-    ("--archive-url=archive --archive-keys=§", "opening the archive"),
+    ("--archive-url=archive --archive-keys=§", "cannot open the archive"),
     ("ctl --debug --cert=cert.pem --key=§ get a", "Error: "),
     ("util snapshot list --from=. --archive-keys=§", "Error: "),
     ("grpc-proxy start --cert=cert.pem --key=§", "--key"),

@@ -51,7 +51,7 @@ async fn without_a_working_ring_there_is_the_pool() {
     std::fs::write(&in_the_way, "").expect("is written");
     choose(&mut server, "io_uring");
     let said = server.refuses();
-    assert!(said.contains("starting the disk driver") && said.contains("choose auto or pool"));
+    assert!(said.contains("cannot start the disk driver") && said.contains("choose auto or pool"));
     choose(&mut server, "auto");
     server.restart().await;
     let said = line(&server.says("disk driver").await);

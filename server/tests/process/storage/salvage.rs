@@ -428,7 +428,7 @@ async fn an_error_that_is_no_damage_brings_no_advice_for_damage() {
 
     let (refusal, status) =
         (lone.server.refuses(), run_util(&["snapshot", "status", &lone.data_dir()]).1);
-    has_all(&refusal, &["Not a directory", "no sign of damage"]);
+    has_all(&refusal, &["Not a directory", "Check the path"]);
     for said in [refusal, status] {
         assert!(
             !["restore", "util salvage", "replace"].iter().any(|word| said.contains(word)),

@@ -188,7 +188,7 @@ impl SimDisk {
     pub fn lacks_room_to_start(&self, fault: &Fault, is_damaged: bool) -> bool {
         // Damaged entries below the checkpoint stay in the log of a healed member. A start replaces
         // that log.
-        let replaces_log = fault.what == "replace the damaged log" && self.has_damaged_log();
+        let replaces_log = fault.what == "cannot replace the damaged log" && self.has_damaged_log();
         fault.cause.contains("bytes are in use")
             && (is_damaged || replaces_log || !Engine::exists(self).unwrap_or(true))
     }

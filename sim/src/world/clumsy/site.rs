@@ -16,7 +16,7 @@ use holdfast_core::machine;
 use holdfast_core::message::Message;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::node::input::Input;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
@@ -355,12 +355,11 @@ impl Site {
     pub fn exit(&mut self, at: usize, fault: &Fault) {
         self.say(|| format!("m{at} exits: {fault}"));
         self.stop(at);
-        match Finding::named(&fault.what) {
-            Some(finding) => {
-                self.machines[at].message =
-                    Some((finding, finding.likely_remedy(&fault.cause), Vec::new()))
+        match fault.kind {
+            FaultKind::Finding(finding, case) => {
+                self.machines[at].message = Some((finding, finding.remedy(case), Vec::new()))
             }
-            None => self.broke("O4", format!("m{at} exits without advice: {fault}")),
+            _ => self.broke("O4", format!("m{at} exits without advice: {fault}")),
         }
     }
 

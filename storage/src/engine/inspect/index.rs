@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::RevSub;
-use holdfast_core::store::{Fault, Record, Row};
+use holdfast_core::store::{Fault, FaultKind, Record, Row};
 
 use super::manifest::files_of;
 use super::{CHECKING, damage, is_missing, missing, unless_newer};
@@ -156,13 +156,15 @@ impl Rows {
         if is_missing(disk, &name) {
             return Err(missing(&name));
         }
-        let damaged = |cause: &dyn std::fmt::Display| Fault::new(CHECKING, name.to_string(), cause);
+        let damaged = |cause: &dyn std::fmt::Display| {
+            Fault::of(FaultKind::DamagedState, CHECKING, name.to_string(), cause)
+        };
         let mut bytes = vec![0; file.len.min(FILE_BYTES_MAX) as usize];
         disk.read(&name, 0, &mut bytes).map_err(|error| damaged(&error))?;
         if crc32fast::hash(&bytes) != file.crc {
             return Err(damaged(&"the checksum of the whole file does not match"));
         }
-        changes::apply(&bytes, &mut self.tree).map_err(|cause| damaged(&cause))
+        changes::apply(&bytes, &mut self.tree).map_err(|cause| cause.at(CHECKING, name.to_string()))
     }
 }
 

@@ -27,7 +27,7 @@ impl LogInspection {
     pub fn included_in(disk: &dyn Disk, at: Position) -> Result<Vec<(FileName, u64)>, Fault> {
         let Some((cluster, member)) = LogInspection::owner(disk) else { return Ok(Vec::new()) };
         let identity = WalIdentity { cluster, member, incarnation: Incarnation(1), boot: 0 };
-        let files = disk.list(FOLDER).map_err(|error| Fault::new(CHECKING, FOLDER, error))?;
+        let files = disk.list(FOLDER).map_err(|error| Fault::disk(CHECKING, FOLDER, error))?;
         let (mut scans, mut bytes) = (Vec::new(), Vec::new());
         for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
             scans.push(scan(disk, file, &identity, Index(u64::MAX), &mut bytes)?);

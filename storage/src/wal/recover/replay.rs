@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::scan::Found;
 use crate::wal::batch::Header;
@@ -49,7 +49,7 @@ impl Replay {
                 header.number, header.first
             );
             let place = format!("{} at {}", file_name(sequence), header.offset);
-            return Err(Fault::new("replay the log", place, cause));
+            return Err(Fault::of(FaultKind::DamagedLog, "cannot replay the log", place, cause));
         }
         if header.count == 0 {
             return Ok(());

@@ -22,10 +22,10 @@ use std::io;
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 
 use super::classify::{Body, Descriptor};
-use crate::disk::{BLOCK, Disk, FileName, read_what_is_left};
+use crate::disk::{BLOCK, Disk, FileName, read_what_is_left, unreadable};
 use crate::wal::batch::{HEADER, Header};
 use crate::wal::segment::{Geometry, LANES, SLOTS, SegmentHeader, Unreadable, sequence_of};
 use crate::wal::{WalIdentity, batch};
@@ -99,11 +99,13 @@ pub fn scan(
         let cause = format!(
             "it has been truncated to {len} bytes, and with its header everything in it is lost"
         );
-        Fault::new("read the log", file.to_string(), cause)
+        Fault::of(FaultKind::DamagedLog, "cannot read the log", file.to_string(), cause)
     })?;
     bytes.resize(usize::try_from(len).expect("a file read whole fits the memory"), 0);
     let read = read_whole(disk, &file, geometry.data, bytes);
-    read.map_err(|error| Fault::new("read the log", file.to_string(), error))?;
+    read.map_err(|error| {
+        unreadable(&error, FaultKind::DamagedLog).at("cannot read the log", file.to_string())
+    })?;
     let mut scan = begin((file, len), geometry, identity, bytes)?;
     scan.read_batches(bytes, after);
     scan.read_directory();
@@ -120,7 +122,12 @@ pub fn scan_damaged(
 ) -> Result<Scan, Fault> {
     let whole = (len - len % BLOCK_BYTES).max(SHORTEST_BLOCKS * BLOCK_BYTES);
     let geometry = Geometry::of(whole).ok_or_else(|| {
-        Fault::new("read the log", file.to_string(), "it is too long for a segment")
+        Fault::of(
+            FaultKind::DamagedLog,
+            "cannot read the log",
+            file.to_string(),
+            "it is too long for a segment",
+        )
     })?;
     bytes.clear();
     bytes.resize(len.max(whole) as usize, 0);
@@ -207,7 +214,12 @@ fn read_head(bytes: &[u8], file: &FileName, sequence: u64) -> Result<Option<Segm
                      wrote it",
                     batch::FORMAT
                 );
-                return Err(Fault::new("read the log", file.to_string(), cause));
+                return Err(Fault::of(
+                    FaultKind::NewerFormat,
+                    "cannot read the log",
+                    file.to_string(),
+                    cause,
+                ));
             }
         }
     }
@@ -227,7 +239,7 @@ fn check_identity(
          directory is another member's, or the member's name or URLs have changed",
         head.member, head.cluster, identity.member, identity.cluster
     );
-    Err(Fault::new("read the log", file.to_string(), cause))
+    Err(Fault::of(FaultKind::Setting, "cannot read the log", file.to_string(), cause))
 }
 
 impl Scan {

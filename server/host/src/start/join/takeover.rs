@@ -16,6 +16,7 @@ use futures_util::stream::FuturesUnordered;
 use holdfast_border::members;
 use holdfast_core::api::advice::Finding;
 use holdfast_core::id::ClusterId;
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
 use holdfast_http::client::{fetch, whole};
 use holdfast_net::peer::MemberList;
@@ -28,6 +29,7 @@ use tracing::{info, warn};
 
 use super::{
     MemberIdentity, OPTIONAL_PATIENCE, PATIENCE, ask, find_own, refuse_started, unmatched_urls,
+    wrong,
 };
 use crate::start::connection::PeerNetwork;
 use crate::start::late_names;
@@ -52,7 +54,7 @@ enum Found {
 pub(in crate::start) async fn identity(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
-) -> Result<Option<MemberIdentity>, String> {
+) -> Result<Option<MemberIdentity>, Cause> {
     let (roster, versions) = loop {
         let is_listed = |roster: &MemberList| roster.members.iter().any(|it| is_own(it, config));
         match first_answer(config, network).await {
@@ -77,20 +79,21 @@ pub(in crate::start) async fn identity(
     let mut releases =
         cluster.into_iter().chain(versions["etcdserver"].as_str().and_then(Release::parse));
     if let Some(release) = releases.find(|release| !matches!(release, Release(3, 6 | 7, _))) {
-        return Err(format!(
+        return Err(wrong(format!(
             "the cluster runs etcd {release}, and Holdfast joins only 3.6 and 3.7: upgrade etcd first, or \
              move its stopped data directory (docs/MIGRATION.md)"
-        ));
+        )));
     }
     let unmatched = unmatched_urls(config, &roster);
     let own = match roster.members.iter().find(|it| config.awaits_takeover && is_own(it, config)) {
         Some(own) => own,
-        None => {
-            late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?
-        }
+        None => late_names::compared(network.runtime, &unmatched, || find_own(config, &roster))
+            .await
+            .map_err(wrong)?,
     };
-    refuse_started(own)
-        .map_err(|why| format!("{why}; {}", Finding::LostDataInTakeover.message()))?;
+    let finding = Finding::LostDataInTakeover;
+    refuse_started(own, finding)
+        .map_err(|why| why.kind.because(format!("{why}; {}", finding.message())))?;
     let learners = roster.members.iter().filter(|member| member.is_learner).count();
     if !own.is_learner {
         warn!(
@@ -99,9 +102,9 @@ pub(in crate::start) async fn identity(
         );
     }
     if learners as u64 > config.limits.learners_max {
-        return Err(format!(
+        return Err(wrong(format!(
             "the cluster has {learners} learners: give this member the --max-learners of the others"
-        ));
+        )));
     }
     let (member, MemberList { cluster, members, genesis }) = (own.id, roster.clone());
     Ok(Some(MemberIdentity { member, cluster, genesis, members }))

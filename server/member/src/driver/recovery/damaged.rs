@@ -19,7 +19,7 @@ use holdfast_core::entry::codec::decode_change;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::{Fragments, Losses, UNKNOWN_END};
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Fault, FaultKind};
 use holdfast_storage::disk::{Disk, DiskOp, FileName, shows_damage};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers};
 use holdfast_storage::wal::{
@@ -27,7 +27,7 @@ use holdfast_storage::wal::{
 };
 
 /// Ends the refusal of a member that has lost both copies of its term and vote.
-pub(super) const VOTE_IS_LOST: &str = "No file shows the member's last term and vote for certain";
+const VOTE_IS_LOST: &str = "No file shows the member's last term and vote for certain";
 
 /// The start of a member that has data.
 pub(super) struct Opening<'a> {
@@ -80,7 +80,9 @@ impl Opening<'_> {
         if let Some(file) = self.find(Salvage::unfinished_file()) {
             let cause = "it is damaged, and the log was being made anew from it";
             let cause = format!("{cause}. {VOTE_IS_LOST}");
-            let unreadable = || Fault::new("recover the log", file.0.to_string(), cause);
+            let unreadable = || {
+                Fault::of(FaultKind::LostVote, "cannot recover the log", file.0.to_string(), cause)
+            };
             self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
         }
         let mut notes = Vec::new();
@@ -116,7 +118,9 @@ impl Opening<'_> {
         let tail = tail.filter(|tail| *tail > last);
         if tail.is_none() || self.is_forced {
             let removed = self.disk.perform(DiskOp::Remove { file: file.0.clone() });
-            removed.map_err(|error| Fault::new("clean up the log", file.0.to_string(), error))?;
+            removed.map_err(|error| {
+                Fault::disk("cannot clean up the log", file.0.to_string(), error)
+            })?;
         }
         Ok(tail)
     }
@@ -132,16 +136,21 @@ impl Opening<'_> {
         let (disk, after) = (&**self.disk, checkpoint.at);
         let is_damage = self.may_be_damage();
         let left = if is_damage { salvage(disk, self.log.0, after)? } else { None };
-        if let Some(mut fault) = fault.clone().filter(|_| is_damage && left.is_none()) {
-            fault.cause = format!("{}. {VOTE_IS_LOST}", fault.cause);
-            return Err(fault);
+        if let Some(fault) = fault.clone().filter(|_| is_damage && left.is_none()) {
+            let cause = format!("{}. {VOTE_IS_LOST}", fault.cause);
+            return Err(Fault { kind: FaultKind::LostVote, cause, ..fault });
         }
         // The first checkpoint of a member that has joined etcd lists nobody.
         let has_joined = checkpoint.voters.is_empty();
         let can_refill = || !self.is_forced && (has_joined || self.has_peers(checkpoint, birth));
         let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
             return Err(fault.unwrap_or_else(|| {
-                Fault::new("recover the log", "wal", "it cannot be read again")
+                Fault::of(
+                    FaultKind::DamagedLog,
+                    "cannot recover the log",
+                    "wal",
+                    "it cannot be read again",
+                )
             }));
         };
         let (tail, fragments) = self.earlier_loss(after, left.hard_state.term)?;
@@ -158,9 +167,8 @@ impl Opening<'_> {
         }
         left.save(disk, after)?;
         self.rebuild(&left, after)?;
-        notes.extend(fault.map(|Fault { place, cause, .. }| {
-            // The rest of the cause is advice for a start that is refused.
-            let cause = cause.split(". ").next().unwrap_or_default().to_owned();
+        notes.extend(fault.map(|fault| {
+            let (cause, place) = (fault.bare_cause().to_owned(), fault.place);
             RecoveryNote::Damaged { place, cause, has_lost: left.tail.is_some() }
         }));
         Ok(notes)
@@ -171,7 +179,7 @@ impl Opening<'_> {
     }
 
     fn rebuild(&mut self, left: &Salvage, after: Position) -> Result<(), Fault> {
-        let failed = |error| Fault::new("replace the damaged log", "data", error);
+        let failed = |error| Fault::disk("cannot replace the damaged log", "data", error);
         // `left` includes all that this file has.
         self.disk.perform(DiskOp::Remove { file: Salvage::file() }).map_err(failed)?;
         left.rebuild(&**self.disk, self.log, after)?;

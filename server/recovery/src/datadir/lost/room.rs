@@ -19,7 +19,8 @@ const CACHE_BYTES: usize = 8 << 20;
 
 /// Removes files from a disk that is given up. Returns their bytes.
 pub(in crate::datadir) fn make_room(disk: &Arc<dyn Disk>) -> Result<u64, Fault> {
-    let failed = |error| Fault::new("making room for a new copy of the data", "member", error);
+    let failed =
+        |error| Fault::disk("cannot make room for a new copy of the data", "member", error);
     let bytes_in =
         |folder| disk.list(folder).map(|files| files.iter().map(|one| one.1).sum::<u64>());
     let (state, log) = (bytes_in("data").map_err(failed)?, bytes_in("wal").map_err(failed)?);

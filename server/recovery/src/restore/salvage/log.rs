@@ -13,7 +13,7 @@ use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
 use holdfast_core::message::repair::Fragment;
 use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
-use holdfast_core::store::{Fault, Mark};
+use holdfast_core::store::{Fault, FaultKind, Mark};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::EngineIdentity;
 use holdfast_storage::wal::{LogInspection, Salvage, Wal, WalOptions};
@@ -83,7 +83,7 @@ impl ReadableLog {
 
     fn add_earlier_loss(&mut self, disk: &dyn Disk, after: Position) -> Result<(), Fault> {
         let files =
-            disk.list("data").map_err(|error| Fault::new("listing files", "data", error))?;
+            disk.list("data").map_err(|error| Fault::disk("cannot list files", "data", error))?;
         let names = [Salvage::unfinished_file(), Salvage::file(), Salvage::named_tail_file()];
         for file in files.iter().filter(|(name, _)| names.contains(name)) {
             let Some(left) = Salvage::load(disk, file, after)? else {
@@ -134,7 +134,8 @@ pub(in crate::restore) fn inspect_log(
     after: Position,
 ) -> Result<LogInspection, String> {
     let lost = |cause: String| {
-        let damaged = vec![Fault::new("check the log", "wal", cause)];
+        let damaged =
+            vec![Fault::of(FaultKind::DamagedLog, "cannot read a part of the log", "wal", cause)];
         Ok(LogInspection { damaged, ..LogInspection::default() })
     };
     if let Err(why) = check_id(&files.folder) {
@@ -144,7 +145,7 @@ pub(in crate::restore) fn inspect_log(
     match LogInspection::new(&files.disk(), &log_identity(owner), after.index.next()..=UNKNOWN_END)
     {
         Ok(log) => Ok(log),
-        Err(fault) if fault.cause.contains("this program reads") => Err(fault.to_string()),
+        Err(fault) if fault.kind == FaultKind::NewerFormat => Err(fault.to_string()),
         Err(fault) => lost(format!("{}: {}", fault.place, fault.cause)),
     }
 }

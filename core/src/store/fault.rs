@@ -1,0 +1,186 @@
+//! A local failure of a member: its kind for the code, and its text for people.
+//!
+//! Law: decisions and advice come from the kind alone. So a reworded message changes nothing.
+//!
+//! Worked example: a manifest has the right checksum and the format 9. Its fault has the kind
+//! [`FaultKind::NewerFormat`], so the start is refused, and no repair discards the state.
+
+use std::borrow::Borrow;
+use std::error::Error;
+use std::{fmt, io};
+
+use crate::api::advice::{Case, Finding};
+use crate::id::MemberId;
+
+/// A local fault. It tells the operator what has failed, where and why. It halts the node, unless it
+/// is [damage](Fault::damage).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// What could not be done.
+    pub what: String,
+    /// The file, and the offset where it matters.
+    pub place: String,
+    /// The cause, as the system or the check gave it.
+    pub cause: String,
+    #[doc(hidden)]
+    pub kind: FaultKind,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// A file has the right checksum, and a format of a later release.
+    NewerFormat,
+    DamagedState,
+    DamagedLog,
+    /// The log is damaged, and no file has the member's last term and vote for certain.
+    LostVote,
+    /// No superblock says which member this is.
+    LostBirth,
+    /// A copy of a running member lacks a file of its state.
+    IncompleteCopy,
+    /// A value cannot be read now, and the same read may succeed later. The error of the system is there
+    /// if it shows no damage.
+    Unreadable(Option<SystemError>),
+    /// The system has refused an operation on the member's files.
+    Disk(SystemError),
+    /// The system has refused something else, such as a port or a thread.
+    System(SystemError),
+    /// The flags are wrong, or do not fit the files or the peers. The cause names the flags.
+    Setting,
+    /// The case selects the remedy.
+    Finding(Finding, Case),
+    /// This process has no data, and the peers know it as a started member with this id.
+    AlreadyStarted(Finding, MemberId),
+    /// An earlier run has marked the data as unusable.
+    Disowned,
+    /// The initial check has found that the peers have other data.
+    Diverged,
+    /// The data directory has changed while the start has looked at it.
+    DirectoryChanged,
+    /// No decision and no advice follows from the fault.
+    Other,
+}
+
+/// An error of the operating system.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SystemError {
+    pub kind: io::ErrorKind,
+    /// `errno`, unless this program has made the error itself.
+    pub number: Option<i32>,
+}
+
+impl SystemError {
+    /// Finds the number also in the sources of the error.
+    pub fn of(error: &io::Error) -> SystemError {
+        let chain = std::iter::successors(Some(error as &dyn Error), |&error| error.source());
+        let mut errors = chain.filter_map(|error| error.downcast_ref::<io::Error>());
+        SystemError { kind: error.kind(), number: errors.find_map(io::Error::raw_os_error) }
+    }
+}
+
+/// The cause of a fault with its kind, from code that does not know the action or the place.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cause {
+    pub kind: FaultKind,
+    pub text: String,
+}
+
+impl FaultKind {
+    pub fn because(self, text: impl fmt::Display) -> Cause {
+        Cause { kind: self, text: text.to_string() }
+    }
+}
+
+impl Cause {
+    pub fn at(self, what: &'static str, place: impl Into<String>) -> Fault {
+        Fault { what: what.into(), place: place.into(), cause: self.text, kind: self.kind }
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Fault {
+    /// `what` at `place` failed for `cause`. No decision follows from such a fault.
+    pub fn new(
+        what: impl Into<String>,
+        place: impl Into<String>,
+        cause: impl fmt::Display,
+    ) -> Fault {
+        let (what, place, cause) = (what.into(), place.into(), cause.to_string());
+        Fault { what, place, cause, kind: FaultKind::Other }
+    }
+
+    /// `what` becomes the message of a log line, so it has no varying part.
+    #[doc(hidden)]
+    pub fn of(
+        kind: FaultKind,
+        what: &'static str,
+        place: impl Into<String>,
+        cause: impl fmt::Display,
+    ) -> Fault {
+        kind.because(cause).at(what, place)
+    }
+
+    #[doc(hidden)]
+    pub fn disk(
+        what: &'static str,
+        place: impl Into<String>,
+        error: impl Borrow<io::Error>,
+    ) -> Fault {
+        let error = error.borrow();
+        Fault::of(FaultKind::Disk(SystemError::of(error)), what, place, error)
+    }
+
+    #[doc(hidden)]
+    pub fn system(what: &'static str, place: impl Into<String>, error: io::Error) -> Fault {
+        Fault::of(FaultKind::System(SystemError::of(&error)), what, place, error)
+    }
+
+    /// The end of a member by a finding, with the usual remedy.
+    #[doc(hidden)]
+    pub fn found(finding: Finding, place: impl Into<String>, cause: impl fmt::Display) -> Fault {
+        let kind = FaultKind::Finding(finding, finding.usual_remedy().0);
+        Fault::of(kind, finding.message(), place, cause)
+    }
+
+    /// A value at `place` cannot be read now. The store is being repaired, so the same read may
+    /// succeed later. Each `step` of a read or of a command that fails with it may be repeated.
+    pub fn damage(place: impl Into<String>, cause: impl fmt::Display) -> Fault {
+        let what = "cannot read values that are damaged on the disk";
+        Fault::of(FaultKind::Unreadable(None), what, place, cause)
+    }
+
+    /// Whether [`Fault::damage`] has made this fault.
+    pub fn is_damage(&self) -> bool {
+        matches!(self.kind, FaultKind::Unreadable(_))
+    }
+
+    #[doc(hidden)]
+    pub fn finding(&self) -> Option<Finding> {
+        match self.kind {
+            FaultKind::Finding(finding, _) => Some(finding),
+            _ => None,
+        }
+    }
+
+    /// The cause without the advice that may follow it, for a fault that has been overcome.
+    #[doc(hidden)]
+    pub fn bare_cause(&self) -> &str {
+        self.cause.split(". ").next().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({}): {}", self.what, self.place, self.cause)
+    }
+}
+
+impl Error for Fault {}
