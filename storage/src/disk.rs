@@ -34,6 +34,7 @@ mod descriptors;
 mod errors;
 mod file;
 mod folders;
+mod free_space;
 mod memory;
 mod no_room;
 mod open_folder;
@@ -216,6 +217,7 @@ pub struct Done {
 /// The size of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
+    /// The bytes that this process can still write.
     pub free: u64,
     pub total: u64,
 }

@@ -23,6 +23,7 @@ use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::DiskSpace;
+use super::free_space::FreeSpace;
 
 /// The number of failed looks in a row that count as a misplacement. A single one may come from a
 /// network file system, or from a lack of memory.
@@ -36,6 +37,7 @@ pub struct OpenFolder {
     fd: OwnedFd,
     /// The failed looks since the last one that found the folder at its path.
     failures: AtomicU32,
+    free_space: FreeSpace,
 }
 
 impl OpenFolder {
@@ -45,7 +47,7 @@ impl OpenFolder {
     }
 
     fn new(path: PathBuf, fd: OwnedFd) -> OpenFolder {
-        OpenFolder { path, fd, failures: AtomicU32::new(0) }
+        OpenFolder { path, fd, failures: AtomicU32::new(0), free_space: FreeSpace::default() }
     }
 
     pub fn path(&self) -> &Path {
@@ -126,9 +128,7 @@ impl OpenFolder {
     }
 
     pub(super) fn space(&self) -> io::Result<DiskSpace> {
-        let stat = rustix::fs::fstatvfs(self)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Ok(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+        self.free_space.measure(self.as_fd())
     }
 }
 

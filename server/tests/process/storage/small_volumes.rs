@@ -263,3 +263,26 @@ async fn a_full_disk_refuses_puts_until_keys_are_deleted() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
+
+#[tokio::test]
+async fn root_writes_into_the_reserved_blocks_of_ext4() {
+    let mut server = Server::prepare("reserved-blocks", &[]);
+    let (image, at) = (server.layout.dir.join("image"), server.layout.data_dir(0));
+    fs::create_dir_all(&at).expect("is made");
+    fs::File::create(&image).and_then(|file| file.set_len(256 << 20)).expect("is made");
+    let works = |command: &mut Command| command.output().is_ok_and(|out| out.status.success());
+    if !works(Command::new("mkfs.ext4").args(["-q", "-b", "4096", "-m", "45"]).arg(&image))
+        || !works(Command::new("mount").args(["-o", "loop"]).args([&image, &at]))
+    {
+        return skipped("this user may not make and mount an ext4 file system");
+    }
+    let _volume = Small(at.clone());
+    let available = || rustix::fs::statvfs(&at).expect("is known").f_bavail * 4096;
+    let other = fs::File::create(at.join("other")).expect("is made");
+    rustix::fs::fallocate(other, rustix::fs::FallocateFlags::empty(), 0, available())
+        .expect("it fits");
+    assert_eq!(available(), 0);
+    server.restart().await;
+    churn(&mut server.kv().await, 200_000, 1).await;
+    assert_eq!(ctl(&server, &["alarm", "list"]).trim(), "");
+}
