@@ -16,7 +16,7 @@
 //! Laws:
 //!  1. A directory belongs to one process. While it is open, the process holds an exclusive lock on
 //!     `<dir>/lock`. If `<dir>/wal` is a link, it also holds one on the directory that the link
-//!     leads to.
+//!     leads to. The other folders have a shared lock, which keeps systemd-tmpfiles out.
 //!  2. An interrupted or short system call is continued, and so is one that finds no free descriptor
 //!     ([`Descriptors`]). Any other failure is reported unchanged.
 //!  3. A failed `Create` leaves no file behind.
@@ -87,8 +87,9 @@ impl FileDisk {
         let lock = lock(&tree.root)?;
         folders.settle(dir).map_err(|error| named("sync the directory", dir, &error))?;
         let log_apart = take_log(&tree)?;
-        // The first use of the folder reports an error.
-        drop(tree.folder("data"));
+        tree.root.keep_cleaners_out();
+        // The folder may be a link. Its first use reports an error.
+        drop(tree.folder("data").inspect(|data| data.keep_cleaners_out()));
         let descriptors = Descriptors::new(tree.root.clone()).map_err(unopened)?;
         let notes = match options.no_fsync {
             true => vec![String::from("nothing is synced: a power cut loses acknowledged writes")],
@@ -543,6 +544,9 @@ fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
     if is_linked {
         let place = path.canonicalize().unwrap_or(path);
         lock_for(&*log, &place, &place)?;
+    } else {
+        // A cleaner may reach a mounted folder by another path.
+        log.keep_cleaners_out();
     }
     wait_for_writes(&log, WRITES_LAST)?;
     let device = |folder: &OpenFolder| rustix::fs::fstat(folder).map(|stat| stat.st_dev);

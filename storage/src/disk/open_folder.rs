@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 
 use super::DiskSpace;
@@ -90,6 +90,20 @@ impl OpenFolder {
             Err(error) => format!("cannot be reached any more: {error}"),
         };
         Some(format!("{} {seen}", self.path.display()))
+    }
+
+    /// Takes a shared lock until the folder is closed. systemd-tmpfiles deletes nothing below a folder
+    /// that it cannot lock exclusively. If it has the lock now, a thread takes it afterwards.
+    pub fn keep_cleaners_out(&self) {
+        // A file system without locks stays unprotected.
+        if flock(self, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
+            && let Ok(copy) = self.fd.try_clone()
+        {
+            // Both descriptors share the lock, so it outlasts the copy.
+            let wait =
+                move || rustix::io::retry_on_intr(|| flock(&copy, FlockOperation::LockShared));
+            drop(std::thread::Builder::new().name("folder-lock".to_owned()).spawn(wait));
+        }
     }
 
     /// No other folder can get the inode's number while this one is open.
@@ -249,6 +263,29 @@ mod tests {
         let mark = |folder: &Path| fs::write(folder.join("mark"), "").map_err(|_| String::new());
         disk.directory().within(mark).expect("it is written");
         assert!(aside.join("mark").exists() && !member.exists());
+    }
+
+    #[test]
+    fn a_cleaner_can_lock_no_folder_of_an_open_disk() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let folders = ["member", "data", "wal"].map(|name| scratch.path().join(name));
+        folders.iter().for_each(|folder| fs::create_dir(folder).expect("it is made"));
+        for name in ["data", "wal"] {
+            let (target, link) = (scratch.path().join(name), folders[0].join(name));
+            std::os::unix::fs::symlink(target, link).expect("it is made");
+        }
+        let clean = |folder: &PathBuf| {
+            Some(fs::File::open(folder).expect("it opens")).filter(|it| it.try_lock().is_ok())
+        };
+        let cleaner = clean(&folders[0]).expect("no disk is open");
+        let _disk = FileDisk::open_with(&folders[0], Default::default()).expect("it opens");
+        assert!(folders[1..].iter().all(|folder| clean(folder).is_none()));
+        drop(cleaner);
+        let is_taken = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(5));
+            clean(&folders[0]).is_none()
+        };
+        assert!((0..6000).any(is_taken), "the disk takes the lock after the cleaner");
     }
 
     #[test]

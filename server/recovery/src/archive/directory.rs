@@ -9,6 +9,7 @@
 //!  2. A writer holds a lock on its unfinished file. Files of writers that were killed are removed
 //!     before the first write, before each large object, and every [`CLEANING`] while writes go on.
 //!  3. A foreign file does not make a listing fail, whatever its name.
+//!  4. systemd-tmpfiles deletes nothing in the directory while it is open.
 //!
 //! Worked example: a member is killed while it writes a snapshot of 8 GB. The next member that
 //! writes to the archive finds the file unlocked, and removes it.
@@ -23,6 +24,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use holdfast_storage::disk::OpenFolder;
 use object_store::local::LocalFileSystem;
 use object_store::path::{Path as ObjectPath, PathPart};
 use object_store::{
@@ -50,6 +52,7 @@ pub struct Directory {
     root: PathBuf,
     files: LocalFileSystem,
     cleaned: Mutex<Option<Instant>>,
+    _lock: Option<OpenFolder>,
 }
 
 impl Directory {
@@ -58,7 +61,8 @@ impl Directory {
     pub fn open(path: &Path) -> io::Result<Directory> {
         let root = path.canonicalize()?;
         let files = LocalFileSystem::new_with_prefix(&root)?;
-        Ok(Directory { root, files, cleaned: Mutex::new(None) })
+        let _lock = OpenFolder::open(&root).ok().inspect(OpenFolder::keep_cleaners_out);
+        Ok(Directory { root, files, cleaned: Mutex::new(None), _lock })
     }
 
     async fn begin(&self, object: &ObjectPath, is_large: bool) -> Result<Upload> {
@@ -415,6 +419,14 @@ mod tests {
             [false, false, true, true]
         );
         running.complete().await.expect("its file is still there");
+    }
+
+    #[test]
+    fn a_cleaner_cannot_lock_an_open_archive() {
+        let scratch = Scratch::new("directory");
+        let _both = [(); 2].map(|()| Directory::open(scratch.path()).expect("it exists"));
+        let cleaner = File::open(scratch.path()).expect("it exists");
+        assert!(matches!(cleaner.try_lock(), Err(TryLockError::WouldBlock)));
     }
 
     #[tokio::test]
