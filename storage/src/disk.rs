@@ -38,6 +38,7 @@ mod free_space;
 mod memory;
 mod no_room;
 mod open_folder;
+mod own_names;
 mod pace;
 mod pool;
 #[cfg(test)]

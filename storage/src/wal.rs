@@ -303,7 +303,7 @@ impl Wal {
         }
         // These files may be left of an earlier log.
         for (file, _) in files {
-            if file == Witness::file() || file == Reserve::file() || file.name().ends_with(".new") {
+            if file == Witness::file() || file == Reserve::file() || file.is_unfinished() {
                 let (place, done) = (file.to_string(), disk.perform(DiskOp::Remove { file }));
                 done.map_err(|error| Fault::disk("cannot create the log", place, error))?;
             }

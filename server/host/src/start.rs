@@ -356,7 +356,8 @@ async fn run_member<M: Machine>(
 /// member has lost its identity, and asks for a new one.
 fn remove_log(disk: &dyn Disk) -> std::io::Result<()> {
     let is_log = |name: &str| name == "end" || name.ends_with(".seg");
-    let mut files = disk.list("wal")?.into_iter().filter(|(file, _)| is_log(file.name()));
+    let mut files =
+        disk.list("wal")?.into_iter().filter(|(file, _)| file.is_own() && is_log(file.name()));
     files.try_for_each(|(file, _)| disk.perform(DiskOp::Remove { file }).map(drop))
 }
 
@@ -552,13 +553,13 @@ pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
 fn past(config: &Config, disk: &dyn Disk) -> Result<Past, Fault> {
     let list =
         |folder| disk.list(folder).map_err(|error| Fault::disk("cannot list files", folder, error));
-    if list("wal")?.iter().any(|(file, _)| file.name().ends_with(".seg")) {
+    if list("wal")?.iter().any(|(file, _)| file.is_own() && file.name().ends_with(".seg")) {
         let (member, cluster) = ids::of(config);
         let identity = WalIdentity { cluster, member, incarnation: Incarnation(0), boot: 0 };
         let was_used = Wal::was_used(disk, identity).unwrap_or(true);
         return Ok(if was_used { Past::Unclear } else { Past::Empty });
     }
-    if list("data")?.is_empty() {
+    if !list("data")?.iter().any(|(file, _)| file.is_own()) {
         return Ok(Past::Empty);
     }
     let cause = "there are data files, but neither a superblock nor a log: put them back, or \

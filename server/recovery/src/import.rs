@@ -209,7 +209,7 @@ fn remove_unfinished(disk: &dyn Disk) -> Result<(), String> {
     let mut files = disk.list("wal").map_err(failed)?;
     files.retain(|(file, _)| is_segment(Path::new(file.name())) || file.name() == "reserve");
     files.extend(disk.list("data").map_err(failed)?);
-    for (file, _) in files {
+    for (file, _) in files.into_iter().filter(|(file, _)| file.is_own()) {
         disk.perform(DiskOp::Remove { file }).map_err(failed)?;
     }
     Ok(())

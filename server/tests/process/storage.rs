@@ -7,6 +7,7 @@ mod faults;
 mod left_behind;
 mod member_folder;
 mod moved_folders;
+mod neighbours;
 mod repair;
 mod salvage;
 mod seccomp;

@@ -579,7 +579,7 @@ fn wait_for_writes(folder: &OpenFolder, patience: std::time::Duration) -> io::Re
         }
         Err(_) => return Ok(()),
     };
-    for (name, _) in files {
+    for (name, _) in files.into_iter().filter(|(name, _)| FileName::new("wal", name).is_own()) {
         let (path, file) = (folder.path().join(&name), folder.open_file(&name, OFlags::RDONLY));
         let file = file.map_err(|error| named("open", &path, &error))?;
         let begun = std::time::Instant::now();
@@ -710,10 +710,9 @@ mod tests {
         use std::time::Duration;
         let scratch = tempfile::tempdir().expect("a folder");
         let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
-        let writer = fs::File::create(scratch.path().join("1.seg")).expect("creates");
+        let writer =
+            fs::File::create(scratch.path().join("0000000000000001.seg")).expect("creates");
         rustix::fs::flock(&writer, FlockOperation::LockExclusive).expect("locks");
-        // The disk itself holds this lock.
-        fs::remove_file(scratch.path().join("lock")).expect("removes");
         let (results, ended) = std::sync::mpsc::channel();
         for patience in [Duration::MAX, Duration::from_millis(20)] {
             let (results, folder) = (results.clone(), disk.tree.root.clone());

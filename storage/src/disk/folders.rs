@@ -112,12 +112,10 @@ impl Folders {
     }
 
     /// Makes unsynced changes of an earlier process durable: the names in `folder`, the names in
-    /// the folders directly below it, and its own name.
+    /// its `data` and `wal`, and its own name. Other folders may belong to another user.
     pub fn settle(&self, folder: &Path) -> io::Result<()> {
-        for entry in fs::read_dir(folder)? {
-            let path = entry?.path();
-            // Only root can open `lost+found`, which is there if the folder is a mount point.
-            if path.is_dir() && !path.ends_with("lost+found") {
+        for path in ["data", "wal"].map(|name| folder.join(name)) {
+            if path.is_dir() {
                 self.sync(&path)?;
             }
         }
@@ -285,14 +283,15 @@ mod tests {
     fn a_disk_opens_beside_folders_that_only_root_can_read() {
         let scratch = tempfile::tempdir().expect("a folder");
         let path = |name: &str| scratch.path().join(name);
-        for folder in ["lost+found", "wal"] {
+        for folder in ["lost+found", "backup", "wal"] {
             fs::create_dir(path(folder)).expect("it is made");
         }
         std::os::unix::fs::symlink("nowhere", path("wal/lost+found")).expect("it is made");
-        let sync = |folder: &Path| match folder.ends_with("lost+found") {
-            true => Err(io::ErrorKind::PermissionDenied.into()),
-            false => Ok(()),
-        };
+        let sync =
+            |folder: &Path| match folder.ends_with("lost+found") || folder.ends_with("backup") {
+                true => Err(io::ErrorKind::PermissionDenied.into()),
+                false => Ok(()),
+            };
         let folders = Folders::synced_by(Box::new(sync));
         FileDisk::open_in(scratch.path(), FileOptions::default(), folders).expect("it opens");
     }

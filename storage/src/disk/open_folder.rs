@@ -129,6 +129,10 @@ impl OpenFolder {
         for entry in Dir::read_from(self)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().to_str() else { continue };
+            // A foreign folder may be a mount point that fails or hangs at each access.
+            if entry.file_type().is_dir() {
+                continue;
+            }
             match rustix::fs::statat(self, name, AtFlags::SYMLINK_NOFOLLOW) {
                 Ok(stat) if FileType::from_raw_mode(stat.st_mode).is_file() => {
                     files.push((name.to_owned(), stat.st_size as u64));

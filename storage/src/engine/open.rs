@@ -275,7 +275,7 @@ fn remove_others(
         let ours = Kind::parse(name).is_some()
             || name.ends_with(super::discard::SUFFIX)
             || file == Superblock::file_unfinished();
-        if ours && !keep.contains(&file) {
+        if ours && file.is_own() && !keep.contains(&file) {
             perform(disk, DiskOp::Remove { file }, OPENING)?;
         }
     }

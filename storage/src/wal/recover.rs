@@ -200,7 +200,7 @@ impl<'a> Recovery<'a> {
                     None => scan(disk, (file, len), &identity, after.index, &mut bytes)?,
                 };
                 if scan.head.is_some() { live.push(scan) } else { bare.push(scan) }
-            } else if file.name().ends_with(".new") {
+            } else if file.is_unfinished() {
                 notes.push(RecoveryNote::Unfinished { file: file.clone() });
                 perform(disk, DiskOp::Remove { file })?;
             } else if file == Reserve::file() && !reserve.find(len) {

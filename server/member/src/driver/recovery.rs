@@ -133,7 +133,9 @@ fn first_log(
     let files = disk
         .list("wal")
         .map_err(|error| Fault::disk("cannot list the log's files", "wal", error))?;
-    let Some((file, _)) = files.iter().find(|(file, _)| file.name().ends_with(".seg")) else {
+    let Some((file, _)) =
+        files.iter().find(|(file, _)| file.is_own() && file.name().ends_with(".seg"))
+    else {
         return Ok((Wal::create(disk, identity, options)?, RecoveredLog::default()));
     };
     // A log that is damaged, or has another identity than the flags give, may have been used.

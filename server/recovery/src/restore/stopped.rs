@@ -144,7 +144,8 @@ fn check_access(member: &Path) -> Result<(), String> {
     };
     for folder in ["data", "wal"] {
         for (file, _) in disk.list(folder).map_err(|error| unreadable(&folder, error))? {
-            let refused = disk.read(&file, 0, &mut [0]).err().filter(|one| !shows_damage(one));
+            let read = if file.is_own() { disk.read(&file, 0, &mut [0]) } else { Ok(()) };
+            let refused = read.err().filter(|one| !shows_damage(one));
             refused.map_or(Ok(()), |error| Err(unreadable(&file, error)))?;
         }
     }

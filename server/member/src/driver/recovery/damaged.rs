@@ -231,7 +231,8 @@ impl Opening<'_> {
     /// Law 2: whether each file can be opened, or fails as a damaged one does.
     fn may_be_damage(&self) -> bool {
         let opens = |(file, _): &(FileName, u64)| {
-            self.disk.read(file, 0, &mut [0]).err().as_ref().is_none_or(shows_damage)
+            !file.is_own()
+                || self.disk.read(file, 0, &mut [0]).err().as_ref().is_none_or(shows_damage)
         };
         ["data", "wal"]
             .into_iter()
