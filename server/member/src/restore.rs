@@ -17,7 +17,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_bolt::ReadAt;
+use holdfast_bolt::{ReadAt, Reader};
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
@@ -38,13 +38,24 @@ pub type Progress<'p> = dyn FnMut(u64, u64) + 'p;
 pub fn check(file: &(impl ReadAt + ?Sized), path: &Path) -> Result<(), String> {
     match check_sum(file, |_| {}) {
         Ok(Sum::Right) => Ok(()),
-        Ok(Sum::Missing) => Err(
-            "snapshot missing hash but --skip-hash-check=false: if the file is a copy of member/snap/db, \
-             add --skip-hash-check"
-                .to_owned(),
-        ),
+        Ok(Sum::Missing) => Err(missing_sum(file, path)),
         Err(error) => Err(failed_check(&error, path)),
     }
+}
+
+/// The message for a file without a checksum. Only a whole database can be restored without one.
+fn missing_sum(file: &(impl ReadAt + ?Sized), path: &Path) -> String {
+    let (path, size) = (path.display(), file.size().unwrap_or(0));
+    let fault = match Reader::open(file).map(|database| database.file_bytes()) {
+        Ok(needed) if needed <= size => {
+            return "snapshot missing hash but --skip-hash-check=false: if the file is a copy of \
+                    member/snap/db, add --skip-hash-check"
+                .to_owned();
+        }
+        Ok(needed) => format!("is truncated: it has {size} of at least {needed} bytes"),
+        Err(error) => format!("is truncated, or is no snapshot: {error}"),
+    };
+    format!("snapshot missing hash: {path} {fault}. Copy it again, or use another snapshot")
 }
 
 /// The message for an error of [`check_sum`]. For a wrong checksum it begins as etcdutl's does,

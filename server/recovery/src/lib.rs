@@ -6,6 +6,8 @@
 
 #[cfg(feature = "archive")]
 pub mod archive;
+#[doc(hidden)]
+pub mod archive_folder;
 pub mod datadir;
 pub mod import;
 #[cfg(feature = "archive")]

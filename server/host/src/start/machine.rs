@@ -297,6 +297,7 @@ impl RealDirectory {
             )
             .into());
         }
+        holdfast_recovery::archive_folder::refuse_as_data_dir(config).map_err(refused)?;
         let folders = DataDir::prepare(&config.data_dir).map_err(refused)?;
         let folders = folders.with_log(config.wal_dir.as_deref()).served();
         for warning in &folders.warnings {

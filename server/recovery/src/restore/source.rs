@@ -14,6 +14,7 @@ use super::stopped::{Stopped, data_dir_of};
 use super::{Order, Source};
 #[cfg(feature = "archive")]
 use super::{archived::Archived, moment::ArchiveMoment};
+use crate::archive_folder;
 use crate::datadir::etcd_dir::EtcdDir;
 
 /// The checksum of a longer snapshot is verified while the snapshot is imported.
@@ -49,7 +50,10 @@ impl OpenSource {
             return Ok(OpenSource::Holdfast(stopped));
         }
         if path.is_dir() {
-            let no_data = || format!("{} has no data of etcd or Holdfast", path.display());
+            let no_data = || {
+                let other = format!("{} has no data of etcd or Holdfast", path.display());
+                archive_folder::advice(path).unwrap_or(other)
+            };
             let etcd = EtcdDir::open(data_dir_of(path).unwrap_or(path), None)?;
             return Ok(OpenSource::Etcd(Box::new(etcd.ok_or_else(no_data)?)));
         }

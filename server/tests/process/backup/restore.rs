@@ -130,7 +130,11 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     assert!(text.contains("damaged"), "{text}");
     fs::write(&file, &whole[..whole.len() - 32]).expect("is written");
     assert!(refused(&[]).contains("snapshot missing hash but --skip-hash-check=false"));
-    fs::write(&file, &whole[..whole.len() / 2]).expect("is written");
+    for bytes in [0, 100, 9000, whole.len() / 2] {
+        fs::write(&file, &whole[..bytes]).expect("is written");
+        let text = refused(&[]);
+        assert!(text.contains("is truncated") && !text.contains("--skip-hash-check"), "{text}");
+    }
     refused(&["--skip-hash-check"]);
     fs::write(&file, b"not a snapshot").expect("is written");
     refused(&["--skip-hash-check"]);

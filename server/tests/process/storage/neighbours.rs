@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use super::member_folder::text;
-use crate::rig::{Server, ctl, util};
+use crate::rig::{Server, ctl, has_all, run, util};
 
 #[tokio::test]
 async fn foreign_files_neither_block_a_start_nor_are_removed() {
@@ -34,4 +34,31 @@ async fn foreign_files_neither_block_a_start_nor_are_removed() {
     foreign.retain(|path| path.symlink_metadata().is_err());
     assert!(foreign.is_empty(), "removed: {foreign:?}");
     drop(locks);
+}
+
+#[tokio::test]
+async fn the_folder_of_an_archive_is_neither_a_new_data_directory_nor_a_snapshot() {
+    let mut server = Server::prepare("archive-as-data-dir", &[]);
+    let (data_dir, new) = (server.layout.data_dir(0), text(&server.layout.dir.join("new")));
+    let archive = |folder: &str| {
+        let object = "00000000000000004711-t3-r9001-20261224T080000.250Z.db";
+        fs::create_dir_all(data_dir.join(folder)).expect("is made");
+        fs::write(data_dir.join(folder).join(object), "").expect("is written");
+    };
+    let advice = format!("snapshot restore --from {}", text(&data_dir));
+    for folder in ["cdf818194e3a8c32/base", "cdf818194e3a8c32/2/base", "base"] {
+        archive(folder);
+        has_all(&server.refuses(), &["is the folder of an archive", &advice]);
+        let (works, said) =
+            run("util", &["snapshot", "restore", &text(&data_dir), "--data-dir", &new]);
+        assert!(!works && said.contains(&advice), "{said}");
+        assert_eq!(fs::read_dir(&data_dir).expect("is read").count(), 1, "nothing is written");
+        fs::remove_dir_all(&data_dir).expect("is removed");
+    }
+    server.restart().await;
+    ctl(&server, &["put", "a", "1"]);
+    server.kill();
+    archive("cdf818194e3a8c32/base");
+    server.restart().await;
+    assert_eq!(ctl(&server, &["get", "a", "--print-value-only"]).trim(), "1");
 }
