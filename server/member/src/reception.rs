@@ -16,8 +16,9 @@
 //! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
 //! get an answer; (5) a member that is fenced or has withdrawn (`core/src/node/members/health.rs`) greets a
 //! connection only when a call arrives. Go's gRPC sends no call before the greeting, and so takes the
-//! member for dead. `holdfast ctl` sends one. Such a member also delays TLS handshakes, because a gateway
-//! cannot see that the greeting is missing within TLS.
+//! member for dead. `holdfast ctl` sends one. (6) A member that does not greet delays TLS handshakes,
+//! because a gateway cannot see that the greeting is missing within TLS. The delay is short, because the
+//! client may be a probe.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
@@ -87,7 +88,7 @@ pub trait Gate<IO> {
 /// The longest wait for the first bytes of a connection.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The delay of law 5. It is longer than the gateway's wait (`server/cli/src/proxy/tcp/opening.rs`), and shorter
+/// The delay of law 6. It is longer than the gateway's wait (`server/cli/src/proxy/tcp/opening.rs`), and shorter
 /// than the second that a probe of Kubernetes has by default.
 const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
 
@@ -179,8 +180,12 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         first: Bytes,
         place: OwnedSemaphorePermit,
     ) {
-        if self.ready.is_withdrawn() {
-            self.runtime.sleep(HANDSHAKE_DELAY).await;
+        if !self.ready.greets() {
+            tokio::select! {
+                biased;
+                () = self.ready.wait_until_it_greets() => {}
+                () = self.runtime.sleep(HANDSHAKE_DELAY) => {}
+            }
         }
         let session = accept(&self.runtime, credentials, &mut io, &first).await;
         let Some(Session { connection, speaks, user }) = session else { return };

@@ -46,8 +46,10 @@ impl Readiness {
         self.is_ready() && !self.is_withdrawn.get()
     }
 
-    pub(crate) fn is_withdrawn(&self) -> bool {
-        self.is_withdrawn.get()
+    pub(crate) async fn wait_until_it_greets(&self) {
+        while !self.greets() {
+            self.changed().await;
+        }
     }
 
     pub(crate) async fn changed(&self) {

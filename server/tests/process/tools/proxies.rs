@@ -95,6 +95,28 @@ async fn a_gateway_leads_to_a_member_that_is_up() {
 }
 
 #[tokio::test]
+async fn a_gateway_passes_over_a_member_with_tls_that_is_not_ready() {
+    let mut lonely = Cluster::prepare("gateway-lonely", 2);
+    let mut healthy = Server::prepare("gateway-ready", &[]);
+    for layout in [&mut lonely.layout, &mut healthy.layout] {
+        let address = layout.client_address(0);
+        let urls = format!("--listen-client-urls=http://{address},https://{address}");
+        layout.flags.extend([urls, "--auto-tls".to_owned()]);
+    }
+    lonely.start(0);
+    healthy.restart().await;
+    drop(lonely.channel(0).await);
+    let mut gateway = Proxy::prepare("gateway-beside-lonely");
+    let endpoints = format!("{},{}", lonely.layout.client_url(0), healthy.layout.client_url(0));
+    gateway.start("gateway", &["--endpoints", &endpoints], None);
+    gateway.cluster.says(0, "ready to proxy client requests").await;
+    let url = format!("--endpoints=https://{}", gateway.address());
+    let is_served = || run("ctl", &[&url, "--insecure-skip-tls-verify", "put", "a", "1"]).0;
+    // The members take turns. On busy cores the healthy one may answer too late for a call.
+    assert!((0..4).any(|_| is_served() && is_served()), "every second call fails");
+}
+
+#[tokio::test]
 async fn a_gateway_passes_over_a_member_that_serves_no_clients() {
     let mut servers = ["gateway-fenced", "gateway-healthy"].map(|name| Server::prepare(name, &[]));
     for server in &mut servers {
