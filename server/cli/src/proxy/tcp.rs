@@ -288,7 +288,7 @@ impl Member {
 mod tests {
     use super::*;
 
-    fn gateway(members: &[(u16, u16)]) -> Gateway {
+    pub(super) fn gateway(members: &[(u16, u16)]) -> Gateway {
         let members = members.iter().enumerate().map(|(at, (priority, weight))| Member {
             address: at.to_string(),
             priority: *priority,

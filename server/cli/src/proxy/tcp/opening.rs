@@ -6,8 +6,8 @@
 //! Laws:
 //!  1. The *opening* of a connection is the preface of HTTP/2, or the first record of TLS. It contains no request,
 //!     so several members may get it. All other bytes go to one member.
-//!  2. If the chosen member is silent for [`HEAD_START`], the others get the opening, one after the other. The
-//!     first member that answers gets the connection. If none does, the chosen one keeps it.
+//!  2. If the chosen member is silent for [`HEAD_START`], all others get the opening at the same time. The
+//!     first member that answers gets the connection, whatever its priority. If none does, the chosen one keeps it.
 //!
 //! Worked example: b has a full disk, and it is b's turn. The gateway sends b the preface, and 250 ms later sends it
 //! to a. The client gets the greeting of a.
@@ -15,6 +15,8 @@
 use std::io;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use holdfast_net::runtime::socket::Socket;
 use holdfast_net::sniff::{PREFACE, Sniffed, sniff};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,8 +26,8 @@ use super::{Gateway, Member};
 
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The time that each further member has for its connection and its first byte.
-const TURN: Duration = Duration::from_secs(1);
+/// The time that the other members have for their connections and their first bytes.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// The bytes of a TLS record's header. The last two are the length of the rest.
 const RECORD_HEADER: usize = 5;
@@ -67,16 +69,17 @@ impl Gateway {
     /// Law 2. Returns the connection to the first other member that answers, and the bytes of its answer.
     async fn ask_others(&self, chosen: &Member, opening: &[u8]) -> Option<(Socket, Vec<u8>)> {
         let is_other = |member: &&Member| !member.is_down.get() && !std::ptr::eq(*member, chosen);
-        let mut others: Vec<&Member> = self.members.iter().filter(is_other).collect();
-        others.sort_by_key(|member| member.priority);
-        for other in others {
-            let ask = async {
-                sleep(HEAD_START).await;
-                let (mut socket, mut answer) = (self.dial(other).await.ok()?, Vec::new());
-                socket.write_all(opening).await.ok()?;
-                (socket.read_buf(&mut answer).await.ok()? > 0).then_some((socket, answer))
-            };
-            if let Ok(Some(answered)) = timeout(HEAD_START + TURN, ask).await {
+        let ask = async |other: &Member| {
+            let (mut socket, mut answer) = (self.dial(other).await.ok()?, Vec::new());
+            socket.write_all(opening).await.ok()?;
+            (socket.read_buf(&mut answer).await.ok()? > 0).then_some((socket, answer))
+        };
+        sleep(HEAD_START).await;
+        let others = self.members.iter().filter(is_other);
+        let mut asked: FuturesUnordered<_> =
+            others.map(|other| timeout(ANSWER_TIME, ask(other))).collect();
+        while let Some(result) = asked.next().await {
+            if let Ok(Some(answered)) = result {
                 return Some(answered);
             }
         }
@@ -103,6 +106,26 @@ mod tests {
     use holdfast_core::support::rng::Rng;
 
     use super::*;
+
+    #[tokio::test]
+    async fn the_other_members_are_asked_at_the_same_time() {
+        let bind = || tokio::net::TcpListener::bind("127.0.0.1:0");
+        let listeners = [bind().await, bind().await].map(|bound| bound.expect("a port is free"));
+        let mut gateway = super::super::tests::gateway(&[(0, 0); 3]);
+        for (member, listener) in gateway.members[1..].iter_mut().zip(&listeners) {
+            member.address = listener.local_addr().expect("it is bound").to_string();
+        }
+        // The first member answers only when the second one has a connection, too.
+        let members = async {
+            let (mut first, _) = listeners[0].accept().await.expect("it is asked");
+            let silent = listeners[1].accept().await.expect("it is asked");
+            first.write_all(b"!").await.expect("the gateway waits");
+            (first, silent)
+        };
+        let (answered, _sockets) =
+            tokio::join!(gateway.ask_others(&gateway.members[0], b"opening"), members);
+        assert_eq!(answered.map(|(_, answer)| answer), Some(b"!".to_vec()));
+    }
 
     #[test]
     fn an_opening_ends_before_any_request() {
