@@ -28,7 +28,8 @@ use super::{Peers, Queue};
 /// The process at the other end of an accepted connection.
 pub(super) struct Caller {
     pub hello: PeerHello,
-    /// Why its release, its Hello or missing TLS forbids messages over this connection.
+    /// Why this member must not send messages over this connection: the peer runs an earlier release,
+    /// the peer may be a clone, or the connection lacks the TLS that the peer's URLs demand.
     lack: Option<&'static str>,
     /// The addresses that its Hello names.
     named: Vec<String>,
