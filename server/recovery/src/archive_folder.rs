@@ -7,14 +7,17 @@ use std::fs;
 use std::path::Path;
 
 use holdfast_archive::name::{BASES, LOGS, Name};
+use holdfast_core::store::Cause;
 use holdfast_settings::archive_url::{Kind, kind};
 use holdfast_settings::config::Config;
+
+use crate::datadir::cause::unfit;
 
 /// Refuses to begin a new member in the folder of an archive. Changes nothing.
 ///
 /// # Errors
 /// `--data-dir` has an archive and no member, and `--archive-url` does not name the same folder.
-pub fn refuse_as_data_dir(config: &Config) -> Result<(), String> {
+pub fn refuse_as_data_dir(config: &Config) -> Result<(), Cause> {
     let data_dir = &config.data_dir;
     // An archive has a folder `member`, too.
     let has_member = ["member", "holdfast"].iter().any(|folder| {
@@ -27,7 +30,7 @@ pub fn refuse_as_data_dir(config: &Config) -> Result<(), String> {
     };
     match advice(data_dir) {
         Some(advice) if !has_member && !is_shared() => {
-            Err(format!("--data-dir {advice}, and start with that directory"))
+            Err(unfit(format!("--data-dir {advice}, and start with that directory")))
         }
         _ => Ok(()),
     }

@@ -22,14 +22,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Cause, Fault, FaultKind, SystemError};
 use holdfast_member::telemetry::notation::took;
 use holdfast_storage::disk::{FileDisk, FileOptions, OpenFolder, make_folder, write_file};
 use tracing::{info, warn};
 
+use cause::{advised, failed, unfit};
 use layout::{FENCE, Layout, SUPERBLOCK, State};
 
+pub(crate) mod cause;
 pub(crate) mod layout;
+pub(crate) mod link;
 pub mod log;
 mod lost;
 pub(crate) mod origin;
@@ -44,7 +47,7 @@ pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
     if [&layout.member, &layout.side].iter().any(|folder| folder.join(SUPERBLOCK).exists()) {
         return Ok(());
     }
-    Err(match layout.has_data_of_etcd()? {
+    Err(match layout.has_data_of_etcd().map_err(|cause| advised(cause, data_dir))? {
         true => format!("{place} holds the data of etcd: use etcd's own etcdutl for it"),
         false => format!("{place} holds no data of a member: check --data-dir"),
     })
@@ -66,13 +69,19 @@ impl DataDir {
     /// # Errors
     /// The path is no directory, or cannot be read or written.
     pub fn prepare(path: &Path) -> Result<DataDir, String> {
+        DataDir::at(path).map_err(|cause| advised(cause, path))
+    }
+
+    /// As [`DataDir::prepare`], with the kind of the error.
+    #[doc(hidden)]
+    pub fn at(path: &Path) -> Result<DataDir, Cause> {
         let mut warnings = Vec::new();
         match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => {
-                return Err(format!(
+                return Err(unfit(format!(
                     "--data-dir {} is not a directory: move it aside or choose another",
                     path.display()
-                ));
+                )));
             }
             Ok(meta) => {
                 let mode = meta.permissions().mode() & 0o777;
@@ -130,7 +139,13 @@ impl DataDir {
     /// Decides for good that the member's files are not used again. The next opening moves them
     /// aside. `disk` is the one that the caller has locked.
     pub fn give_up_files(&self, disk: Arc<FileDisk>) -> Result<(), String> {
-        disk.directory().within(|member| lost::decision(member).run())?;
+        self.abandon(disk).map_err(|cause| advised(cause, &self.layout.data_dir))
+    }
+
+    /// As [`DataDir::give_up_files`], with the kind of the error.
+    #[doc(hidden)]
+    pub fn abandon(&self, disk: Arc<FileDisk>) -> Result<(), Cause> {
+        within(disk.directory(), |member| lost::decision(member).run())?;
         match lost::room::make_room(&(disk as _)) {
             Ok(0) => {}
             Ok(bytes) => warn!(
@@ -163,6 +178,19 @@ impl DataDir {
         options: FileOptions,
         patience: Duration,
     ) -> Result<Option<FileDisk>, String> {
+        self.acquire(options, patience).map_err(|cause| {
+            let log = self.wal_dir.iter().map(|log| format!(" or {}", log.display()));
+            advised(cause, Path::new(&(self.place() + &log.collect::<String>())))
+        })
+    }
+
+    /// As [`DataDir::open_within`], with the kind of the error.
+    #[doc(hidden)]
+    pub fn acquire(
+        &self,
+        options: FileOptions,
+        patience: Duration,
+    ) -> Result<Option<FileDisk>, Cause> {
         let start = Instant::now();
         let mut logged_at = None;
         loop {
@@ -170,9 +198,9 @@ impl DataDir {
                 Ok(disk) => return Ok(Some(disk)),
                 Err(Obstacle::Busy(_)) if start.elapsed() >= patience => return Ok(None),
                 Err(Obstacle::Busy(error)) => error,
-                Err(Obstacle::Refused(why)) if why.starts_with("--wal-dir") => return Err(why),
+                Err(Obstacle::OfLog(why)) => return Err(why),
                 Err(Obstacle::Refused(why)) => {
-                    return Err(format!("--data-dir {}: {why}", self.place()));
+                    return Err(why.kind.because(format!("--data-dir {}: {why}", self.place())));
                 }
             };
             if logged_at.is_none_or(|logged_at: Instant| logged_at.elapsed() >= TELL_AGAIN) {
@@ -201,7 +229,7 @@ impl DataDir {
     }
 
     /// Removes all files of a restore that has failed. A mount point or a link stays.
-    pub(crate) fn discard(&self) -> Result<(), String> {
+    pub(crate) fn discard(&self) -> Result<(), Cause> {
         for folder in self.wal_dir.iter().chain([&self.layout.member]) {
             let files = layout::names(folder)?.into_iter().map(steps::Step::Remove);
             steps::run(&files.collect::<Vec<_>>())?;
@@ -210,7 +238,7 @@ impl DataDir {
         Ok(())
     }
 
-    fn state(&self) -> Result<State, String> {
+    fn state(&self) -> Result<State, Cause> {
         self.layout.state(self.wal_dir.as_deref())
     }
 
@@ -219,7 +247,7 @@ impl DataDir {
         let folder = self.layout.folder(state);
         let disk = FileDisk::open_with(folder, options).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy => Obstacle::Busy(error.to_string()),
-            _ => Obstacle::Refused(self.unopened(folder, &error)),
+            _ => self.unopened(&error),
         })?;
         // The disk takes its own lock, so another process may have come in between.
         if self.state()? != state {
@@ -229,13 +257,11 @@ impl DataDir {
         Ok(disk)
     }
 
-    /// The refusal for a disk in `folder` that does not open. It names the flag of the directory
-    /// in which the error's path lies.
-    fn unopened(&self, folder: &Path, error: &io::Error) -> String {
-        let is_in_log = error.to_string().contains(&*folder.join("wal").to_string_lossy());
-        match &self.wal_dir {
-            Some(wal_dir) if is_in_log => log::unusable(wal_dir, error),
-            _ => unusable("open", &self.layout.data_dir, error),
+    /// The refusal for a disk that does not open. It names `--wal-dir` if that cannot be used.
+    fn unopened(&self, error: &io::Error) -> Obstacle {
+        match self.wal_dir.as_deref().map(log::refuse_unusable) {
+            Some(Err(cause)) => Obstacle::OfLog(cause),
+            _ => FaultKind::Disk(SystemError::of(error)).because(error).into(),
         }
     }
 
@@ -259,18 +285,27 @@ impl DataDir {
         if state == State::InMember {
             self.mark_restored()?;
             steps::run(&steps::fence_member(layout))?;
-            let opened = OpenFolder::open(folder).map_err(|error| self.unopened(folder, &error))?;
-            opened.within(|folder| steps::run(&lost::moving(folder)?))?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
-        if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
-            log::succeed(folder, wal_dir)?;
+        // No file is moved through a link before it is known whose log the link leads to.
+        let is_linked = folder.join("wal").is_symlink();
+        if is_linked {
+            log::settle(folder, wal_dir)?;
         }
-        log::settle(folder, wal_dir)?;
-        log::check_id(folder)?;
+        if state == State::InMember {
+            let opened =
+                OpenFolder::open(folder).map_err(|error| failed("open", folder, &error))?;
+            within(&opened, |folder| steps::run(&lost::moving(folder)?))?;
+        }
+        if !is_linked {
+            if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
+                log::succeed(folder, wal_dir)?;
+            }
+            log::settle(folder, wal_dir)?;
+        }
         // The member starts on a full disk, too. The next start tries again.
         if let Err(error) = log::tying(folder).and_then(|tying| steps::run(&tying)) {
-            warn!(error, "the id of the log directory could not be written");
+            warn!(%error, "the id of the log directory could not be written");
         }
         if needs_side {
             self.write_notes(state);
@@ -280,7 +315,7 @@ impl DataDir {
 
     /// Marks the `member` that a restore is about to fill. Removes the mark before a member runs
     /// there, which is after the side folder's data was set aside.
-    fn mark_restored(&self) -> Result<(), String> {
+    fn mark_restored(&self) -> Result<(), Cause> {
         let mark = self.layout.member.join(layout::RESTORED);
         if self.is_served {
             refuse_unfinished_restore(&self.layout.member)?;
@@ -293,10 +328,16 @@ impl DataDir {
     }
 
     /// Moves the side folder's data where it belongs. Returns the state after that.
-    fn arrange_side(&self) -> Result<State, String> {
+    fn arrange_side(&self) -> Result<State, Obstacle> {
         let (layout, mut state) = (&self.layout, self.state()?);
         if matches!(state, State::Beside | State::ToMigrate) {
             refuse_disowned(&layout.side)?;
+            let shared = layout.member.join("wal");
+            let place = link::place(&layout.side);
+            if place != layout.side.join("wal") && log::are_same(&place, &shared) {
+                // This is a copy. Its log would otherwise count as a remnant of the original's.
+                link::make(&layout.side, &place)?;
+            }
             steps::run(&steps::log_extraction(layout)?)?;
         }
         if state == State::ToMigrate {
@@ -328,47 +369,61 @@ impl DataDir {
             written = written.and(tagging.and_then(|tagging| steps::run(&tagging)));
         }
         if let Err(error) = written {
-            warn!(error, "a note in the data directory could not be written");
+            warn!(%error, "a note in the data directory could not be written");
         }
     }
 
     /// Copies the side folder's data to `member`. If that is impossible, the member goes on with
     /// the data where it is.
-    fn migrate(&self) -> Result<(), String> {
+    fn migrate(&self) -> Result<(), Obstacle> {
         let layout = &self.layout;
         let (member, side) = (layout.member.display(), layout.side.display());
-        log::settle(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
         // `member` takes its id from the log, so a wrong log must be noticed before the move.
-        log::check_id(&layout.side)?;
+        log::settle(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
         let error = if layout.side_is_apart() {
             format!("{side} is on a file system of its own: mount or link that as {member}")
         } else {
             match steps::migration(layout).and_then(|copy| steps::run(&copy)) {
-                Ok(()) => return steps::commit(layout).run(),
+                Ok(()) => return Ok(steps::commit(layout).run()?),
                 Err(error) => {
                     // The incomplete copy may have filled the disk. The next start removes it, too.
                     let _ = steps::clearing(layout).and_then(|clear| steps::run(&clear));
-                    error
+                    error.text
                 }
             }
         };
-        warn!(error, "the data stays in {side}, so deleting {member} does not reset this member");
+        warn!(%error, "the data stays in {side}, so deleting {member} does not reset this member");
         Ok(())
     }
 }
 
 /// Why a directory cannot be opened now.
+#[derive(Debug)]
 enum Obstacle {
     /// Another process uses it.
     Busy(String),
     /// Waiting does not help.
-    Refused(String),
+    Refused(Cause),
+    /// The same, for the directory of the log. The text names that directory.
+    OfLog(Cause),
 }
 
-impl From<String> for Obstacle {
-    fn from(why: String) -> Obstacle {
+impl From<Cause> for Obstacle {
+    fn from(why: Cause) -> Obstacle {
         Obstacle::Refused(why)
     }
+}
+
+/// As [`OpenFolder::within`], for errors with a kind.
+fn within(folder: &OpenFolder, work: impl FnOnce(&Path) -> Result<(), Cause>) -> Result<(), Cause> {
+    let mut kind = FaultKind::Other;
+    let done = folder.within(|path| {
+        work(path).map_err(|cause| {
+            kind = cause.kind;
+            cause.text
+        })
+    });
+    done.map_err(|text| Cause { kind, text })
 }
 
 /// Makes a folder if it is missing, and takes the lock that [`FileDisk`] takes there.
@@ -382,7 +437,7 @@ fn lock(folder: &Path) -> Result<File, Obstacle> {
 /// Locks a file that stands for a folder.
 fn exclusive(file: io::Result<File>, folder: &Path) -> Result<File, Obstacle> {
     let place = folder.display();
-    let refused = |error| format!("cannot lock {place}: {error}: let this user write to it");
+    let refused = |error: io::Error| failed("lock", folder, &error);
     let file = file.map_err(refused)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
@@ -400,28 +455,27 @@ pub fn mark_unusable(folder: &Path, why: &Fault) -> io::Result<()> {
 
 /// Refuses data that is marked as unusable. The folder must be locked, because the process before
 /// may write the mark when it ends.
-pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), String> {
+pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
     let note = folder.join(DISOWNED);
     match fs::read_to_string(&note) {
-        Ok(why) if why != FENCE => {
-            Err(format!("the data may not be used again, says {}: {why}", note.display()))
-        }
+        Ok(why) if why != FENCE => Err(FaultKind::Disowned
+            .because(format!("the data may not be used again, says {}: {why}", note.display()))),
         _ => Ok(()),
     }
 }
 
 /// Refuses the files of a restore that has not written its state. A start would take the earliest of
 /// them for a new member, and serve an empty store.
-pub(crate) fn refuse_unfinished_restore(folder: &Path) -> Result<(), String> {
+pub(crate) fn refuse_unfinished_restore(folder: &Path) -> Result<(), Cause> {
     if !layout::exists(&folder.join(layout::RESTORED))? || layout::exists(&folder.join(SUPERBLOCK))?
     {
         return Ok(());
     }
-    Err(format!(
+    Err(unfit(format!(
         "the restore into {} has not finished. Unless it still runs, move that folder and any files \
          in --wal-dir aside, and restore again",
         folder.display()
-    ))
+    )))
 }
 
 /// The file that [`DataDir::mark_unusable`] writes.
@@ -435,19 +489,15 @@ const TELL_AGAIN: Duration = Duration::from_secs(10);
 
 /// Checks the directory by writing a file. Permission bits are not enough, because the file system
 /// may be mounted read-only.
-fn check_writable(path: &Path) -> Result<(), String> {
+fn check_writable(path: &Path) -> Result<(), Cause> {
     fs::read_dir(path).map_err(|error| unusable("read", path, &error))?;
     let probe = path.join(format!(".touch-{}", std::process::id()));
     let made = OpenOptions::new().write(true).create(true).truncate(true).open(&probe);
     made.and_then(|_| fs::remove_file(&probe)).map_err(|error| unusable("write to", path, &error))
 }
 
-fn unusable(what: &str, path: &Path, error: &io::Error) -> String {
-    format!(
-        "cannot {what} --data-dir {}: {error}: \
-         give this user read and write access to it or choose another",
-        path.display()
-    )
+fn unusable(action: &str, path: &Path, error: &io::Error) -> Cause {
+    failed(&format!("{action} --data-dir"), path, error)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Term};
 use holdfast_core::machine;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, SystemError, View};
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_member::identity::Hex;
 use holdfast_member::restore::{NewState, database, end};
@@ -42,6 +42,7 @@ use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};
 use holdfast_storage::engine::{Engine, EngineIdentity};
 use tracing::{info, warn};
 
+use crate::datadir::cause::{advised, failed, unfit};
 use crate::datadir::etcd_dir::EtcdDir;
 use crate::datadir::layout::{Layout, SUPERBLOCK, State, has_file};
 use crate::datadir::log::is_marked;
@@ -62,6 +63,12 @@ const ONLY_LEARNERS: &str = "this etcd has the only vote, but its cluster still 
 /// # Errors
 /// There is data that cannot be imported. The text says what to do.
 pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
+    pending(config).map_err(|cause| advised(cause, &config.data_dir))
+}
+
+/// As [`find`], with the kind of the error.
+#[doc(hidden)]
+pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
     let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
     if !is_due(&layout, wal_dir)? {
         return Ok(None);
@@ -80,7 +87,13 @@ pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
 /// # Errors
 /// The data is damaged, the disk fails, or the log adds other members.
 pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), String> {
-    if Engine::exists(&**disk).map_err(|fault| fault.to_string())? {
+    perform(config, disk, etcd).map_err(|cause| advised(cause, &config.data_dir))
+}
+
+/// As [`run`], with the kind of the error.
+#[doc(hidden)]
+pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), Cause> {
+    if Engine::exists(&**disk).map_err(|fault| fault.kind.because(&fault))? {
         return Ok(());
     }
     let (start, place) = (Instant::now(), config.data_dir.display());
@@ -91,14 +104,14 @@ pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), 
         &disk.directory().fixed_path().join(NOTE),
         etcd.installed_index.to_string().as_bytes(),
     )
-    .map_err(|error| format!("cannot write {}: {error}", note.display()))?;
+    .map_err(|error| failed("write", &note, &error))?;
     remove_unfinished(&**disk)?;
     let made = make(config, disk, etcd);
     if made.is_err() {
         // The rest takes space. The next start removes it in any case.
         let _ = remove_unfinished(&**disk);
     }
-    let Made { revision, records } = made?;
+    let Made { revision, records } = made.map_err(unfit)?;
     etcd.warnings.iter().for_each(|warning| warn!("{warning}"));
     info!(
         revision,
@@ -140,7 +153,7 @@ fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, S
     let fate = if config.force_new_cluster { MembersAfter::Alone } else { MembersAfter::Same };
     Replay { config, at, fate }.run(etcd, &mut store)?;
     if fate == MembersAfter::Same {
-        refuse_others(config, etcd, &machine::members(&store))?;
+        refuse_others(config, etcd, &machine::members(&store)).map_err(|cause| cause.text)?;
     }
     let revision = store.mark().revision.0;
     end(store)?;
@@ -161,27 +174,27 @@ fn members_of(etcd: &EtcdDir) -> Vec<Member> {
 }
 
 /// Refuses a member that has others, or was removed from its cluster (law 3).
-fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<(), String> {
+fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<(), Cause> {
     let own = MemberId(etcd.log.metadata().member);
     if members.len() > 1 && !origin::is_unused(etcd) {
         if members.iter().all(|member| member.is_learner == (member.id != own)) {
-            return Err(ONLY_LEARNERS.into());
+            return Err(unfit(ONLY_LEARNERS));
         }
-        return Err(several::advice(&config.data_dir, members, etcd.log.last()));
+        return Err(unfit(several::advice(&config.data_dir, members, etcd.log.last())));
     }
     match members.iter().any(|member| member.id == own) {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(unfit(format!(
             "the member {} was removed from its cluster. Remove {} to start a new member, or add \
              --force-new-cluster to go on with its data",
             Hex::from(own),
             config.data_dir.display()
-        )),
+        ))),
     }
 }
 
 /// Whether the directory may have data of etcd that Holdfast has not imported.
-fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
+fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
     let Layout { member, side, .. } = layout;
     Ok(match layout.state(wal_dir)? {
         State::Beside if side.join(SUPERBLOCK).exists() => false,
@@ -204,8 +217,11 @@ fn is_segment(file: &Path) -> bool {
 }
 
 /// Removes the files of an interrupted import. The log's folder may contain etcd's files, too.
-fn remove_unfinished(disk: &dyn Disk) -> Result<(), String> {
-    let failed = |error| format!("cannot remove what an interrupted start has left: {error}");
+fn remove_unfinished(disk: &dyn Disk) -> Result<(), Cause> {
+    let failed = |error: std::io::Error| {
+        let kind = FaultKind::Disk(SystemError::of(&error));
+        kind.because(format!("cannot remove what an interrupted start has left: {error}"))
+    };
     let mut files = disk.list("wal").map_err(failed)?;
     files.retain(|(file, _)| is_segment(Path::new(file.name())) || file.name() == "reserve");
     files.extend(disk.list("data").map_err(failed)?);

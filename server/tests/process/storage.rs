@@ -5,6 +5,7 @@ mod disk_driver;
 mod during_repair;
 mod faults;
 mod left_behind;
+mod links;
 mod member_folder;
 mod moved_folders;
 mod neighbours;

@@ -17,7 +17,7 @@ impl FileName {
         let name = kind.map_or(self.name(), |(_, kind)| kind);
         let names: &[&str] = match (self.folder(), kind.is_some()) {
             ("wal", true) => &["seg", "new"],
-            ("wal", false) => &["end", "reserve", "data-dir", "log-id"],
+            ("wal", false) => &["end", "reserve", "data-dir", "data-inode", "log-id"],
             ("data", true) => &["manifest", "values", "pages", "changes", "discarded"],
             ("data", false) => {
                 &["superblock", "peers", "old-copy", "lost-entries", "lost-tail", "new-log"]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_core::store::{Fault, FaultKind};
+use holdfast_core::store::{Cause, Fault, FaultKind};
 use holdfast_member::config::MemberConfig;
 use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::identity::Hex;
@@ -22,7 +22,7 @@ use holdfast_pages::traces::exporter::Exporter;
 use holdfast_recovery::datadir::settling::Settling;
 use holdfast_recovery::datadir::volumes::Volumes;
 use holdfast_recovery::datadir::{DataDir, log, mark_unusable};
-use holdfast_recovery::import;
+use holdfast_recovery::{archive_folder, import};
 use holdfast_settings::config::{Config, HttpFlags, TracingFlags};
 use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
 use holdfast_storage::engine::Engine;
@@ -285,35 +285,26 @@ impl RealDirectory {
     /// `patience` is the longest wait for a directory that is in use.
     pub(super) fn open(config: &Config, patience: Duration) -> Result<RealDirectory, Failure> {
         let place = config.data_dir.display().to_string();
-        let refused = |cause: String| {
-            Fault::of(FaultKind::Setting, "cannot open the data directory", place.clone(), cause)
-        };
-        if let Some(Err(cause)) = config.wal_dir.as_deref().map(log::check_usable) {
-            return Err(Fault::of(
-                FaultKind::Setting,
-                "cannot open the directory of the log",
-                "--wal-dir",
-                cause,
-            )
-            .into());
+        let refused = |cause: Cause| cause.at("cannot open the data directory", place.clone());
+        if let Some(Err(cause)) = config.wal_dir.as_deref().map(log::refuse_unusable) {
+            return Err(cause.at("cannot open the directory of the log", "--wal-dir").into());
         }
-        holdfast_recovery::archive_folder::refuse_as_data_dir(config).map_err(refused)?;
-        let folders = DataDir::prepare(&config.data_dir).map_err(refused)?;
+        archive_folder::refuse_as_data_dir(config).map_err(refused)?;
+        let folders = DataDir::at(&config.data_dir).map_err(refused)?;
         let folders = folders.with_log(config.wal_dir.as_deref()).served();
         for warning in &folders.warnings {
             warn!("{warning}");
         }
         // Data that cannot be imported is refused before anything is changed.
-        import::find(config).map_err(refused)?;
+        import::pending(config).map_err(refused)?;
         let options = FileOptions { no_fsync: config.unsafe_no_fsync };
-        let disk = folders.open_within(options, patience).map_err(refused)?;
-        let disk = Arc::new(disk.ok_or_else(|| Failure::InUse(refused("it is in use".into())))?);
+        let disk = folders.acquire(options, patience).map_err(refused)?;
+        let in_use = || Failure::InUse(refused(FaultKind::Setting.because("it is in use")));
+        let disk = Arc::new(disk.ok_or_else(in_use)?);
         // The directory may have changed while this process has waited for it.
-        if let Some(etcd) = import::find(config).map_err(refused)? {
-            let refused = |cause: String| {
-                Fault::of(FaultKind::Setting, "cannot take over the data of etcd", place, cause)
-            };
-            import::run(config, &disk, &etcd).map_err(refused)?;
+        if let Some(etcd) = import::pending(config).map_err(refused)? {
+            let refused = |cause: Cause| cause.at("cannot take over the data of etcd", place);
+            import::perform(config, &disk, &etcd).map_err(refused)?;
         }
         folders.conclude_import();
         Ok(RealDirectory { folders, had_state: Engine::exists(&*disk)?, disk })
@@ -336,15 +327,8 @@ impl Directory for RealDirectory {
     }
 
     fn give_up_files(self) -> Result<(), Fault> {
-        let refused = |cause| {
-            Fault::of(
-                FaultKind::Setting,
-                "cannot move the files aside",
-                self.folders.place(),
-                cause,
-            )
-        };
-        self.folders.give_up_files(self.disk.clone()).map_err(refused)
+        let refused = |cause: Cause| cause.at("cannot move the files aside", self.folders.place());
+        self.folders.abandon(self.disk.clone()).map_err(refused)
     }
 
     fn mark_unusable(&self, why: &Fault) -> io::Result<()> {

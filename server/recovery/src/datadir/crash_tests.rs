@@ -45,7 +45,8 @@ impl Case {
         let disk = self.open().expect("opens");
         let files =
             ["data", "wal"].into_iter().flat_map(|folder| disk.list(folder).expect("lists"));
-        let own = files.filter(|(file, _)| file.name() != log::MARK && file.name() != log::ID);
+        let own =
+            files.filter(|(file, _)| ![log::MARK, log::ID, link::OWNER].contains(&file.name()));
         let texts = own.map(|(file, len)| {
             let mut bytes = vec![0; len as usize];
             disk.read(&file, 0, &mut bytes).expect("is read");

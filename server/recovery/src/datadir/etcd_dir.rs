@@ -25,6 +25,8 @@ use holdfast_etcdfile::{Database, Log, State, V2Store, wal};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
+use super::cause::{advised, failed};
+
 /// The data of a stopped etcd.
 pub struct EtcdDir {
     pub database: Database<File>,
@@ -217,5 +219,5 @@ fn locked(path: &Path) -> Result<File, String> {
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> String {
-    format!("cannot read {}: {error}: give this user access to etcd's files", path.display())
+    advised(failed("read", path, error), path)
 }

@@ -32,6 +32,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use holdfast_core::store::Cause;
+
+use super::cause::{failed, unfit};
 use super::{DISOWNED, log, origin};
 
 /// The file whose existence shows that a folder has a state.
@@ -95,13 +98,13 @@ impl Layout {
     ///
     /// # Errors
     /// It cannot be read, or it is not clear which data counts. The text says what to do.
-    pub fn state(&self, wal_dir: Option<&Path>) -> Result<State, String> {
+    pub fn state(&self, wal_dir: Option<&Path>) -> Result<State, Cause> {
         let (member, side) = (self.member.display(), self.side.display());
         if exists(&self.member)? && !self.member.is_dir() {
-            return Err(format!(
+            return Err(unfit(format!(
                 "{member} is no directory, and no link to one: mount the disk that it leads to, \
                  or move it aside"
-            ));
+            )));
         }
         if exists(&self.member.join(MIGRATED))? {
             // A migration begins with the fence, so a side folder without it was moved in later.
@@ -116,19 +119,19 @@ impl Layout {
         let side_has_data = self.side_has_data()?;
         if exists(&self.member.join(MIGRATING))? {
             return side_has_data.then_some(State::ToMigrate).ok_or_else(|| {
-                format!(
+                unfit(format!(
                     "{member} is an incomplete copy of {side}, which has no data any more: put \
                      {side} back, or remove {member} to start a new member"
-                )
+                ))
             });
         }
         let has_state = exists(&self.member.join(SUPERBLOCK))?;
         Ok(match (self.member_has_own_data()?, self.has_data_of_etcd()?) {
             (true, true) => {
-                return Err(format!(
+                return Err(unfit(format!(
                     "{member} has files of both Holdfast and etcd: do not merge two such \
                      directories, but replace one with the other"
-                ));
+                )));
             }
             (true, false) if has_state && side_has_data => {
                 if !exists(&self.member.join(RESTORED))? {
@@ -147,25 +150,25 @@ impl Layout {
 
     /// Refuses a state in the side folder. An earlier release that the fence has stopped may leave
     /// empty folders there, which do not count.
-    fn refuse_rival(&self) -> Result<(), String> {
+    fn refuse_rival(&self) -> Result<(), Cause> {
         if names(&self.side.join("data"))?.is_empty() {
             return Ok(());
         }
         let (member, side) = (self.member.display(), self.side.display());
-        Err(format!(
+        Err(unfit(format!(
             "both {member} and {side} have data, and {member} is no new restore. To use the data \
              in {side}, such as a backup or a restore of an earlier release, move {member} away. \
              To use the data in {member}, move {side} away"
-        ))
+        )))
     }
 
     /// Refuses to begin an empty member inside the folder `member` of another.
-    pub fn refuse_nesting(&self) -> Result<(), String> {
+    pub fn refuse_nesting(&self) -> Result<(), Cause> {
         if !self.data_dir.join(SUPERBLOCK).exists() || exists(&self.member)? || exists(&self.side)?
         {
             return Ok(());
         }
-        Err(String::from(
+        Err(unfit(
             "this is the folder `member` of a data directory: name the directory above it, or move \
              these files into a folder `member`",
         ))
@@ -181,7 +184,7 @@ impl Layout {
     }
 
     /// Whether `member` has etcd's database or log.
-    pub fn has_data_of_etcd(&self) -> Result<bool, String> {
+    pub fn has_data_of_etcd(&self) -> Result<bool, Cause> {
         let (database, log) = (self.member.join(DATABASE), self.member.join("wal"));
         // With `--wal-dir`, the log that was imported shares a directory with Holdfast's log.
         Ok((exists(&database)? && !database.is_dir())
@@ -189,19 +192,19 @@ impl Layout {
     }
 
     /// Whether `member` has any file that etcd has written.
-    fn has_remains_of_etcd(&self) -> Result<bool, String> {
+    fn has_remains_of_etcd(&self) -> Result<bool, Cause> {
         Ok(has_file(&self.member.join("snap"), &["snap", "db", "tmp", "broken"])?
             || has_file(&self.member.join("wal"), &log::EXTENSIONS_OF_ETCD)?)
     }
 
-    fn member_has_own_data(&self) -> Result<bool, String> {
+    fn member_has_own_data(&self) -> Result<bool, Cause> {
         let log = self.member.join("wal");
         // A marked log belongs to the side folder if `--wal-dir` has named `member/wal`.
         Ok(!names(&self.member.join("data"))?.is_empty()
             || (!log::is_marked(&log) && has_file(&log, &["seg"])?))
     }
 
-    fn side_has_data(&self) -> Result<bool, String> {
+    fn side_has_data(&self) -> Result<bool, Cause> {
         Ok(exists(&self.side.join("data"))? || exists(&self.side.join("wal"))?)
     }
 
@@ -241,11 +244,11 @@ impl Layout {
 }
 
 /// Whether the name exists. A link need not lead anywhere.
-pub(super) fn exists(path: &Path) -> Result<bool, String> {
+pub(super) fn exists(path: &Path) -> Result<bool, Cause> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(unreadable(path, &error)),
+        Err(error) => Err(failed("read", path, &error)),
     }
 }
 
@@ -267,25 +270,21 @@ pub(super) fn is_mounted(path: &Path) -> bool {
 }
 
 /// The sorted paths in a folder. A missing folder counts as empty.
-pub(super) fn names(folder: &Path) -> Result<Vec<PathBuf>, String> {
+pub(super) fn names(folder: &Path) -> Result<Vec<PathBuf>, Cause> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|error| unreadable(folder, &error))?,
+        entries => entries.map_err(|error| failed("read", folder, &error))?,
     };
     let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
-    let mut paths = paths.map_err(|error| unreadable(folder, &error))?;
+    let mut paths = paths.map_err(|error| failed("read", folder, &error))?;
     paths.sort();
     Ok(paths)
 }
 
-pub(crate) fn has_file(folder: &Path, extensions: &[&str]) -> Result<bool, String> {
+pub(crate) fn has_file(folder: &Path, extensions: &[&str]) -> Result<bool, Cause> {
     Ok(names(folder)?.iter().any(|file| has_extension(file, extensions)))
 }
 
 pub(super) fn has_extension(file: &Path, extensions: &[&str]) -> bool {
     file.extension().is_some_and(|found| extensions.iter().any(|wanted| found == *wanted))
-}
-
-fn unreadable(path: &Path, error: &io::Error) -> String {
-    format!("cannot read {}: {error}: give this user access to it", path.display())
 }

@@ -1,33 +1,35 @@
 //! `--wal-dir`: keeps the log in a directory of its own, for example on another disk.
 //!
-//! `<data-dir>/member/wal` is then a symbolic link to it. So the data directory itself says where
-//! its log is.
+//! `<data-dir>/member/wal` is then a symbolic link to it. The operator may also make that link, and
+//! leave the flag out. [`super::link`] tells where the link of a copy leads.
 //!
-//! Laws: (1) the flag and the data directory agree, or the start is refused; (2) a log that was
-//! moved while the member was stopped is used in the directory that the flag names; (3) a member
-//! writes the file [`MARK`] into its log directory. If there is neither that file nor a log, the
-//! start is refused: the disk is probably not mounted; (4) the log of a member that was reset or
-//! restored is set aside, and never read with the new data; (5) the member's folder and its log
+//! Laws: (1) the flag says where the log is, but the start is refused if the member's own log is
+//! elsewhere and differs; (2) a copy uses the log of its original only if the flag names that log;
+//! (3) a member writes the file [`MARK`] into its log directory. If there is neither that file nor a
+//! log, the start is refused: the disk is probably not mounted; (4) the log of a member that was reset
+//! or restored is set aside, and never read with the new data; (5) the member's folder and its log
 //! directory have the same random [`ID`], so data that is moved back is never read with the log of
 //! its successor.
 //!
 //! Worked example: a member was started with `--wal-dir=/fast/wal`. Without the flag its start is
-//! refused, and the message says that its log is in `/fast/wal`. After `mv /fast/wal /faster/wal`
+//! refused, and the message says that its log is in `/fast/wal`. After `cp -a /fast/wal /faster/wal`
 //! it starts with `--wal-dir=/faster/wal`.
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_member::identity;
-use holdfast_storage::disk::{make_folder, rename_file, write_file};
+use holdfast_storage::disk::make_folder;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use tracing::warn;
 
+use super::cause::{advised, failed, unfit};
 use super::layout::{Layout, SUPERBLOCK, exists, has_extension, names};
+use super::link::{self, OWNER, is_in};
 use super::steps::{self, REPLACED, Step};
-use super::{Obstacle, exclusive};
+use super::{Obstacle, exclusive, lost};
 
 /// The file that marks a log directory. It names the data directory that the log belongs to.
 pub(super) const MARK: &str = "data-dir";
@@ -37,14 +39,8 @@ pub(super) const ID: &str = "log-id";
 
 pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
 
-/// The place of a data directory's log.
-enum Log {
-    /// There is none yet.
-    Nowhere,
-    /// Below the data directory.
-    Inside,
-    Elsewhere(PathBuf),
-}
+/// In the member's folder: the log that was there before `--wal-dir` named a copy of it.
+const FORMER: &str = "wal.former";
 
 /// The directory that the log of `folder` needs a link to. `--wal-dir=<data-dir>/member/wal` names
 /// the usual place, and so needs none.
@@ -80,9 +76,9 @@ pub(super) fn succeed(folder: &Path, wal_dir: &Path) -> Result<(), Obstacle> {
 }
 
 /// The steps of [`succeed`]. A restored member may bring a log along, which moves to `wal_dir`.
-pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, String> {
+pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, Cause> {
     let (link, moved) = (folder.join("wal"), folder.join("wal.moved"));
-    let is_ours = named_by(wal_dir).is_some_and(|named| are_same(&named, data_dir_of(folder)));
+    let is_ours = link::named_by(wal_dir).is_some_and(|named| is_in(folder, &named));
     if !is_ours || link.is_symlink() || are_same(&link, wal_dir) {
         return Ok(Vec::new());
     }
@@ -110,40 +106,55 @@ pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, Str
     Ok(steps)
 }
 
-/// Refuses a log that belongs to other data than that in `folder` (law 5). Earlier releases wrote
-/// no ids, so a missing id is accepted.
+/// Refuses a log that belongs to other data than that in `folder` (law 5).
 pub(crate) fn check_id(folder: &Path) -> Result<(), String> {
-    let link = folder.join("wal");
-    match (id_in(folder)?, id_in(&link)?) {
-        (Some(ours), Some(theirs)) if ours != theirs => {
-            let place = link.canonicalize().unwrap_or(link);
-            Err(format!(
-                "the log in {0} belongs to other data than {1}. A reset or a restore moves the \
-                 former log to {0}/{REPLACED}. If the file {ID} there equals {1}/{ID}, move the \
-                 files of {0} away, and move those of {REPLACED} in",
-                place.display(),
-                folder.display()
-            ))
-        }
-        _ => Ok(()),
+    compare_ids(folder, &link::place(folder)).map(drop).map_err(|cause| advised(cause, folder))
+}
+
+/// Refuses two ids that differ. Returns whether both exist, because earlier releases wrote none.
+fn compare_ids(folder: &Path, log: &Path) -> Result<bool, Cause> {
+    match (id_in(folder)?, id_in(log)?) {
+        (Some(ours), Some(theirs)) if ours != theirs => Err(unfit(format!(
+            "the log in {0} belongs to other data than {1}. A reset or a restore moves the \
+             former log to {0}/{REPLACED}. If the file {ID} there equals {1}/{ID}, move the \
+             files of {0} away, and move those of {REPLACED} in",
+            real(log).display(),
+            folder.display()
+        ))),
+        (ours, theirs) => Ok(ours.is_some() && theirs.is_some()),
     }
 }
 
 /// Refuses a `folder` whose linked log directory has no log.
 pub(crate) fn check_mounted(folder: &Path) -> Result<(), String> {
-    match fs::read_link(folder.join("wal")) {
-        Ok(place) if !has_log(&folder.join("wal")).unwrap_or(true) => Err(unmounted(&place)),
-        _ => Ok(()),
-    }
+    let is_missing = folder.join("wal").is_symlink() && has_log(&link::place(folder)) == Ok(false);
+    if is_missing { Err(unmounted(folder).text) } else { Ok(()) }
 }
 
-fn unmounted(place: &Path) -> String {
-    let place = place.display();
-    format!("the log of this data directory is in {place}, but there is none: is its disk mounted?")
+fn unmounted(folder: &Path) -> Cause {
+    let link = folder.join("wal");
+    let place = fs::read_link(&link).map_or(link, |target| folder.join(target));
+    unfit(format!(
+        "the log of this data directory is in {}, but there is none: is its disk mounted?",
+        place.display()
+    ))
+}
+
+/// Refuses a copy whose link leads to the log of its original (law 2). `or_else` ends the advice.
+pub(crate) fn refuse_copy(folder: &Path, or_else: &str) -> Result<(), Cause> {
+    let Some(original) = link::original(folder) else { return Ok(()) };
+    Err(unfit(format!(
+        "{0} seems to be a copy, and its link `wal` leads to {1}. That log belongs to the data that \
+         last ran in {2}, and may have later writes. Replace the link by the copy of the log that was \
+         made with {0}. {or_else}",
+        folder.display(),
+        real(&link::place(folder)).display(),
+        original.display()
+    )))
 }
 
 /// The steps that give `folder` and its linked log directory the same id, where one is missing.
-pub(super) fn tying(folder: &Path) -> Result<Vec<Step>, String> {
+pub(super) fn tying(folder: &Path) -> Result<Vec<Step>, Cause> {
     let link = folder.join("wal");
     if !link.is_symlink() {
         return Ok(Vec::new());
@@ -154,18 +165,24 @@ pub(super) fn tying(folder: &Path) -> Result<Vec<Step>, String> {
         (Some(id), None) => vec![write(&link, id)],
         (None, Some(id)) => vec![write(folder, id)],
         (None, None) => {
-            let id = format!("{:016x}\n", identity::random().map_err(|error| error.to_string())?);
+            let id = random_id()?;
             vec![write(folder, id.clone()), write(&link, id)]
         }
     })
 }
 
-fn id_in(folder: &Path) -> Result<Option<String>, String> {
+/// A line of text that no other data directory has.
+pub(super) fn random_id() -> Result<String, Cause> {
+    let number = identity::random().map_err(|error| FaultKind::Other.because(error))?;
+    Ok(format!("{number:016x}\n"))
+}
+
+pub(super) fn id_in(folder: &Path) -> Result<Option<String>, Cause> {
     let file = folder.join(ID);
     match fs::read_to_string(&file) {
         Ok(id) => Ok(Some(id)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!("cannot read {}: {error}", file.display())),
+        Err(error) => Err(failed("read", &file, &error)),
     }
 }
 
@@ -174,16 +191,24 @@ pub(crate) fn is_marked(folder: &Path) -> bool {
     folder.join(MARK).exists()
 }
 
-/// The files in a folder, without the mark and without those of etcd.
-pub(super) fn own_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
+/// The files in a folder, without the marks and without those of etcd.
+pub(super) fn own_files(folder: &Path) -> Result<Vec<PathBuf>, Cause> {
     let mut files = names(folder)?;
-    files.retain(|file| file.is_file() && !file.ends_with(MARK) && !is_etcd_s(file));
+    files.retain(|file| {
+        file.is_file() && !file.ends_with(MARK) && !file.ends_with(OWNER) && !is_etcd_s(file)
+    });
     Ok(files)
 }
 
 /// Refuses a `--wal-dir` that exists, and that this user cannot keep files in. Changes nothing,
 /// because another process may use the directory.
 pub fn check_usable(wal_dir: &Path) -> Result<(), String> {
+    refuse_unusable(wal_dir).map_err(|cause| advised(cause, wal_dir))
+}
+
+/// As [`check_usable`], with the kind of the error.
+#[doc(hidden)]
+pub fn refuse_unusable(wal_dir: &Path) -> Result<(), Cause> {
     let all = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
     match fs::read_dir(wal_dir).and_then(|_| Ok(accessat(CWD, wal_dir, all, AtFlags::EACCESS)?)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(wal_dir, &error)),
@@ -191,112 +216,170 @@ pub fn check_usable(wal_dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Makes sure that the log is where `--wal-dir` wants it. `holdfast` is the folder of Holdfast's
-/// files.
+/// Makes `wal` in `folder` lead to the log that `--wal-dir` or the operator's link names.
 ///
 /// # Errors
-/// The log is elsewhere, or the directory cannot be used.
-pub(super) fn settle(holdfast: &Path, wal_dir: Option<&Path>) -> Result<(), String> {
-    let link = holdfast.join("wal");
-    let log = found(&link).map_err(|error| unusable(&link, &error))?;
-    let Some(wal_dir) = wal_dir else {
-        return match log {
-            Log::Elsewhere(place) => Err(format!(
-                "the log of this data directory is in {0}: start with --wal-dir={0}",
-                place.display()
-            )),
-            Log::Nowhere | Log::Inside => Ok(()),
-        };
+/// The log is elsewhere or in use, or the directory cannot be used.
+pub(super) fn settle(folder: &Path, wal_dir: Option<&Path>) -> Result<(), Obstacle> {
+    let (link, place) = (folder.join("wal"), link::place(folder));
+    let is_link = |path: &Path| {
+        path.ends_with("wal") && path.parent().is_some_and(|above| are_same(above, folder))
     };
-    let place = match &log {
-        Log::Elsewhere(place) => place,
-        Log::Nowhere | Log::Inside => &link,
-    };
-    let has_log = |folder: &Path| has_log(folder).map_err(|error| unusable(folder, &error));
-    let is_same = are_same(place, wal_dir);
-    match (has_log(place)?, has_log(wal_dir)?) {
-        (true, _) if !is_same => return Err(moved(place, wal_dir)),
-        (false, false) if matches!(log, Log::Elsewhere(_)) => return Err(unmounted(place)),
-        _ if is_same && matches!(log, Log::Elsewhere(_)) => {
-            return claim(holdfast, wal_dir).map_err(|error| unusable(wal_dir, &error));
+    let (log, checked) = match wal_dir {
+        _ if !link.is_symlink() && wal_dir.is_none_or(|path| are_same(path, &link)) => {
+            return compare_ids(folder, &link).map(drop).map_err(Obstacle::OfLog);
         }
-        _ if is_same => return Ok(()),
-        _ => {}
+        Some(path) if !(link.is_symlink() && is_link(path)) => (path, check_flag(folder, path)),
+        _ => (place.as_path(), check_link(folder, wal_dir.is_some())),
+    };
+    checked.map_err(Obstacle::OfLog)?;
+    if !are_same(&link, log) {
+        make_folder(log).map_err(|error| Obstacle::OfLog(unusable(log, &error)))?;
     }
-    make_folder(wal_dir).map_err(|error| unusable(wal_dir, &error))?;
-    let wal_dir = wal_dir.canonicalize().map_err(|error| unusable(wal_dir, &error))?;
-    if matches!(log, Log::Inside) {
-        // The folder is empty, because the log was moved, or a first start was interrupted.
-        fs::remove_dir(&link).map_err(|_| moved(&link, &wal_dir))?;
-    }
-    begin(holdfast, &link, &wal_dir).map_err(|error| unusable(&wal_dir, &error))?
+    // The original of a copy may be running with this log.
+    let _lock = exclusive(File::open(log), log)?;
+    take(folder, log, wal_dir.is_some()).map_err(Obstacle::OfLog)
 }
 
-fn found(link: &Path) -> io::Result<Log> {
-    match fs::symlink_metadata(link) {
-        Ok(meta) if meta.is_symlink() => fs::read_link(link).map(Log::Elsewhere),
-        Ok(_) => Ok(Log::Inside),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Log::Nowhere),
-        Err(error) => Err(error),
+/// Refuses to follow the link in `folder`. With `is_named`, `--wal-dir` is the link's own path.
+fn check_link(folder: &Path, is_named: bool) -> Result<(), Cause> {
+    let place = link::place(folder);
+    refuse_copy(folder, NAME_IT)?;
+    let is_new = place.is_dir() && !exists(&folder.join(SUPERBLOCK))? && id_in(folder)?.is_none();
+    if !has_log(&place)? && !is_new {
+        return Err(unmounted(folder));
     }
+    if !is_named && place == folder.join("wal") && link::is_from_flag(folder) {
+        return Err(unfit(format!(
+            "the log of this data directory is in {0}: start with --wal-dir={0}",
+            real(&place).display()
+        )));
+    }
+    compare_ids(folder, &place).map(drop)
+}
+
+const NAME_IT: &str = "To use the original's log nevertheless, name it with --wal-dir";
+
+/// Refuses a `wal_dir` that is neither empty nor has this member's log. Recovery checks later whether
+/// a log without an id belongs to this member.
+fn check_flag(folder: &Path, wal_dir: &Path) -> Result<(), Cause> {
+    let (link, place) = (folder.join("wal"), link::place(folder));
+    let is_there = has_log(wal_dir)?;
+    match has_log(&place)? {
+        false if !is_there && link.is_symlink() => return Err(unmounted(folder)),
+        true if !is_there => {
+            refuse_copy(folder, NAME_IT)?;
+            return Err(moved(&place, wal_dir));
+        }
+        true if !are_same(&place, wal_dir)
+            && link::original(folder).is_none()
+            && !has_same_files(&place, wal_dir)? =>
+        {
+            return Err(moved(&place, wal_dir));
+        }
+        _ => {}
+    }
+    let has_our_id = compare_ids(folder, wal_dir)?;
+    let is_ours = has_our_id || are_same(&link, wal_dir);
+    let is_moved = is_there && exists(&folder.join(SUPERBLOCK))?;
+    if !is_ours && !is_moved {
+        refuse_filled(wal_dir)?;
+    }
+    match link::user_of(wal_dir).filter(|other| !has_our_id && !is_in(folder, other)) {
+        Some(other) => Err(unfit(format!(
+            "--wal-dir {} has the log of the data directory {}: choose another",
+            wal_dir.display(),
+            other.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn refuse_filled(wal_dir: &Path) -> Result<(), Cause> {
+    // The root of a file system may have the folder `lost+found`. A log of etcd stays here when its
+    // data is imported. `--wal-dir` may also be the data directory itself.
+    let known = [MARK, "data-dir.new", OWNER, "lost+found", REPLACED, "member", "holdfast"];
+    for file in names(wal_dir)? {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        let is_aside = lost::is_folder(&name) || is_leftover(&name);
+        if !known.contains(&&*name) && !is_aside && !is_etcd_s(&file) {
+            return Err(unfit(format!(
+                "--wal-dir {} holds {name} already: choose an empty directory",
+                wal_dir.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether this is the name of a folder with the files that an unpacked backup has not overwritten.
+fn is_leftover(name: &str) -> bool {
+    let is_id = |id: &str| id.len() == 8 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    name.strip_prefix("leftover.").is_some_and(is_id)
+}
+
+/// Whether `copy` has each file of the log in `place`. An older copy lacks acknowledged entries.
+fn has_same_files(place: &Path, copy: &Path) -> Result<bool, Cause> {
+    let read = |file: &Path| fs::read(file).map_err(|error| failed("read", file, &error));
+    for file in own_files(place)? {
+        let other = steps::inside(copy, &file);
+        if !exists(&other)? || read(&file)? != read(&other)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Marks `log` as the log of `folder`, and links it.
+fn take(folder: &Path, log: &Path, has_flag: bool) -> Result<(), Cause> {
+    let link = folder.join("wal");
+    let noted = if are_same(&link, log) {
+        let is_from_flag = link::is_from_flag(folder);
+        link::mark(folder, log).and_then(|()| link::note_owner(folder, is_from_flag))
+    } else {
+        if link.is_dir() && !link.is_symlink() {
+            vacate(folder, log)?;
+        }
+        Step::Folder(folder.to_path_buf()).run()?;
+        link::mark(folder, log)?;
+        link::make(folder, log)?;
+        link::note_owner(folder, has_flag)
+    };
+    // The member starts on a full disk, too. The next start tries again.
+    if let Err(error) = noted {
+        warn!(%error, "the owner of the log directory could not be noted");
+    }
+    Ok(())
+}
+
+/// Frees the name `wal` for a link to `log`, which has all files of that folder.
+fn vacate(folder: &Path, log: &Path) -> Result<(), Cause> {
+    let (inside, former) = (folder.join("wal"), folder.join(FORMER));
+    if !has_log(&inside)? {
+        // The log was moved, or a first start was interrupted.
+        return fs::remove_dir(&inside).map_err(|_| moved(&inside, log));
+    }
+    steps::run(&[Step::Remove(former.clone()), Step::Rename(inside, former.clone())])?;
+    warn!(
+        "--wal-dir has a copy of the log. The former files are in {}: delete them when you do not \
+         need them any more",
+        former.display()
+    );
+    Ok(())
 }
 
 /// Whether a folder has the mark of a log directory, or a file of a log.
-fn has_log(folder: &Path) -> io::Result<bool> {
-    let files = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        files => files?,
-    };
-    for file in files {
-        let file = file?.path();
-        if file.ends_with(MARK) || file.extension().is_some_and(|extension| extension == "seg") {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+fn has_log(folder: &Path) -> Result<bool, Cause> {
+    Ok(names(folder)?.iter().any(|file| file.ends_with(MARK) || has_extension(file, &["seg"])))
 }
 
 pub(super) fn are_same(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
-/// Links a directory that is empty, or has this member's log. Recovery checks later whether the log
-/// belongs to this member.
-fn begin(holdfast: &Path, link: &Path, wal_dir: &Path) -> io::Result<Result<(), String>> {
-    let is_moved = holdfast.join(SUPERBLOCK).exists() && has_log(wal_dir)?;
-    for file in fs::read_dir(wal_dir)? {
-        let name = file?.file_name();
-        // The root of a file system may have the folder `lost+found`. A log of etcd stays here when
-        // its data is imported. `--wal-dir` may also be the data directory itself.
-        let known = [MARK, "lost+found", REPLACED, "member", "holdfast"];
-        let may_stay =
-            name.to_str().is_some_and(|name| known.contains(&name) || super::lost::is_folder(name));
-        if is_moved || may_stay || is_etcd_s(Path::new(&name)) {
-            continue;
-        }
-        return Ok(Err(format!(
-            "--wal-dir {} holds {} already: choose an empty directory",
-            wal_dir.display(),
-            name.to_string_lossy()
-        )));
-    }
-    make_folder(holdfast)?;
-    if let Some(other) = user_of(wal_dir).filter(|other| !are_same(other, data_dir_of(holdfast))) {
-        return Ok(Err(format!(
-            "--wal-dir {} has the log of the data directory {}: choose another",
-            wal_dir.display(),
-            other.display()
-        )));
-    }
-    claim(holdfast, wal_dir)?;
-    // The old link stays until the new one replaces it.
-    let new = holdfast.join("wal.new");
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    symlink(wal_dir, &new)?;
-    rename_file(&new, link).map(Ok)
+/// A path for a message, which is right in any working directory.
+fn real(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_path_buf())
 }
 
 /// Whether a file is part of a log of etcd. A log that cannot be imported was refused before.
@@ -304,51 +387,32 @@ fn is_etcd_s(name: &Path) -> bool {
     has_extension(name, &EXTENSIONS_OF_ETCD)
 }
 
-/// The data directory that has its log in this directory, if its mark names one.
-fn user_of(wal_dir: &Path) -> Option<PathBuf> {
-    let Layout { data_dir, member, side } = Layout::of(&named_by(wal_dir)?);
-    [member, side].iter().any(|folder| are_same(&folder.join("wal"), wal_dir)).then_some(data_dir)
-}
-
-/// The data directory in the mark.
-fn named_by(wal_dir: &Path) -> Option<PathBuf> {
-    fs::read_to_string(wal_dir.join(MARK)).ok().map(|named| PathBuf::from(named.trim_end()))
-}
-
-/// Lets the mark name this data directory, unless it names one that uses the log. A restored
-/// `member` may have been made in another data directory.
-fn claim(holdfast: &Path, wal_dir: &Path) -> io::Result<()> {
-    if user_of(wal_dir).is_some() {
-        return Ok(());
-    }
-    let owner = data_dir_of(holdfast).canonicalize()?;
-    write_file(&wal_dir.join(MARK), format!("{}\n", owner.display()).as_bytes())
-}
-
-fn data_dir_of(holdfast: &Path) -> &Path {
-    holdfast.parent().unwrap_or(holdfast)
-}
-
-fn moved(from: &Path, to: &Path) -> String {
-    format!(
-        "the log of this data directory is in {0}, and --wal-dir is {1}. Start with the log where it is, or stop the \
-         member, move all files of {0} to {1}, which must be empty, and start again",
-        from.display(),
+fn moved(from: &Path, to: &Path) -> Cause {
+    unfit(format!(
+        "the log of this data directory is in {0}, and --wal-dir {1} has no complete copy of it. Start \
+         with the log where it is, or stop the member, move all files of {0} to {1}, which must be \
+         empty, and start again. To go back to an older log in {1}, move {0} away",
+        real(from).display(),
         to.display()
-    )
+    ))
 }
 
-pub(super) fn unusable(path: &Path, error: &io::Error) -> String {
-    format!(
-        "--wal-dir: cannot use {}: {error}: choose a directory that this user can write to",
-        path.display()
-    )
+fn unusable(path: &Path, error: &io::Error) -> Cause {
+    failed("use --wal-dir", path, error)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::scratch::Scratch;
+    use holdfast_storage::disk::rename_file;
+
+    fn settle(folder: &Path, wal_dir: Option<&Path>) -> Result<(), String> {
+        super::settle(folder, wal_dir).map_err(|obstacle| match obstacle {
+            Obstacle::OfLog(cause) => cause.text,
+            other => panic!("{other:?}"),
+        })
+    }
 
     #[test]
     fn a_log_stays_where_it_was_begun() {
@@ -420,6 +484,17 @@ mod tests {
         let refused = settle(&other, Some(&log)).expect_err("has another member's log");
         assert!(refused.contains("has the log of the data directory"), "{refused}");
         assert!(!other.join("wal").exists());
+    }
+
+    #[test]
+    fn files_that_were_set_aside_do_not_fill_a_directory() {
+        let scratch = Scratch::new("wal-aside");
+        for folder in ["replaced", "lost", "leftover.0123abcd"] {
+            scratch.write(&format!("{folder}/1.seg"), "x");
+        }
+        assert_eq!(refuse_filled(scratch.path()), Ok(()));
+        scratch.write("leftover.mine/1.seg", "x");
+        assert!(refuse_filled(scratch.path()).is_err());
     }
 
     #[test]

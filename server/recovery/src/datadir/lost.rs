@@ -14,6 +14,9 @@ pub(super) mod room;
 
 use std::path::{Path, PathBuf};
 
+use holdfast_core::store::Cause;
+
+use super::cause::unfit;
 use super::layout::{exists, is_mounted};
 use super::log;
 use super::steps::{Step, inside};
@@ -35,7 +38,7 @@ pub(super) fn decision(member: &Path) -> Step {
 }
 
 /// The steps that are left after [`decision`].
-pub(super) fn moving(member: &Path) -> Result<Vec<Step>, String> {
+pub(super) fn moving(member: &Path) -> Result<Vec<Step>, Cause> {
     let mut steps = Vec::new();
     if !exists(&member.join(COLLECTING))? {
         return Ok(steps);
@@ -60,7 +63,7 @@ pub(super) fn moving(member: &Path) -> Result<Vec<Step>, String> {
     Ok(steps)
 }
 
-fn rotation(home: &Path) -> Result<Vec<Step>, String> {
+fn rotation(home: &Path) -> Result<Vec<Step>, Cause> {
     let [newest, older] = FOLDERS.map(|name| home.join(name));
     let mut steps = Vec::new();
     if exists(&newest)? {
@@ -74,14 +77,14 @@ fn rotation(home: &Path) -> Result<Vec<Step>, String> {
 }
 
 /// The path with the lowest number at its end that is not in use.
-fn numbered(path: &Path) -> Result<PathBuf, String> {
+fn numbered(path: &Path) -> Result<PathBuf, Cause> {
     for number in 1..u32::MAX {
         let free = path.with_added_extension(number.to_string());
         if !exists(&free)? {
             return Ok(free);
         }
     }
-    Err(format!("there are too many folders like {}: delete some", path.display()))
+    Err(unfit(format!("there are too many folders like {}: delete some", path.display())))
 }
 
 #[cfg(test)]

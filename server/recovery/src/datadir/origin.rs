@@ -15,9 +15,10 @@
 use std::fs::{self, File};
 use std::path::Path;
 
+use holdfast_core::store::Cause;
 use holdfast_etcdfile::Database;
-use holdfast_member::identity;
 
+use super::cause::unfit;
 use super::layout::{DATABASE, Layout, SUPERBLOCK, exists, has_file};
 use super::log;
 use super::steps::Step;
@@ -40,17 +41,17 @@ const RESTORED_ENTRIES_MAX: u64 = 64;
 ///
 /// # Errors
 /// They are neither that nor the files that were imported.
-pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, String> {
+pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
     let database = layout.member.join(DATABASE);
     if !exists(&layout.side.join(SUPERBLOCK))? || !exists(&database)? {
         return Ok(false);
     }
     let (place, member) = (layout.data_dir.display(), layout.member.display());
     let refusal = |what: String| {
-        Err(format!(
+        Err(unfit(format!(
             "{what}. To go on with Holdfast's data, move {member} away. To take etcd's data, move \
              {place}/holdfast away"
-        ))
+        )))
     };
     let (note, is_restored) = (layout.side.join(NOTE), has_restore(layout, wal_dir));
     let is_noted = match (fs::read_to_string(&note), last_entry(&database)) {
@@ -79,13 +80,13 @@ pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<boo
 }
 
 /// The steps that tag etcd's files, if these need a tag and have none.
-pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Step>, String> {
+pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Step>, Cause> {
     let (theirs, ours) = (layout.member.join(TAG), layout.side.join(TAG));
     let is_taken = exists(&layout.side.join(SUPERBLOCK))?;
     if (is_taken && exists(&ours)?) || !has_restore(layout, wal_dir) {
         return Ok(Vec::new());
     }
-    let tag = format!("{:016x}\n", identity::random().map_err(|error| error.to_string())?);
+    let tag = log::random_id()?;
     Ok(vec![Step::Remove(ours.clone()), Step::Write(theirs, tag.clone()), Step::Write(ours, tag)])
 }
 
@@ -93,11 +94,11 @@ pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Ste
 ///
 /// # Errors
 /// As [`EtcdDir::open`].
-pub(crate) fn open(layout: &Layout, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, String> {
+pub(crate) fn open(layout: &Layout, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, Cause> {
     // A directory that Holdfast has used may still have the log of an earlier import.
     let is_stale =
         wal_dir.is_some_and(log::is_marked) && has_file(&layout.member.join("wal"), &["wal"])?;
-    EtcdDir::open(&layout.data_dir, wal_dir.filter(|_| !is_stale))
+    EtcdDir::open(&layout.data_dir, wal_dir.filter(|_| !is_stale)).map_err(unfit)
 }
 
 /// Whether no election has taken place with these files, as after a restore.

@@ -17,8 +17,10 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use holdfast_core::store::Cause;
 use holdfast_storage::disk::{make_folder, rename_file, sync_name, write_file};
 
+use super::cause::{failed, unfit};
 use super::layout::{DATABASE, FENCE, Layout, MIGRATED, MIGRATING, NEW_LOG, RETIRING, exists};
 use super::origin::{DONE, NOTE, TAG};
 use super::{DISOWNED, log};
@@ -51,7 +53,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    pub fn run(&self) -> Result<(), String> {
+    pub fn run(&self) -> Result<(), Cause> {
         let (verb, path, done) = match self {
             Step::Folder(path) => ("make", path, make_folder(path)),
             Step::Write(path, text) => ("write", path, write(path, text)),
@@ -64,12 +66,12 @@ impl Step {
             }
             Step::Remove(path) => ("remove", path, remove(path)),
         };
-        done.map_err(|error| format!("cannot {verb} {}: {error}", path.display()))
+        done.map_err(|error| failed(verb, path, &error))
     }
 }
 
 /// Runs steps until one fails.
-pub(super) fn run(steps: &[Step]) -> Result<(), String> {
+pub(super) fn run(steps: &[Step]) -> Result<(), Cause> {
     steps.iter().try_for_each(Step::run)
 }
 
@@ -90,7 +92,7 @@ pub(super) fn fence_member(layout: &Layout) -> Vec<Step> {
 }
 
 /// Copies the side folder's data to `member`. [`commit`] must follow.
-pub(super) fn migration(layout: &Layout) -> Result<Vec<Step>, String> {
+pub(super) fn migration(layout: &Layout) -> Result<Vec<Step>, Cause> {
     let Layout { member, side, .. } = layout;
     let mut steps = fence_side(layout);
     steps.push(Step::Folder(member.clone()));
@@ -101,7 +103,7 @@ pub(super) fn migration(layout: &Layout) -> Result<Vec<Step>, String> {
         let (from, to) = (side.join(name), member.join(name));
         if from.is_symlink() {
             let target = from.canonicalize();
-            let target = target.map_err(|error| format!("{}: {error}", from.display()))?;
+            let target = target.map_err(|error| failed("follow", &from, &error))?;
             steps.extend([Step::Remove(to.clone()), Step::Link { target, at: to }]);
         } else if exists(&from)? {
             steps.extend(copying(&from, &to)?);
@@ -116,7 +118,7 @@ pub(super) fn commit(layout: &Layout) -> Step {
 }
 
 /// Removes the files of an incomplete copy. The folders stay, because they may be mount points.
-pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, String> {
+pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, Cause> {
     let mut paths = Vec::new();
     for folder in ["data", "wal"].map(|name| layout.member.join(name)) {
         if folder.is_symlink() {
@@ -125,7 +127,7 @@ pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, String> {
         }
         let files = log::own_files(&folder)?;
         if !files.is_empty() && !exists(&layout.member.join(MIGRATING))? {
-            return Err(format!("{} is not empty", folder.display()));
+            return Err(unfit(format!("{} is not empty", folder.display())));
         }
         paths.extend(files);
     }
@@ -134,15 +136,15 @@ pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, String> {
 
 /// Gives the side folder's data up. It is removed after a migration, and kept in [`REPLACED`]
 /// otherwise. A mount point is refused here, because there is no way back after the first step.
-pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, String> {
+pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, Cause> {
     if let Some(mount) = layout.mount_in_side() {
         let (mount, member, side) =
             (mount.display(), layout.member.display(), layout.side.display());
-        return Err(format!(
+        return Err(unfit(format!(
             "{member} replaces the data in {side}, but {mount} is a mount point and cannot be \
              moved. To use {member}, unmount {mount} and move {side} away. To go on with the former \
              data, move {member} away"
-        ));
+        )));
     }
     let (retiring, migrated) = (layout.side.join(RETIRING), layout.member.join(MIGRATED));
     let mut steps = fence_side(layout);
@@ -166,7 +168,7 @@ pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, String> {
 
 /// Moves the log into the side folder, if an earlier release was started with
 /// `--wal-dir=<data-dir>/member/wal`. Deleting etcd's files would delete the log there.
-pub(super) fn log_extraction(layout: &Layout) -> Result<Vec<Step>, String> {
+pub(super) fn log_extraction(layout: &Layout) -> Result<Vec<Step>, Cause> {
     let (shared, own) = (layout.member.join("wal"), layout.side.join("wal"));
     if shared.is_symlink() || !log::is_marked(&shared) {
         return Ok(Vec::new());
@@ -186,7 +188,7 @@ pub(super) fn log_extraction(layout: &Layout) -> Result<Vec<Step>, String> {
 }
 
 /// Copies Holdfast's files from one folder to another.
-pub(super) fn copying(from: &Path, to: &Path) -> Result<Vec<Step>, String> {
+pub(super) fn copying(from: &Path, to: &Path) -> Result<Vec<Step>, Cause> {
     let copies = log::own_files(from)?.into_iter().map(|file| {
         let copy = inside(to, &file);
         Step::Copy(file, copy)

@@ -43,6 +43,8 @@ fn one_that_was_disowned_is_not_used_again() {
     dir.mark_unusable(&Fault::new("it is", "here", "no good")).expect("is ours");
     let error = dir.open(FileOptions::default()).err().expect("is refused");
     assert!(error.contains("may not be used again") && error.contains("no good"), "{error}");
+    let cause = dir.acquire(FileOptions::default(), Duration::ZERO).err().expect("is refused");
+    assert_eq!(cause.kind, FaultKind::Disowned);
 }
 
 #[test]
@@ -66,6 +68,9 @@ fn what_is_no_directory_is_refused() {
     assert!(error.ends_with("data is not a directory: move it aside or choose another"), "{error}");
     let error = DataDir::prepare(&path.join("below")).expect_err("is below a file");
     assert!(error.starts_with("cannot look at --data-dir"), "{error}");
+    let kind = |path: &Path| DataDir::at(path).expect_err("is refused").kind;
+    assert_eq!(kind(&path), FaultKind::Setting);
+    assert!(matches!(kind(&path.join("below")), FaultKind::Disk(_)));
     // These cases fail for root, too, who may ignore permissions.
     let error = DataDir::prepare(Path::new("/proc/holdfast")).expect_err("cannot be made");
     assert!(error.starts_with("cannot make --data-dir /proc/holdfast"), "{error}");

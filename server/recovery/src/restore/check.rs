@@ -25,6 +25,7 @@ use holdfast_storage::wal::{LogInspection, RecoveryNote, WalOptions};
 
 use super::salvage::log::inspect_log;
 use super::stopped::{MemberFiles, engine_options};
+use crate::datadir::cause::advised;
 use crate::datadir::log::{check_id, check_mounted};
 use crate::datadir::{refuse_disowned, refuse_unfinished_restore};
 
@@ -45,7 +46,7 @@ pub enum Verdict {
 /// The path has no data of Holdfast, the member runs, or the files cannot be opened.
 pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let files = MemberFiles::open(path)?;
-    refuse_unfinished_restore(&files.folder)?;
+    refuse_unfinished_restore(&files.folder).map_err(|cause| advised(cause, path))?;
     let (state, owner) = files.inspect()?;
     let (mark, members) = (state.mark(), machine::members(&state));
     let own = members.iter().find(|member| owner.is_some_and(|owner| owner.member == member.id));
@@ -137,7 +138,8 @@ enum Start {
 
 impl Start {
     fn tried(files: &MemberFiles, owner: Option<EngineIdentity>) -> Start {
-        let checks = [refuse_disowned, check_mounted, check_id];
+        let check_mark = |folder: &Path| refuse_disowned(folder).map_err(|cause| cause.text);
+        let checks: [fn(&Path) -> Result<(), String>; 3] = [check_mark, check_mounted, check_id];
         if let Err(why) = checks.iter().try_for_each(|check| check(&files.folder)) {
             return Start::Refused(why);
         }

@@ -46,6 +46,7 @@ use holdfast_storage::engine::Inspection;
 use sha2::{Digest, Sha256};
 
 use super::stopped::MemberFiles;
+use crate::datadir::link;
 use log::ReadableLog;
 use replay::{Doubt, Replayed, replay};
 
@@ -79,7 +80,7 @@ pub fn salvage_member(
     let unwritable = |why: &dyn std::fmt::Display| {
         format!("cannot write {}: {why}: name another file with --output", output.display())
     };
-    let folder = folder_for(output, [path, &files.folder, &files.folder.join("wal")]);
+    let folder = folder_for(output, [path, &files.folder, &link::place(&files.folder)]);
     let folder = folder.map_err(|why| unwritable(&why))?;
     let file = tempfile::NamedTempFile::new_in(folder).map_err(|error| unwritable(&error))?;
     let (mut state, owner) = files.inspect()?;

@@ -10,6 +10,7 @@
 //!  3. Every entry of the log is applied. A member stores the commit index later than the entries,
 //!     so the entries after the stored index may be committed and acknowledged, too. If one of them
 //!     is not, no client has been told its outcome.
+//!  4. A copy is never read with the log of its original ([`link`]).
 //!
 //! Worked example: a member answered a put and was killed. Its checkpoint ends with entry 90, its
 //! stored commit index is 92, and the put is entry 93. The state has the put.
@@ -36,8 +37,10 @@ use holdfast_storage::wal::{
     LogInspection, RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions,
 };
 
+use crate::datadir::cause::advised;
 use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
-use crate::datadir::log::check_id;
+use crate::datadir::link;
+use crate::datadir::log::{check_id, refuse_copy};
 use crate::datadir::origin::DONE;
 use overlay::Overlay;
 
@@ -179,8 +182,10 @@ fn has_superblock(folder: &Path) -> bool {
 }
 
 fn has_any_file(folder: &Path) -> bool {
-    let has = |name, kinds: &[&str]| has_file(&folder.join(name), kinds) == Ok(true);
-    has_superblock(folder) || has("data", &["values", "manifest"]) || has("wal", &["seg"])
+    let has = |path: PathBuf, kinds: &[&str]| has_file(&path, kinds) == Ok(true);
+    has_superblock(folder)
+        || has(folder.join("data"), &["values", "manifest"])
+        || has(link::place(folder), &["seg"])
 }
 
 /// The data directory, if the path ends with `member` or `member/snap/db`.
@@ -203,18 +208,22 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
         return Ok(copy.filter(has_state).map(Path::to_path_buf));
     };
     let layout = Layout::of(data_dir);
+    let text = |cause| advised(cause, data_dir);
+    let has_data_of_etcd = || layout.has_data_of_etcd().map_err(text);
     let folder = match layout.state(Some(&layout.side.join("wal"))) {
-        Ok(State::Replaced) if layout.has_data_of_etcd()? => return Ok(None),
+        Ok(State::Replaced) if has_data_of_etcd()? => return Ok(None),
         Ok(state) => layout.folder(state),
         // The operator has chosen etcd's data.
-        Err(why) if path != data_dir && layout.has_data_of_etcd()? => {
+        Err(why) if path != data_dir && has_data_of_etcd()? => {
             eprintln!("Warning: reading etcd's files, which lack all writes to Holdfast: {why}");
             return Ok(None);
         }
-        Err(why) => return Err(why),
+        Err(why) => return Err(text(why)),
     };
     let is_lost = folder == layout.side.as_path() && !has_state(&folder);
-    if is_lost && (folder.join(DONE).exists() || has_file(&folder.join("wal"), &["seg"])?) {
+    if is_lost
+        && (folder.join(DONE).exists() || has_file(&link::place(folder), &["seg"]).map_err(text)?)
+    {
         return Err(format!(
             "{} is missing, so Holdfast's data cannot be read: restore a snapshot. Any files of \
              etcd in {} lack all writes to Holdfast. To read them anyway, copy them to another \
@@ -223,7 +232,7 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
             layout.member.display()
         ));
     }
-    if has_state(&folder) && layout.has_data_of_etcd()? {
+    if has_state(&folder) && has_data_of_etcd()? {
         eprintln!(
             "Reading Holdfast's data in {}. To read the older files of etcd, copy them to another \
              directory.",
@@ -233,8 +242,12 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
     Ok(Some(folder).filter(has_state).map(Path::to_path_buf))
 }
 
+/// Locks the member's folder and its own log (laws 2 and 4).
 fn locks(folder: &Path) -> Result<Vec<File>, String> {
-    let files = [folder.join("lock"), folder.join("wal")];
+    let or_else = "To read the original's log nevertheless, put a copy of it there. To do without any \
+                   log, remove the link, and use `holdfast util salvage`";
+    refuse_copy(folder, or_else).map_err(|cause| cause.text)?;
+    let files = [folder.join("lock"), link::place(folder)];
     files.iter().filter_map(|file| lock(file, folder).transpose()).collect()
 }
 

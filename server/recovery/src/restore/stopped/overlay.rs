@@ -14,9 +14,13 @@ use std::sync::{Mutex, MutexGuard};
 
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName};
 
+use crate::datadir::link;
+
 /// A copy-on-write [`Disk`] over a folder that must not change.
 pub(in crate::restore) struct Overlay {
     root: PathBuf,
+    /// The directory that stands for the folder `wal`.
+    log: PathBuf,
     known: Mutex<Known>,
 }
 
@@ -37,7 +41,7 @@ struct Content {
 
 impl Overlay {
     pub fn new(root: &Path) -> Overlay {
-        Overlay { root: root.to_path_buf(), known: Mutex::default() }
+        Overlay { root: root.to_path_buf(), log: link::place(root), known: Mutex::default() }
     }
 
     /// The known files, among them all of this folder.
@@ -46,7 +50,8 @@ impl Overlay {
         if known.folders.contains(folder) {
             return Ok(known);
         }
-        let entries = match fs::read_dir(self.root.join(folder)) {
+        let path = if folder == "wal" { self.log.clone() } else { self.root.join(folder) };
+        let entries = match fs::read_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             entries => Some(entries?),
         };

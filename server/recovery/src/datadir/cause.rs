@@ -1,0 +1,54 @@
+//! Gives the errors of a data directory their kinds.
+//!
+//! Law: the text for an error of the system has no advice. The start and the tools append the advice
+//! that fits the error's number.
+//!
+//! Worked example: the sync of a folder fails with EIO. The text is "cannot make d/member: ...", and
+//! [`advised`] adds that the disk reports an error.
+
+use std::path::Path;
+use std::{fmt, io};
+
+use holdfast_core::store::{Cause, FaultKind, SystemError};
+use holdfast_storage::disk::advice;
+
+/// The system has refused `action` on `path`.
+pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Cause {
+    let kind = FaultKind::Disk(SystemError::of(error));
+    kind.because(format_args!("cannot {action} {}: {error}", path.display()))
+}
+
+/// The flags do not fit the files. The text says what to do.
+pub(crate) fn unfit(text: impl fmt::Display) -> Cause {
+    FaultKind::Setting.because(text)
+}
+
+/// The text of an error below `place`, for callers that show only a text.
+pub(crate) fn advised(cause: Cause, place: &Path) -> String {
+    match cause.kind {
+        FaultKind::Disk(error) => format!("{cause}. {}", advice(error, &place.display())),
+        _ => cause.text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn the_advice_follows_from_the_number_of_the_error() {
+        let place = Path::new("d");
+        for (number, wanted) in [
+            (Errno::IO, "reports an error"),
+            (Errno::NOSPC, "Free some space"),
+            (Errno::ACCESS, "permissions"),
+        ] {
+            let text = advised(failed("make", place, &number.into()), place);
+            assert!(text.contains(wanted), "{text}");
+            assert_eq!(text.contains("permissions"), number == Errno::ACCESS, "{text}");
+        }
+        assert_eq!(advised(unfit("choose another"), place), "choose another");
+    }
+}
