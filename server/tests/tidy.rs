@@ -348,6 +348,58 @@ fn starts_function(code: &str) -> bool {
         && !code.ends_with('}')
 }
 
+/// The product's code without its tests. The simulators and the harness read messages as an operator does.
+fn product_sources() -> Vec<(String, String)> {
+    let is_product = |name: &str| {
+        ["core/", "storage/", "net/", "server/"].iter().any(|top| name.starts_with(top))
+            && !["/tests/", "tests.rs", "old_paths"].iter().any(|part| name.contains(part))
+    };
+    let sources = sources().into_iter().filter(|(name, _)| is_product(name));
+    let code = |text: &str| text.split("#[cfg(test)]\nmod tests {").next().map(str::to_owned);
+    sources.map(|(name, text)| (name, code(&text).unwrap_or_default())).collect()
+}
+
+/// A reworded message must not change what happens to a member's files.
+#[test]
+fn no_decision_depends_on_the_text_of_an_error() {
+    let texts = ["cause", ".what", "why", "error", "error.to_string()", "fault.to_string()"];
+    let searches = ["contains(", "starts_with(", "ends_with(", "find(", "split_once(", "strip_"];
+    // These read the errors of other processes, which gRPC and etcd tell apart only by their texts.
+    let readers = ["client/src/link.rs", "ctl/commands/maintenance.rs", "compare/hash_calls.rs"];
+    let mut offenders = Vec::new();
+    let mut sources = product_sources();
+    sources.retain(|(name, _)| !readers.iter().any(|reader| name.ends_with(reader)));
+    for (name, code) in sources {
+        let code: String = code.split_whitespace().collect();
+        let searched = texts.iter().flat_map(|text| searches.map(|how| format!("{text}.{how}")));
+        let compared = ["fault.what", "fault.cause"]
+            .iter()
+            .flat_map(|text| [format!("{text}=="), format!("{text}!="), format!("named(&{text}")]);
+        let found = searched.chain(compared).filter(|search| code.contains(search));
+        offenders.extend(found.map(|search| format!("{name}: {search}")));
+    }
+    assert_none("searches in the text of an error; give the error a kind", &offenders);
+}
+
+/// The `what` of a fault is the message of the member's last log line.
+#[test]
+fn faults_say_that_something_has_failed() {
+    let mut offenders = Vec::new();
+    for (name, code) in product_sources() {
+        let constructors = ["Fault::new(", "Fault::of(", "Fault::disk(", "Fault::system("];
+        for arguments in constructors.iter().flat_map(|call| code.split(call).skip(1)) {
+            let mut arguments = arguments.split(',').map(str::trim);
+            let what = arguments.find(|it| !it.starts_with("FaultKind")).unwrap_or_default();
+            if what.starts_with("format!")
+                || what.starts_with('"') && !what.starts_with("\"cannot ")
+            {
+                offenders.push(format!("{name}: {what}"));
+            }
+        }
+    }
+    assert_none("messages that vary, or do not begin with \"cannot\"", &offenders);
+}
+
 /// Only the library in `server` has documentation tests. The other manifests switch them off,
 /// because building them takes half a minute.
 #[test]
