@@ -51,7 +51,7 @@ pub use member_list::{MemberList, MemberListRequest};
 /// full disks. Since protocol 9, several chunks of a snapshot may be in flight. Since protocol 10, a
 /// member reports that it cannot follow the log, a Hello says whether its sender may be a clone, and a
 /// connection may carry messages both ways.
-pub const PROTOCOLS: (u16, u16) = (1, 10);
+pub const PROTOCOLS: (u16, u16) = (1, 11);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -30,6 +30,7 @@ use holdfast_core::store::{Cause, FaultKind, SystemError};
 mod buffer;
 #[cfg(feature = "test-aids")]
 mod conformance;
+mod copies;
 mod descriptors;
 mod errors;
 mod file;
@@ -51,6 +52,8 @@ mod uring;
 pub use buffer::Buffer;
 #[cfg(feature = "test-aids")]
 pub use conformance::conformance;
+#[doc(hidden)]
+pub use copies::FileId;
 #[doc(hidden)]
 pub use errors::{advice, explained};
 pub use file::{FileDisk, FileOptions, room_beside};
@@ -272,6 +275,19 @@ pub trait Disk: Send + Sync {
     #[doc(hidden)]
     fn misplacement(&self) -> Option<String> {
         None
+    }
+
+    /// What tells this file from a copy of it. `None` if the file is missing, or the disk cannot tell.
+    #[doc(hidden)]
+    fn file_id(&self, _file: &FileName) -> Option<FileId> {
+        None
+    }
+
+    /// Keeps these files for the operator, durably, in the folder `aside`. The caller may then remove them,
+    /// but must not write to them.
+    #[doc(hidden)]
+    fn keep_aside(&self, _aside: &str, _files: &[FileName]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Fills the disk's reserve of file descriptors. Returns false if the process has too few left.

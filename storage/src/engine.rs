@@ -54,6 +54,7 @@ use warm::Warming;
 
 mod commit;
 mod confirm;
+mod copy;
 mod discard;
 mod import;
 mod inspect;
@@ -69,6 +70,8 @@ mod supply;
 pub(crate) mod warm;
 
 pub use confirm::files_behind;
+#[doc(hidden)]
+pub use copy::CopiedStates;
 pub use import::Import;
 #[doc(hidden)]
 pub use inspect::{Findings, Inspection, Summary};

@@ -25,7 +25,8 @@
 //!  3. A block with acknowledged records is not overwritten while the log needs it.
 //!  4. A full disk delays the next segment. Batches that fit into the current segment are still
 //!     written.
-//!  5. The segment with the newest durable batch, and so with the newest hard state, stays.
+//!  5. The segment with the newest durable batch, and so with the newest hard state, stays, unless it is
+//!     lost ([`lost_files`]).
 //!  6. Recovery notices the loss of any file with an acknowledged batch that the log still needs
 //!     ([`witness`]).
 //!  7. A snapshot is put to use only when its restart is durable and witnessed. Recovery can undo a
@@ -39,7 +40,7 @@
 //! first, and nothing is reported. Batch 2 completes: w2 is reported as synced, and w3 and w4 leave
 //! as batch 4 with watermark 3.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::{fmt, io};
 
 use holdfast_core::entry::{Append, HardState};
@@ -74,12 +75,15 @@ use batch::{HEADER, Header};
 pub use inspect::LogInspection;
 #[doc(hidden)]
 pub use lost_files::FileCheck;
+use lost_files::Loss;
 use pending::{Pending, bytes_of};
 pub use read::LogRead;
 #[cfg(feature = "test-aids")]
 pub use recover::fuzz_recover;
 pub use recover::{RecoveredLog, RecoveryNote};
 use room::reserve::Reserve;
+#[doc(hidden)]
+pub use salvage::copy::{CopiedLog, CopiedRest};
 pub use salvage::{Salvage, salvage};
 use segment::{Geometry, LANES};
 use spans::{Span, Spans};
@@ -244,8 +248,8 @@ pub struct Wal {
     /// being given up.
     purged: VecDeque<Spare>,
     retiring: bool,
-    /// The segments whose files are cut or gone. They are not used again.
-    lost: BTreeSet<u64>,
+    /// The segments whose entries no start can find. They take no more batches.
+    lost: BTreeMap<u64, Loss>,
     /// The terms of all entries, durable or not.
     terms: Terms,
     /// The places of the durable entries on the disk.
@@ -364,7 +368,7 @@ impl Wal {
             witness: Witness::default(),
             purged: VecDeque::new(),
             retiring: false,
-            lost: BTreeSet::new(),
+            lost: BTreeMap::new(),
             terms: Terms::new(Position::default()),
             spans: Spans::default(),
             queue: VecDeque::new(),
@@ -488,11 +492,11 @@ impl Wal {
             self.restart = None;
             self.spans.clear();
         }
-        while self.segments.get(1).is_some_and(|second| second.first_number <= self.durable) {
+        while self.may_drop_oldest() {
             if !self.spans.purge(self.segments[0].sequence, upto) {
                 break;
             }
-            let old = self.segments.pop_front().expect("there are two");
+            let old = self.segments.pop_front().expect("there is one");
             self.purged.push_back(Spare { sequence: old.sequence, geometry: old.geometry });
         }
         self.retire(ops);
@@ -501,6 +505,17 @@ impl Wal {
             self.terms.forget(lowest.min(upto));
         }
         self.retry(ops);
+    }
+
+    /// Law 5. A full disk may have no other file for the next batch than the one that has lost its header.
+    fn may_drop_oldest(&self) -> bool {
+        match (self.segments.front(), self.segments.get(1)) {
+            (_, Some(second)) => second.first_number <= self.durable,
+            (Some(only), None) => {
+                self.full && self.flights.is_empty() && self.lost.contains_key(&only.sequence)
+            }
+            (None, None) => false,
+        }
     }
 
     /// Continues the log after a snapshot. Earlier entries do not belong to the log any more. The log

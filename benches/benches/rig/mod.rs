@@ -130,6 +130,7 @@ impl Rig {
             wal: WalOptions::default(),
             engine: EngineOptions::default(),
             force_new: false,
+            accepted_copy: None,
             archives: false,
             advertised: None,
         };

@@ -40,6 +40,10 @@ pub enum Repair {
         /// The snapshot must include the entry with this index.
         least: Index,
     },
+    /// Precedes [`Repair::Entries`] if the sender has started from a copy, and has had no leader since.
+    IsCopy {
+        number: u64,
+    },
 }
 
 /// The records of a peer, from the first revision of the question on.
@@ -73,6 +77,13 @@ pub struct LogAnswer {
     pub fragments: Vec<Fragment>,
     /// The index to ask for next, if the peer has more entries.
     pub next: Option<Index>,
+}
+
+impl LogAnswer {
+    /// Whether the peer has committed entries, and no state to show for them.
+    pub(crate) fn lacks_state(&self) -> bool {
+        self.applied == Index(0) && self.commit.index > Index(0)
+    }
 }
 
 /// A log entry outside of a log.

@@ -55,6 +55,8 @@ pub struct Losses {
     pub lacks_state: bool,
     /// The member has removed that state itself, to make room for a snapshot.
     pub has_discarded_state: bool,
+    /// The files are a copy, and no other loss explains the tail.
+    pub is_copy: bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +74,8 @@ pub(super) struct Repairs {
     hand_over: Option<(Instant, Duration)>,
     /// The voters that this member has asked to take over. A voter with damage refuses silently.
     heirs: Vec<MemberId>,
+    /// The member has started from a copy, and has had no leader since.
+    is_copy: bool,
 }
 
 impl Repairs {
@@ -85,6 +89,7 @@ impl Repairs {
             next_report: None,
             hand_over: None,
             heirs: Vec::new(),
+            is_copy: losses.is_copy,
         }
     }
 
@@ -107,6 +112,13 @@ impl Node {
     /// entry. The driver keeps this position on the disk.
     pub fn virtual_tail(&self) -> Option<Position> {
         self.raft.virtual_tail()
+    }
+
+    /// Whether this member has started from a copy, and has had no leader since. The driver keeps that on
+    /// the disk.
+    #[doc(hidden)]
+    pub fn is_copy(&self) -> bool {
+        self.repairs.is_copy && self.raft.leader().is_none()
     }
 
     /// Whether the files of the state are damaged or discarded. The member waits for a snapshot.
@@ -156,13 +168,20 @@ impl Node {
                 self.take_entries(from, *answer, out);
             }
             Repair::AskState { least } => self.offer_state(from, least, out),
+            Repair::IsCopy { number } if number == self.config.incarnation.0 => {
+                self.repairs.refill.copies.insert(from);
+            }
             // The driver passes records to the storage engine.
-            Repair::Entries { .. } | Repair::AskRecords { .. } | Repair::Records { .. } => {}
+            Repair::Entries { .. }
+            | Repair::IsCopy { .. }
+            | Repair::AskRecords { .. }
+            | Repair::Records { .. } => {}
         }
     }
 
     /// Does what is due once per heartbeat.
     pub(super) fn tend_repairs(&mut self, now: Instant, out: &mut Output) {
+        self.repairs.is_copy = self.is_copy();
         if self.fence().is_some() {
             return;
         }

@@ -22,6 +22,7 @@ use bytes::{BufMut, BytesMut};
 use holdfast_core::history::Standing;
 use holdfast_core::history::newcomer::Listing;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
+use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 
 use super::codec::{self, Fields};
@@ -561,6 +562,7 @@ fn protocol_of(message: &Message) -> u16 {
         | Message::Transfer(_)
         | Message::ChangeRefused(_) => 1,
         Message::HashAsk(_) | Message::HashAnswer(_) => 2,
+        Message::Repair(Repair::IsCopy { .. }) => 11,
         Message::Repair(_) => 6,
         Message::Space(_) | Message::Summary(_) => 8,
         Message::Health(_) => 10,

@@ -391,6 +391,7 @@ fn member_config(
             seed,
             genesis,
             force_new: config.force_new_cluster,
+            accepted_copy: config.accepted_copy,
             archives: config.archive.is_some(),
             advertised: Some(advertised.clone()),
             wal: WalOptions::default(),

@@ -177,6 +177,7 @@ mod tests {
                 wal: Default::default(),
                 engine: Default::default(),
                 force_new: false,
+                accepted_copy: None,
                 archives: false,
                 advertised: None,
             },

@@ -53,6 +53,7 @@ mod repairs;
 mod room;
 mod senders;
 mod shipment_pauses;
+pub(crate) mod stop;
 pub(crate) mod takeover;
 
 use archiving::Archiving;
@@ -112,7 +113,7 @@ pub struct Driver {
 impl Driver {
     pub fn new(booted: Booted, now: Instant) -> Driver {
         let Booted { node, wal, engine, disk, member, incarnation, notes } = booted;
-        let repairs = Repairs::new(&notes, now, node.limits().scrub_interval);
+        let repairs = Repairs::new(&notes, &node, now);
         let saved_tail =
             repairs.has_lost_entries().then(|| node.virtual_tail().unwrap_or_default());
         let mut formats = PeerFormats::new(member);
@@ -188,6 +189,7 @@ impl Driver {
         self.step(now, Input::Drained);
         self.ops.extend(self.engine.take_load().map(|load| (LOAD, load)));
         self.care_for_log(now);
+        self.follow_copy();
         self.act(now)?;
         self.output.facts.append(&mut self.core_output.facts);
         self.output.applied.append(&mut self.core_output.applied);
@@ -206,13 +208,6 @@ impl Driver {
             self.failure = Some((fault, now + self.node.limits().election_timeout));
         }
         Ok(())
-    }
-
-    /// Notes the end of the log in the next turn, without waiting for its period. Returns the batch
-    /// to pass to [`Wal::is_witnessed`].
-    pub(crate) fn witness_log(&mut self) -> u64 {
-        self.wal.witness(&mut self.ops);
-        self.wal.to_witness()
     }
 
     /// Whether [`Driver::idle`] has work.

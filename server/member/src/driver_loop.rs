@@ -26,6 +26,7 @@ use holdfast_storage::disk::{DiskOp, Owner, Token};
 use tokio::sync::Notify;
 
 use crate::archive::Archive;
+pub use crate::driver::stop::LogEnd;
 use crate::driver::{Driver, DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 use crate::edge::Edge;
 use crate::further_edge::EdgeMailboxes;
@@ -41,28 +42,6 @@ type LogWrites = BTreeMap<Token, (Instant, u64)>;
 /// Whether the input is a client's write.
 fn is_command(input: &DriverInput) -> bool {
     matches!(input, DriverInput::Request(Request { ask: Ask::Propose(_), .. }))
-}
-
-/// The last step of an orderly stop: the log's end is noted, so that the next start notices damage
-/// to the very last writes, too.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogEnd {
-    #[default]
-    Open,
-    Wanted,
-    /// The witness is being written for this batch.
-    Noting(u64),
-    Noted,
-}
-
-impl LogEnd {
-    fn advanced(self, driver: &mut Driver) -> LogEnd {
-        match self {
-            LogEnd::Wanted => LogEnd::Noting(driver.witness_log()).advanced(driver),
-            LogEnd::Noting(batch) if driver.wal().is_witnessed(batch) => LogEnd::Noted,
-            other => other,
-        }
-    }
 }
 
 /// The receivers of a turn's results. They are real in the server, and simulated in the simulator.
@@ -182,7 +161,7 @@ impl<R: Runtime> DriverLoop<R> {
             let times = TurnTimes { began, ended: began, asked, durable, published };
             let mut around = LoopTurn { parts: self, writes: &mut writes, times };
             end_turn(&mut driver, &mut router, &mut around);
-            self.log_end.set(self.log_end.get().advanced(&mut driver));
+            self.log_end.set(self.log_end.get().advanced(&mut driver, began));
             if let Err(fault) = self.look_ahead(&mut driver).await {
                 return fault;
             }

@@ -166,6 +166,8 @@ pub struct Config {
     /// `initial_cluster` then has only this member.
     pub discovery: Option<Discovery>,
     pub force_new_cluster: bool,
+    /// `--accept-copy`.
+    pub accepted_copy: Option<u32>,
     /// `--initial-cluster-state`: used only if there is no data.
     pub initial_cluster_state: ClusterState,
     /// `--initial-cluster-token`: one of the inputs from which member ids are derived.
@@ -337,6 +339,7 @@ fn build(values: Values, machine: &Machine<'_>) -> Result<Config, ConfigError> {
         connections: connections(&values, &limits)?,
         limits,
         force_new_cluster: values.switch("force-new-cluster"),
+        accepted_copy: cluster::accepted_copy(values.text("accept-copy"))?,
         watch_progress_interval: progress_interval(&values),
         quota_backend_bytes: values.signed("quota-backend-bytes"),
         auto_compaction: auto_compaction(&values, &mut warnings)?,

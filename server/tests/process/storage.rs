@@ -1,5 +1,6 @@
 //! Tests of a member's data directory and of its disk.
 
+mod copies;
 mod descriptors;
 mod disk_driver;
 mod during_repair;

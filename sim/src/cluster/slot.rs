@@ -90,6 +90,8 @@ pub(crate) struct Slot {
     /// It is the last member of its cluster. It starts with the order to continue alone until the
     /// log contains this.
     pub forced: bool,
+    /// `--accept-copy`.
+    pub(crate) accepted_copy: Option<u32>,
     /// The fault with which it has stopped by itself for the first time.
     pub halt: Option<Fault>,
     pub started: bool,
@@ -204,6 +206,7 @@ impl Slot {
             turn_at: Moment::NEVER,
             rng: RngPurpose::Members.rng(seed).fork(number as u64),
             boot_id: 1,
+            accepted_copy: None,
             failures: 0,
         }
     }
@@ -235,6 +238,7 @@ impl Slot {
             wal: swarm.wal_options(),
             engine: swarm.engine_options(self.rng.next()),
             force_new: self.forced,
+            accepted_copy: self.accepted_copy,
             archives: swarm.archives,
             advertised: None,
         }

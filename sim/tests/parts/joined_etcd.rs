@@ -22,6 +22,7 @@ fn it_starts_with_a_lost_log_and_waits_for_its_entries() {
         wal: drawn.wal_options(),
         engine: drawn.engine_options(run),
         force_new: false,
+        accepted_copy: None,
         archives: false,
         advertised: None,
     };

@@ -472,6 +472,14 @@ impl Disk for FileDisk {
         self.tree.misplacement()
     }
 
+    fn file_id(&self, file: &FileName) -> Option<super::FileId> {
+        super::FileId::of(&self.open_file(file, OFlags::RDONLY).ok()?.into())
+    }
+
+    fn keep_aside(&self, aside: &str, files: &[FileName]) -> io::Result<()> {
+        super::copies::keep_aside(&self.tree.root.fixed_path(), aside, files)
+    }
+
     fn reserve_descriptors(&self) -> bool {
         self.descriptors.fill_reserve()
     }

@@ -22,7 +22,7 @@ use super::DiskSpace;
 
 /// The `f_type` of ext2 to ext4.
 const EXT: u32 = 0xef53;
-const FUSE: u32 = 0x6573_5546;
+pub(super) const FUSE: u32 = 0x6573_5546;
 
 /// ext4 keeps up to this many free blocks for its own structures.
 const UNUSABLE_BLOCKS: u64 = 4096;

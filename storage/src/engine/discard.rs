@@ -92,11 +92,12 @@ impl Engine {
 /// Returns whether a state was discarded, and removes what an interruption has left of it (law 2).
 pub(super) fn finish(disk: &dyn Disk, manifest: &Manifest) -> Result<bool, Fault> {
     let marker = marker(manifest.id);
-    let Some((_, len)) = list(disk, OPENING)?.into_iter().find(|(file, _)| *file == marker) else {
-        return Ok(false);
-    };
+    let (files, own) = (list(disk, OPENING)?, Kind::Manifest.file(manifest.id));
+    let Some(&(_, len)) = files.iter().find(|(file, _)| *file == marker) else { return Ok(false) };
     if len > 0 {
-        for op in removals(manifest.files().map(|file| file.name), marker) {
+        // The files of an abandoned checkpoint, or of the state before, would take the snapshot's room, too.
+        let is_left = |file: &FileName| Kind::parse(file.name()).is_some() && *file != own;
+        for op in removals(files.into_iter().map(|(file, _)| file).filter(is_left), marker) {
             let is_optional = matches!(op, DiskOp::Create { .. });
             perform(disk, op, OPENING).or_else(|fault| is_optional.then_some(()).ok_or(fault))?;
         }

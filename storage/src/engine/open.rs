@@ -47,11 +47,16 @@ pub(super) struct Loaded {
 impl Engine {
     /// Whether the disk has a state, perhaps one that has lost its superblock ([`Engine::rescue`]).
     pub fn exists(disk: &dyn Disk) -> Result<bool, Fault> {
-        let files = list(disk, OPENING)?;
+        Ok(Engine::is_among(disk, &list(disk, OPENING)?))
+    }
+
+    /// The same, for a caller that has listed the data folder.
+    #[doc(hidden)]
+    pub fn is_among(disk: &dyn Disk, files: &[(FileName, u64)]) -> bool {
         let is_manifest =
             |file: &FileName| matches!(Kind::parse(file.name()), Some((Kind::Manifest, _)));
-        Ok(files.iter().any(|(file, _)| *file == Superblock::file())
-            || files.iter().any(|(file, _)| is_manifest(file)) && Witness::owner(disk).is_some())
+        files.iter().any(|(file, _)| *file == Superblock::file())
+            || files.iter().any(|(file, _)| is_manifest(file)) && Witness::owner(disk).is_some()
     }
 
     /// The cluster and the member that the state on the disk belongs to.

@@ -111,15 +111,7 @@ impl Engine {
         loaded: Loaded,
         cause: String,
     ) -> Result<Engine, Fault> {
-        let disk = &*loaded.state.values.source.disk;
-        // A killed process may have written the files of this state without a sync.
-        let manifest = DataFile::new(Kind::Manifest, superblock.manifest.id, 0);
-        let named: Vec<_> = loaded.manifest.files().chain([manifest]).map(|it| it.name).collect();
-        for (file, _) in list(disk, OPENING)?.into_iter().filter(|(file, _)| named.contains(file)) {
-            perform(disk, DiskOp::Write { file, parts: Vec::new(), sync: true }, OPENING)?;
-        }
-        let written = superblock.replace_file(disk, pair);
-        written.map_err(|error| Fault::disk(OPENING, Superblock::file().to_string(), error))?;
+        write_new_superblock((&superblock, pair), &loaded)?;
         let mut engine = Engine::with_state(options, (superblock, pair), loaded)?;
         let fault = Fault::damage(Superblock::file().to_string(), cause);
         engine.repairs.report(fault, "a manifest has named the state");
@@ -182,6 +174,22 @@ impl Engine {
         }
         Ok(engine)
     }
+}
+
+/// Replaces the file of the superblock by one that names a loaded state.
+pub(super) fn write_new_superblock(
+    (superblock, pair): (&Superblock, Pair),
+    loaded: &Loaded,
+) -> Result<(), Fault> {
+    let disk = &*loaded.state.values.source.disk;
+    // A killed process may have written the files of this state without a sync.
+    let manifest = DataFile::new(Kind::Manifest, superblock.manifest.id, 0);
+    let named: Vec<_> = loaded.manifest.files().chain([manifest]).map(|it| it.name).collect();
+    for (file, _) in list(disk, OPENING)?.into_iter().filter(|(file, _)| named.contains(file)) {
+        perform(disk, DiskOp::Write { file, parts: Vec::new(), sync: true }, OPENING)?;
+    }
+    let written = superblock.replace_file(disk, pair);
+    written.map_err(|error| Fault::disk(OPENING, Superblock::file().to_string(), error))
 }
 
 /// Whether a name is that of a sealed file.
@@ -256,34 +264,45 @@ fn later_state(
     source: &Source,
     log_reaches: &dyn Fn(Position) -> bool,
 ) -> Result<Option<(Superblock, Loaded)>, Fault> {
+    let mut later = manifests(&*source.disk, known.identity, list(&*source.disk, OPENING)?);
+    later.retain(|(Manifest { id, mark, .. }, _)| {
+        *id != known.manifest.id && mark.applied >= known.mark.applied && log_reaches(mark.applied)
+    });
+    Ok(superblock_for(later, known, source))
+}
+
+/// The whole manifests of this cluster among the files.
+pub(super) fn manifests(
+    disk: &dyn Disk,
+    whose: EngineIdentity,
+    files: Vec<(FileName, u64)>,
+) -> Vec<(Manifest, ManifestRef)> {
     let read = |(name, len)| {
         let file = DataFile { name, len };
         let (_, id) = Kind::parse(file.name.name()).filter(|(kind, _)| *kind == Kind::Manifest)?;
-        let (manifest, crc) = load_manifest(&*source.disk, &file).ok()?;
-        let is_later = id != known.manifest.id && manifest.mark.applied >= known.mark.applied;
-        let is_own = manifest.id == id && manifest.cluster == known.identity.cluster;
-        (is_later && is_own).then_some((manifest, ManifestRef { id, len, crc }))
+        let (manifest, crc) = load_manifest(disk, &file).ok()?;
+        let is_own = manifest.id == id && manifest.cluster == whose.cluster;
+        is_own.then_some((manifest, ManifestRef { id, len, crc }))
     };
-    let mut manifests: Vec<_> =
-        list(&*source.disk, OPENING)?.into_iter().filter_map(read).collect();
-    manifests.retain(|(manifest, _)| log_reaches(manifest.mark.applied));
+    files.into_iter().filter_map(read).collect()
+}
+
+/// The newest of these states that can be loaded, and a successor of the superblock `known` for it.
+pub(super) fn superblock_for(
+    mut manifests: Vec<(Manifest, ManifestRef)>,
+    known: &Superblock,
+    source: &Source,
+) -> Option<(Superblock, Loaded)> {
     manifests.sort_by_key(|(manifest, _)| std::cmp::Reverse(manifest.mark.applied));
-    Ok(manifests.into_iter().find_map(|(manifest, reference)| {
+    manifests.into_iter().find_map(|(manifest, reference)| {
         let loaded = load(manifest, source).ok()?;
-        let Manifest { mark, index, .. } = &loaded.manifest;
+        let (mark, root) = (loaded.manifest.mark, loaded.manifest.index.root);
         let (meta, sequence) = (meta_of(&loaded.state, mark.applied), known.sequence + 1);
         Some((
-            Superblock {
-                sequence,
-                mark: *mark,
-                meta,
-                manifest: reference,
-                root: index.root,
-                ..known.clone()
-            },
+            Superblock { sequence, mark, meta, manifest: reference, root, ..known.clone() },
             loaded,
         ))
-    }))
+    })
 }
 
 fn meta_of(state: &State, at: Position) -> SnapshotMeta {

@@ -18,6 +18,7 @@ use std::io;
 
 use holdfast_core::store::Fault;
 
+use super::lost_files::Loss;
 use super::segment::file_name;
 use super::spares::Spare;
 use super::{Purpose, Wal, WalEvent};
@@ -46,6 +47,11 @@ impl Wal {
                 self.report_full(error.to_string());
                 self.order(Purpose::Discard, op, ops);
             }
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.spares.is_renaming() => {
+                // Another program has deleted the file.
+                let bytes = self.spares.abandon();
+                self.make(bytes, ops);
+            }
             Err(error) => {
                 self.poison(Fault::disk("cannot make the log's next segment", "wal", error))
             }
@@ -59,7 +65,7 @@ impl Wal {
         let Some(spare) = self.purged.front().copied().filter(|_| !self.retiring) else { return };
         self.retiring = true;
         let file = file_name(spare.sequence);
-        if !self.lost.contains(&spare.sequence) && self.reuses(spare) {
+        if self.lost.get(&spare.sequence) != Some(&Loss::File) && self.reuses(spare) {
             let zeros = [0; BLOCK];
             let parts = vec![(0, self.block(&zeros)), (BLOCK as u64, self.block(&zeros))];
             self.order(Purpose::Retire, DiskOp::Write { file, parts, sync: true }, ops);
@@ -102,6 +108,7 @@ impl Wal {
         self.retiring = false;
         if self.reuses(spare) {
             self.purged.pop_front();
+            self.lost.remove(&spare.sequence);
             self.spares.add(spare);
         }
         // Otherwise another spare was completed in the meantime, and this file is removed.

@@ -13,9 +13,18 @@ use holdfast_core::store::Fault;
 
 use super::segment::{FOLDER, SegmentHeader, file_name};
 use super::spares::Spare;
-use super::witness::Witness;
+use super::witness::{Origin, Witness};
 use super::{Purpose, Segment, Wal};
-use crate::disk::{BLOCK, Disk, DiskOp, FileName, Token, shows_damage};
+use crate::disk::{BLOCK, Disk, DiskOp, FileId, FileName, Token, shows_damage};
+
+/// What is wrong with a lost segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// The file is cut or gone, and is not used again.
+    File,
+    /// The file can begin another life.
+    Header,
+}
 
 /// One look at the files of a running log.
 #[derive(Debug)]
@@ -26,9 +35,9 @@ pub struct FileCheck {
     files: Option<Vec<(FileName, u64)>>,
     /// The offset of a damaged copy of the witness.
     damaged_copy: Option<u64>,
-    /// The segment that takes the writes, if its header is durable. The check leaves it here only if both
-    /// copies of the header are damaged.
-    headless: Option<Segment>,
+    /// The segments whose headers are durable. The check leaves only those that have lost both copies.
+    headless: Vec<Segment>,
+    ids: Option<[FileId; 2]>,
 }
 
 impl FileCheck {
@@ -36,14 +45,15 @@ impl FileCheck {
     pub fn perform(&mut self, disk: &dyn Disk) {
         self.files = disk.list(FOLDER).ok();
         self.damaged_copy = self.witness_writes.and_then(|_| Witness::damaged_copy(disk));
-        self.headless.take_if(|segment| !has_lost_header(disk, segment.sequence));
+        self.headless.retain(|segment| has_lost_header(disk, segment));
+        self.ids = Origin::files_on(disk);
     }
 }
 
-fn has_lost_header(disk: &dyn Disk, sequence: u64) -> bool {
-    let (file, mut block) = (file_name(sequence), [0; BLOCK]);
+fn has_lost_header(disk: &dyn Disk, segment: &Segment) -> bool {
+    let (file, mut block) = (file_name(segment.sequence), [0; BLOCK]);
     [0, BLOCK as u64].into_iter().all(|offset| match disk.read_medium(&file, offset, &mut block) {
-        Ok(()) => SegmentHeader::decode(&block).is_err(),
+        Ok(()) => !SegmentHeader::decode(&block).is_ok_and(|head| head.uuid == segment.uuid),
         Err(error) => shows_damage(&error),
     })
 }
@@ -53,8 +63,16 @@ impl Wal {
     #[doc(hidden)]
     pub fn file_check(&self) -> FileCheck {
         let (needed, witness_writes) = (self.needed_files(), self.witness.writes_at_rest());
-        let headless = self.segments.back().copied().filter(|it| it.first_number <= self.durable);
-        FileCheck { needed, witness_writes, files: None, damaged_copy: None, headless }
+        let headless =
+            self.segments.iter().copied().filter(|it| it.first_number <= self.durable).collect();
+        FileCheck { needed, witness_writes, files: None, damaged_copy: None, headless, ids: None }
+    }
+
+    /// Whether a start would find the newest durable batch.
+    #[doc(hidden)]
+    pub fn has_whole_end(&self) -> bool {
+        let newest = self.segments.iter().rfind(|segment| segment.first_number <= self.durable);
+        newest.is_some_and(|segment| !self.lost.contains_key(&segment.sequence))
     }
 
     /// Replaces the files that a check has found damaged. Returns the findings, and for each
@@ -72,24 +90,31 @@ impl Wal {
         let (mut findings, needed) = (Vec::new(), self.needed_files());
         // The header of a file that has become a spare meanwhile is zeroed on purpose.
         let is_in_use = |found: &Segment| self.segments.iter().any(|it| it.uuid == found.uuid);
-        let headless = check.headless.filter(is_in_use).map(|segment| segment.sequence);
+        let headless: Vec<_> =
+            check.headless.into_iter().filter(is_in_use).map(|it| it.sequence).collect();
         for segment in check.needed.into_iter().filter(|segment| needed.contains(segment)) {
             let file = file_name(segment.sequence);
-            let fault = match len_of(file.clone()) {
+            let len = len_of(file.clone());
+            let loss = if len >= Some(segment.geometry.len) { Loss::Header } else { Loss::File };
+            let fault = match len {
                 None => Fault::damage(file.to_string(), "the file is gone"),
                 Some(len) if len < segment.geometry.len => {
                     Fault::damage(format!("{file} at offset {len}"), "the file is cut")
                 }
-                Some(_) if headless == Some(segment.sequence) => Fault::damage(
+                Some(_) if headless.contains(&segment.sequence) => Fault::damage(
                     format!("{file} at offset 0"),
                     "both copies of the header are damaged",
                 ),
                 Some(_) => continue,
             };
-            findings.push((fault, self.give_up(segment.sequence, ops)));
+            findings.push((fault, self.give_up(segment.sequence, loss, ops)));
         }
         let file = Witness::file();
         let is_unchanged = check.witness_writes == self.witness.writes_at_rest();
+        if is_unchanged && check.witness_writes.is_some() {
+            // A witness that was made anew is another file.
+            self.witness.origin.files = self.witness.origin.files.or(check.ids);
+        }
         let (fault, len) = match (len_of(file.clone()), check.damaged_copy) {
             _ if check.witness_writes.and(self.witness.writes_at_rest()).is_none() => {
                 return findings;
@@ -108,18 +133,19 @@ impl Wal {
 
     /// The segments in use and the spares.
     fn needed_files(&self) -> Vec<Spare> {
-        let used = self.segments.iter().filter(|segment| !self.lost.contains(&segment.sequence));
+        let used =
+            self.segments.iter().filter(|segment| !self.lost.contains_key(&segment.sequence));
         let used = used.map(|used| Spare { sequence: used.sequence, geometry: used.geometry });
         used.chain(self.spares.ready().iter().copied()).collect()
     }
 
     /// Stops all writes to a lost segment file. Returns `false` if the file was only a spare.
-    fn give_up(&mut self, sequence: u64, ops: &mut Vec<(Token, DiskOp)>) -> bool {
+    fn give_up(&mut self, sequence: u64, loss: Loss, ops: &mut Vec<(Token, DiskOp)>) -> bool {
         if self.spares.remove(sequence) {
             self.order(Purpose::Discard, DiskOp::Remove { file: file_name(sequence) }, ops);
             return false;
         }
-        self.lost.insert(sequence);
+        self.lost.insert(sequence, loss);
         if self.segments.back().is_some_and(|segment| segment.sequence == sequence) {
             // The next seal begins a new segment, also in an idle log.
             (self.tail, self.sealed) = (None, false);

@@ -84,6 +84,7 @@ impl Salvage {
             perform(disk, DiskOp::Remove { file })?;
         }
         let (mut wal, mut ops) = (Wal::create(disk, identity, options)?, Vec::new());
+        wal.witness.origin.is_copy = self.is_copy;
         wal.push_restart(after, self.hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
         let mut rest = &self.entries[..];
@@ -144,6 +145,7 @@ impl Salvage {
         {
             put_u64(&mut fields, field);
         }
+        put_u64(&mut fields, self.is_copy.into());
         let mut out = Buffer::with_capacity(2 * BLOCK);
         for _copy in 0..2 {
             out.extend(MAGIC);
@@ -173,8 +175,8 @@ impl Salvage {
         if let Some(format) = header.u32().filter(|format| *format != FORMAT) {
             return Err(format!("its format is {format}; this program reads format {FORMAT}"));
         }
-        let [term, vote, commit, last, last_term, tail, tail_term] =
-            [(); 7].map(|()| header.u64().unwrap_or(0));
+        let [term, vote, commit, last, last_term, tail, tail_term, is_copy] =
+            [(); 8].map(|()| header.u64().unwrap_or(0));
         let (mut records, mut fragments) =
             (Reader::new(bytes.get(2 * BLOCK..).unwrap_or_default()), Fragments::default());
         while let Some(record) = take_checked(&mut records) {
@@ -193,6 +195,7 @@ impl Salvage {
             entries,
             tail: Some(tail.max(last)).filter(|tail| *tail > end),
             fragments,
+            is_copy: is_copy == 1,
         }))
     }
 }
@@ -262,6 +265,7 @@ mod tests {
             entries: vec![entry(5), entry(6)],
             tail: Some(entry(8).at),
             fragments,
+            is_copy: true,
         }
     }
 

@@ -104,7 +104,19 @@ impl Wal {
     }
 }
 
-fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
+/// The end of the log, if [`Wal::reopen`] would accept it. Changes no batch.
+pub(super) fn end_if_whole(
+    disk: &dyn Disk,
+    identity: WalIdentity,
+    options: WalOptions,
+    after: Position,
+) -> Option<Position> {
+    let (mut recovery, judgement) = Recovery::judged(disk, identity, options, after).ok()?;
+    let replay = recovery.replay(&judgement).ok()?.replay;
+    recovery.check(&replay).ok().map(|()| replay.terms.last())
+}
+
+pub(super) fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
     disk.list(segment::FOLDER)
         .map_err(|error| Fault::disk("cannot list the log's files", "wal", error))
 }

@@ -16,6 +16,8 @@
 //! Worked example: the checkpoint is at 4@1, and the batches have 5@1, 6@1 and 7@1. The record of 6@1
 //! is damaged. The result is a log up to 5@1 at most, the fragment 7@1, and the tail 7@1.
 
+pub(super) mod copy;
+
 use std::collections::BTreeMap;
 
 use holdfast_core::entry::{Entry, HardState};
@@ -43,6 +45,9 @@ pub struct Salvage {
     pub tail: Option<Position>,
     /// The readable entries that are not in `entries`.
     pub fragments: Fragments,
+    /// The entries up to `tail` are missing because the files are a copy.
+    #[doc(hidden)]
+    pub is_copy: bool,
 }
 
 /// A batch whose header is known.
@@ -121,15 +126,10 @@ fn batches_of(scan: Scan, bytes: &[u8], after: Index) -> Vec<(u64, Batch)> {
     scan.found.into_iter().map(batch).collect()
 }
 
-/// Joins the readable entries, and finds the commit index and the virtual tail (laws 2 and 3).
-fn assemble(
-    mut batches: Vec<Batch>,
-    after: Position,
-    hard_state: HardState,
-    end: Position,
-) -> Salvage {
+/// Takes the entries out of the batches.
+fn fragments_of(batches: &mut [Batch]) -> Fragments {
     let mut fragments = Fragments::default();
-    for Batch { header, entries, .. } in &mut batches {
+    for Batch { header, entries, .. } in batches {
         let mut before = Position { term: header.prev_term, index: Index(header.first.0 - 1) };
         for entry in entries.drain(..) {
             let follows = before.index.next() == entry.at.index;
@@ -138,6 +138,17 @@ fn assemble(
             fragments.add(Fragment { prev_term, entry });
         }
     }
+    fragments
+}
+
+/// Joins the readable entries, and finds the commit index and the virtual tail (laws 2 and 3).
+fn assemble(
+    mut batches: Vec<Batch>,
+    after: Position,
+    hard_state: HardState,
+    end: Position,
+) -> Salvage {
+    let mut fragments = fragments_of(&mut batches);
     fragments.forget_upto(after.index);
     let reachable = fragments.reachable(after);
     let is_known = |batch: &&Batch| reachable.contains(&batch.header.last());
@@ -148,9 +159,9 @@ fn assemble(
         known.map_or(after.index, |header| header.hard_state.commit).clamp(after.index, last.index);
     let hard_state = HardState { commit, ..hard_state };
     if last == end {
-        return Salvage { hard_state, entries, tail: None, fragments: Fragments::default() };
+        return Salvage { hard_state, entries, ..Salvage::default() };
     }
     entries.retain(|entry| entry.at.index <= commit);
     fragments.forget_upto(commit);
-    Salvage { hard_state, entries, tail: Some(end), fragments }
+    Salvage { hard_state, entries, tail: Some(end), fragments, is_copy: false }
 }

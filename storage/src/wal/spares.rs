@@ -192,6 +192,15 @@ impl Spares {
         }
     }
 
+    pub fn is_renaming(&self) -> bool {
+        matches!(self.making, Some((_, Step::Rename)))
+    }
+
+    /// Forgets the file that is being made. Returns its room for a batch.
+    pub fn abandon(&mut self) -> u64 {
+        self.making.take().expect("an order was out").0.geometry.room()
+    }
+
     /// Handles a full disk. Returns the operation that removes the partly made file.
     pub fn fail_full(&mut self) -> DiskOp {
         let (spare, _) = self.making.take().expect("an order was out");

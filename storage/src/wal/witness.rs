@@ -3,7 +3,7 @@
 //! A watermark proves only earlier batches, and lies next to them. So a log that has lost its end,
 //! or its newest file, would look like a shorter log. The witness is the proof that lies elsewhere.
 //! It also has the second copy of what no peer can give back: the term, the vote and the birth.
-//! Left out: the verdict on a batch that it proves ([`recover`](super::recover)).
+//! Its third part lets a start recognise a copy ([`origin`]). Left out: the verdict on a batch that it proves ([`recover`](super::recover)).
 //!
 //! Laws:
 //!  1. The witness names only a batch that is durable, like all batches before it.
@@ -24,6 +24,8 @@
 //! Worked example: batch 90 is the first of a segment, and is durable. It is acknowledged when the
 //! witness names 90. Batches 91 to 500 are acknowledged at once. [`Wal::witness`] then names 500.
 
+mod origin;
+
 use std::cell::Cell;
 use std::io;
 
@@ -35,14 +37,16 @@ use super::room::reserve::Reserve;
 use super::segment::FOLDER;
 use super::{Purpose, Wal, WalIdentity};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token, is_full, shows_damage};
+pub(super) use origin::Origin;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALEND");
 const FORMAT: u32 = 1;
 /// The size of the first part of a copy, in bytes. Earlier releases read and write only this part.
 const FIRST: usize = 64;
-/// The format of the second part, and the size of both parts in bytes.
+/// The format of the second part, and the size of the first two parts in bytes.
 const SECOND_FORMAT: u32 = 1;
-const USED: usize = 96;
+const SECOND: usize = 96;
+const USED: usize = SECOND + origin::BYTES;
 const COPIES: u64 = 2;
 
 /// A durable batch.
@@ -66,6 +70,7 @@ struct Content {
     /// 0 if it is unknown.
     birth: u64,
     reached: Reached,
+    origin: Origin,
 }
 
 impl Reached {
@@ -96,8 +101,9 @@ impl Content {
         }
         let first = crc32fast::hash(&bytes[12..FIRST]);
         bytes[8..12].copy_from_slice(&first.to_le_bytes());
-        let second = first ^ crc32fast::hash(&bytes[FIRST + 4..USED]);
+        let second = first ^ crc32fast::hash(&bytes[FIRST + 4..SECOND]);
         bytes[FIRST..FIRST + 4].copy_from_slice(&second.to_le_bytes());
+        bytes[SECOND..USED].copy_from_slice(&self.origin.encode(first));
         bytes
     }
 
@@ -124,13 +130,14 @@ impl Content {
         let (number, sequence) = (reader.u64(), reader.u64());
         let (last, seq) = (Index(reader.u64()), WalSeq(reader.u64()));
         let mut reached = Reached { number, sequence, last, seq, vote: None };
-        let second = (crc ^ crc32fast::hash(&bytes[FIRST + 4..]), SECOND_FORMAT);
+        let second = (crc ^ crc32fast::hash(&bytes[FIRST + 4..SECOND]), SECOND_FORMAT);
+        let origin = Origin::decode(&bytes[SECOND..], crc);
         if (reader.u32(), reader.u32()) != second {
-            return Ok(Some(Content { owner, birth: 0, reached }));
+            return Ok(Some(Content { owner, birth: 0, reached, origin }));
         }
         let (term, vote) = (Term(reader.u64()), reader.u64());
         reached.vote = Some((term, (vote != 0).then_some(MemberId(vote))));
-        Ok(Some(Content { owner, birth: reader.u64(), reached }))
+        Ok(Some(Content { owner, birth: reader.u64(), reached, origin }))
     }
 
     /// Reads both copies with `read`, which gets an offset. An unreadable copy counts as damaged.
@@ -142,6 +149,18 @@ impl Content {
             read(offset, &mut bytes).map_or(Ok(None), |()| Content::decode(&bytes))
         };
         Ok([copy(0)?, copy(BLOCK as u64)?])
+    }
+
+    /// The newer one of two copies, and the place of the other. A copy of another log counts as damaged.
+    fn newer(copies: [Option<Content>; 2], whose: &WalIdentity) -> (Option<Content>, u64) {
+        let is_own = |copy: &Content| copy.owner == (whose.cluster, whose.member);
+        let [first, second] = copies.map(|copy| copy.filter(is_own));
+        let age = |copy: Option<Content>| copy.map(|it| (it.reached.number, it.origin.writes));
+        let (mut newer, other) = if age(first) < age(second) { (second, 0) } else { (first, 1) };
+        if let Some(newer) = newer.as_mut().filter(|_| first.and(second).is_none()) {
+            newer.reached.vote = None;
+        }
+        (newer, other)
     }
 }
 
@@ -158,6 +177,10 @@ pub struct Witness {
     writes: u64,
     /// The birth of the member; 0 if it is unknown.
     birth: u64,
+    /// What the next write says about the files.
+    pub(super) origin: Origin,
+    /// `origin` has changed, and no write has begun since.
+    is_outdated: bool,
     /// The batch that the running operation is for.
     naming: Option<Reached>,
     /// The newest batch that is to be named.
@@ -172,7 +195,6 @@ impl Witness {
     }
 
     /// Reads the file, if it is among the `files` of the log. Also returns the batch that it names.
-    /// A copy of another log counts as damaged.
     pub fn read(
         disk: &dyn Disk,
         files: &[(FileName, u64)],
@@ -182,19 +204,22 @@ impl Witness {
         let Some((_, len)) = files.iter().find(|(name, _)| *name == file) else {
             return Ok((Witness::default(), None));
         };
-        let is_own = |copy: &Content| copy.owner == (identity.cluster, identity.member);
         let copies = Content::read_both(|offset, into| disk.read(&file, offset, into))?;
-        let [first, second] = copies.map(|copy| copy.filter(is_own));
-        let number = |copy: Option<Content>| copy.map(|copy| copy.reached.number);
-        let (best, copy) = if number(first) < number(second) { (second, 0) } else { (first, 1) };
-        let birth = best.map_or(0, |best| best.birth);
-        let mut reached = best.map(|best| best.reached);
-        if let Some(reached) = reached.as_mut().filter(|_| first.and(second).is_none()) {
-            reached.vote = None;
-        }
+        let (best, copy) = Content::newer(copies, identity);
+        let (birth, noted) = best.map(|best| (best.birth, best.origin)).unwrap_or_default();
+        let files = Origin::files_on(disk);
+        let is_copy = noted.is_copy || noted.is_moved(files);
+        let origin = Origin { files, is_stopped: false, is_copy, ..noted };
         // Without a valid copy, both are written at once.
         let len = Some(if best.is_some() { *len } else { 0 });
-        Ok((Witness { len, copy, birth, ..Witness::default() }, reached))
+        Ok((Witness { len, copy, birth, origin, ..Witness::default() }, best.map(|it| it.reached)))
+    }
+
+    /// The newer copy as it is on the disk.
+    pub(super) fn peek(disk: &dyn Disk, identity: &WalIdentity) -> Option<(Reached, Origin)> {
+        let read = |offset, into: &mut [u8]| disk.read_medium(&Witness::file(), offset, into);
+        let newer = Content::newer(Content::read_both(read).ok()?, identity).0?;
+        Some((newer.reached, newer.origin))
     }
 
     /// Writes both copies during a recovery. On a full disk they take the room of the reserve.
@@ -223,7 +248,7 @@ impl Witness {
         reached: Reached,
     ) -> io::Result<()> {
         let (file, owner) = (Witness::file(), (whose.cluster, whose.member));
-        let bytes = Content { owner, birth: 0, reached }.encode();
+        let bytes = Content { owner, birth: 0, reached, origin: self.origin }.encode();
         let copy = |copy| (copy * BLOCK as u64, Buffer::from_slice(&bytes));
         let create = self.len.is_none().then(|| DiskOp::Create { file: file.clone(), len: 0 });
         let write = DiskOp::Write { file, parts: (0..COPIES).map(copy).collect(), sync: true };
@@ -288,14 +313,43 @@ impl Wal {
         self.witness.covers(number)
     }
 
-    /// Keeps a second copy of the member's birth. Blocks if the witness has to be written.
+    /// Notes the end of the log, and that the member stops in order. Returns the noted batch.
+    #[doc(hidden)]
+    pub fn note_stop(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> u64 {
+        (self.witness.origin.is_stopped, self.witness.is_outdated) = (true, true);
+        self.witness(ops);
+        self.to_witness()
+    }
+
+    /// Whether the witness has all that it was told to note.
+    #[doc(hidden)]
+    pub fn is_witness_at_rest(&self) -> bool {
+        self.witness.naming.is_none() && !self.witness.is_outdated
+    }
+
+    /// Whether the member has started from a copy, and has had no leader since.
+    #[doc(hidden)]
+    pub fn is_copy(&self) -> bool {
+        self.witness.origin.is_copy
+    }
+
+    /// From now on, missing entries are a loss.
+    #[doc(hidden)]
+    pub fn forget_copy(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        (self.witness.origin.is_copy, self.witness.is_outdated) = (false, true);
+        self.witness(ops);
+    }
+
+    /// Keeps a second copy of the member's birth, and notes its files. Blocks if the witness has to be written.
     ///
     /// # Errors
     /// The disk fails.
     #[doc(hidden)]
     pub fn keep_birth(&mut self, disk: &dyn Disk, birth: u64) -> Result<(), Fault> {
         let mut ops = Vec::new();
-        if std::mem::replace(&mut self.witness.birth, birth) != birth {
+        let (witness, files) = (&mut self.witness, Origin::files_on(disk));
+        if (witness.birth, witness.origin.files) != (birth, files) {
+            (witness.birth, witness.origin.files) = (birth, files);
             self.rewrite_witness(self.witness.len, &mut ops);
         }
         self.perform_all(disk, ops)
@@ -317,7 +371,9 @@ impl Wal {
             witness.wanted = reached;
         }
         let wanted = witness.wanted;
-        if self.fault.is_some() || witness.naming.is_some() || witness.covers(wanted.number) {
+        // A start on a full disk may have no durable batch to name.
+        let is_due = !witness.covers(wanted.number) || witness.is_outdated && wanted.number > 0;
+        if self.fault.is_some() || witness.naming.is_some() || !is_due {
             return;
         }
         witness.naming = Some(wanted);
@@ -331,7 +387,10 @@ impl Wal {
         // A short file gets both copies at once, so that later writes need no room.
         let is_short = len < COPIES * BLOCK as u64;
         let (owner, birth) = ((self.identity.cluster, self.identity.member), self.witness.birth);
-        let (bytes, next) = (Content { owner, birth, reached }.encode(), self.witness.copy);
+        self.witness.origin.writes += 1;
+        self.witness.is_outdated = false;
+        let (origin, next) = (self.witness.origin, self.witness.copy);
+        let bytes = Content { owner, birth, reached, origin }.encode();
         let copies = (0..COPIES).filter(|copy| is_short || *copy == next);
         let parts = copies.map(|copy| (copy * BLOCK as u64, self.block(&bytes))).collect();
         DiskOp::Write { file, parts, sync: true }
@@ -346,7 +405,7 @@ impl Wal {
     ) {
         let reached = self.witness.naming.expect("an operation was running");
         match (result, self.witness.len) {
-            (Ok(_), None) => self.witness.len = Some(0),
+            (Ok(_), None) => (self.witness.len, self.witness.origin.files) = (Some(0), None),
             (Ok(done), Some(_)) => {
                 self.witness.writes += done.buffers.len() as u64;
                 done.buffers.into_iter().for_each(|buffer| self.keep(buffer));

@@ -20,13 +20,16 @@
 //!     leader, so it also works under a leader of an older release.
 //!  6. A peer that owes entries is asked only for the end of its log. It is asked for the entries again
 //!     when such an answer shows that they are lost ([`LossProbe`]).
+//!  7. If all voters have started from copies of their files, the tail is lowered to the end of the longest
+//!     log. The operator has then replaced every disk that had the rest. A member without a state cannot
+//!     lead, so its log does not count.
 //!
 //! An entry may also be left only in the checkpoint of a peer. That peer is asked for a snapshot.
 //!
 //! Worked example: n1, n2 and n3 have the entries 1 to 4, and each has lost another one. Each asks
 //! the two others, gets the entry, and has a whole log again. Then they elect a leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fragments, UNKNOWN_END};
 use crate::api::status::Role;
@@ -51,6 +54,8 @@ pub(super) struct LogRefill {
     /// The last answer of each peer, without its entries.
     answers: BTreeMap<MemberId, LogAnswer>,
     questions: BTreeMap<MemberId, Question>,
+    /// The peers that have started from copies.
+    pub copies: BTreeSet<MemberId>,
     /// Recovery has found a virtual tail, and the durable log has not reached it. If only a leader has
     /// named the tail, that leader sends the entries.
     is_short: bool,
@@ -68,8 +73,8 @@ struct Question {
 
 impl LogRefill {
     pub fn new(fragments: Fragments, is_short: bool) -> LogRefill {
-        let (answers, questions) = Default::default();
-        LogRefill { fragments, answers, questions, is_short, tried_from: None }
+        let (answers, questions, copies) = Default::default();
+        LogRefill { fragments, answers, questions, copies, is_short, tried_from: None }
     }
 }
 
@@ -127,6 +132,10 @@ impl Node {
             fragments,
             next,
         });
+        if self.is_copy() {
+            out.effects
+                .push(Effect::Send { to, message: Message::Repair(Repair::IsCopy { number }) });
+        }
         let message = Message::Repair(Repair::Entries { number, answer });
         out.effects.push(Effect::Send { to, message });
     }
@@ -204,6 +213,9 @@ impl Node {
     pub(super) fn refill_log(&mut self, out: &mut Output) {
         if let Some(tail) = self.lost_tail().filter(|_| !self.raft.is_installing()) {
             self.continue_log(tail);
+            if let Some(longest) = self.longest_copy() {
+                self.raft.lower_tail(longest);
+            }
         }
         if self.repairs.refill.is_short && self.raft.virtual_tail().is_none() {
             self.repairs.refill = LogRefill::new(Fragments::default(), false);
@@ -243,6 +255,17 @@ impl Node {
         }
     }
 
+    /// The end of the longest log, if all voters have started from copies (law 7).
+    fn longest_copy(&self) -> Option<Position> {
+        let LogRefill { answers, copies, .. } = &self.repairs.refill;
+        let others =
+            self.raft.possible_other_voters().filter(|_| self.is_copy() && !self.lacks_state())?;
+        others.iter().try_fold(self.raft.last(), |longest, voter| {
+            let told = answers.get(voter).filter(|_| copies.contains(voter))?;
+            Some(if told.lacks_state() { longest } else { longest.max(told.last) })
+        })
+    }
+
     /// A peer whose state includes entries that no peer has sent, and the last entry of that state.
     pub(super) fn peer_ahead(&self) -> Option<(MemberId, Index)> {
         let answers = &self.repairs.refill.answers;
@@ -273,9 +296,16 @@ impl Node {
             }
             end => format!("the entries {first} to {end}"),
         };
+        if self.is_copy() {
+            return Some(format!(
+                "this member has started from a copy that lacks {entries}, and no member has sent them yet. \
+                 Start all members: they give these entries up if all of them are copies. {}",
+                self.forced_start_advice()
+            ));
+        }
         Some(format!(
             "this member has lost log entries that it may have acknowledged, and no member has sent \
-             them yet. In question are {entries}. Start all members. If none has these entries, restore \
+             them yet. A copy of a running member can look the same. In question are {entries}. Start all members. If none has these entries, restore \
              a backup, or run `util salvage`, which also saves later entries. {}",
             self.forced_start_advice()
         ))

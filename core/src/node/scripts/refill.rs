@@ -19,7 +19,12 @@ fn fragment(index: u64, term: u64, bytes: usize) -> Fragment {
 
 /// A node whose log has the entries 2 and 3, and has lost the others up to [`TAIL`].
 fn node() -> Node {
+    short_node(false)
+}
+
+fn short_node(is_copy: bool) -> Node {
     let mut recovered = Recovered::intact(boot(3));
+    recovered.losses.is_copy = is_copy;
     recovered.boot.hard_state.term = Term(3);
     recovered.boot.entries = [2, 3].map(|index| fragment(index, 1, 100).entry).into();
     recovered.losses.tail = Some(TAIL);
@@ -108,6 +113,32 @@ fn the_tail_is_given_up_if_a_present_leader_or_all_voters_tell_this_run_so() {
         }
         let expected = (!is_given_up).then_some(TAIL);
         assert_eq!(node.virtual_tail(), expected, "{peers:?} {run} {leads_in:?} {tail}");
+    }
+}
+
+#[test]
+fn a_copy_lowers_its_tail_to_the_longest_log_only_if_all_voters_are_copies() {
+    for (is_copy, copies, run, longest, tail) in [
+        (true, 2..=3, 1, 3, None),
+        (true, 2..=3, 1, 5, Some(Position::new(5, 1))),
+        (true, 2..=2, 1, 3, Some(TAIL)),
+        (true, 3..=4, 1, 3, Some(TAIL)),
+        (true, 2..=3, 2, 3, Some(TAIL)),
+        (false, 2..=3, 1, 3, Some(TAIL)),
+    ] {
+        let mut node = short_node(is_copy);
+        for peer in copies.clone() {
+            node.receive_repair(
+                MemberId(peer),
+                Repair::IsCopy { number: run },
+                &mut Output::default(),
+            );
+        }
+        for (peer, index) in [(2, 2), (3, longest)] {
+            let last = Position::new(index, 1);
+            tell(&mut node, peer, 1, LogAnswer { last, tail: TAIL, ..LogAnswer::default() });
+        }
+        assert_eq!(node.virtual_tail(), tail, "{is_copy} {copies:?} {run} {longest}");
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn payload_len(message: &Repair) -> usize {
             Repair::Entries { answer, .. } => {
                 4 * 8 + 3 * 16 + 4 + answer.fragments.iter().map(fragment).sum::<usize>()
             }
-            Repair::AskState { .. } => 0,
+            Repair::AskState { .. } | Repair::IsCopy { .. } => 0,
         }
 }
 
@@ -68,6 +68,7 @@ pub(super) fn put(message: &Repair, out: &mut BytesMut) {
             put_log(answer, out);
         }
         Repair::AskState { least } => begin(5, least.0),
+        Repair::IsCopy { number } => begin(6, *number),
     }
 }
 
@@ -88,6 +89,7 @@ pub(super) fn take(fields: &mut Fields) -> Result<Repair, FrameError> {
         3 => Repair::AskEntries { number, from: take_unless_zero(fields)?.map(Index) },
         4 => Repair::Entries { number, answer: Box::new(take_log(fields)?) },
         5 => Repair::AskState { least: Index(number) },
+        6 => Repair::IsCopy { number },
         _ => return Err(fields.bad("repair tag")),
     })
 }

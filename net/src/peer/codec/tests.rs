@@ -173,6 +173,7 @@ fn repair() -> impl Strategy<Value = Repair> {
             let answer = LogAnswer { leads_in, last, tail, commit, applied, from, fragments, next };
             Repair::Entries { number, answer: Box::new(answer) }
         }),
+        any::<u64>().prop_map(|number| Repair::IsCopy { number }),
         any::<u64>().prop_map(|least| Repair::AskState { least: Index(least) }),
     ]
 }

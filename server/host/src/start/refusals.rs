@@ -105,7 +105,8 @@ fn advice(kind: FaultKind, config: &Config, id: Option<MemberId>) -> Option<Stri
         | FaultKind::Unreadable(None) => format!(
             "`holdfast util check {dir}` lists all damage. In a cluster, {replace}. For a lone member, \
              `holdfast util salvage {dir}` saves what can be read, and `holdfast util snapshot restore` \
-             makes a new data directory from that file, a backup or an archive"
+             makes a new data directory from that file, a backup or an archive. A copy of a running member \
+             may lack files, too"
         ),
         FaultKind::IncompleteCopy => format!(
             "Copy the original again if it still exists. Otherwise `holdfast util salvage {dir}` saves the \

@@ -114,7 +114,7 @@ fn serve_owner<R: Runtime>(member: &Member<R>, control: Arc<Control>) {
 }
 
 /// Stops a member in this order: it accepts no more clients and hands over the leadership, the open
-/// calls end, the applied state is saved, and the end of the log is noted.
+/// calls end, the applied state is saved, the end of the log is noted, and lost files of the log are replaced.
 async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     let wait_until = async |patience: Duration, done: &dyn Fn() -> bool| {
         let end = member.runtime.now() + patience;
@@ -143,4 +143,5 @@ async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     member.log_end.set(LogEnd::Wanted);
     member.wake.notify_one();
     wait_until(NOTE_LOG_END, &|| member.log_end.get() == LogEnd::Noted).await;
+    wait_until(SAVE, &|| !matches!(member.log_end.get(), LogEnd::Checking(_))).await;
 }

@@ -55,6 +55,11 @@ pub(super) struct LogCare {
     misplacement: Option<String>,
     /// The operations that wait (law 2). Their owners limit their number.
     held: Vec<(Token, DiskOp)>,
+    /// The checks of the files are numbered from 1: the last one that has begun, that has ended, and that
+    /// has found a loss in the log.
+    begun: u64,
+    ended: u64,
+    with_loss: u64,
 }
 
 enum Operation {
@@ -83,6 +88,9 @@ impl LogCare {
             next_look: now,
             misplacement: None,
             held: Vec::new(),
+            begun: 0,
+            ended: 0,
+            with_loss: 0,
         }
     }
 
@@ -96,6 +104,15 @@ impl LogCare {
         if self.misplacement.is_some() {
             self.held.extend(ops.extract_if(.., must_wait));
         }
+    }
+
+    pub(super) fn is_misplaced(&self) -> bool {
+        self.misplacement.is_some()
+    }
+
+    /// Whether this check of the files, or a later one, has found a loss. `None` until it has ended.
+    pub(super) fn has_found_loss(&self, check: u64) -> Option<bool> {
+        (self.ended >= check).then_some(self.with_loss >= check)
     }
 
     pub(super) fn are_peers_saved(&self) -> bool {
@@ -144,7 +161,7 @@ impl Driver {
             (Operation::Saving(tail), job)
         } else {
             let wanted = must_check.then(|| {
-                care.next_check = now + CHECK_PERIOD;
+                (care.next_check, care.begun) = (now + CHECK_PERIOD, care.begun + 1);
                 (self.wal.file_check(), self.engine.needed_files(), care.peers.clone())
             });
             let (sender, receiver) = channel();
@@ -166,6 +183,14 @@ impl Driver {
         };
         care.running = Some(operation);
         self.ops.push((TOKEN, DiskOp::Compute(job)));
+    }
+
+    /// Checks the files as soon as possible. Returns the number of that check.
+    pub(super) fn check_files(&mut self, now: Instant) -> u64 {
+        let number = self.log_care.begun + 1;
+        self.log_care.next_check = now;
+        self.care_for_log(now);
+        number
     }
 
     /// Handles the end of the running operation.
@@ -192,7 +217,9 @@ impl Driver {
     fn files_checked(&mut self, checked: Checked) {
         self.log_care.saved_peers = checked.saved_peers;
         self.engine.files_missing(&checked.missing_of_state);
+        self.log_care.ended = self.log_care.begun;
         for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
+            self.log_care.with_loss = self.log_care.begun;
             if had_entries {
                 self.log_lost(fault);
             } else {

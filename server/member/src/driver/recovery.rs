@@ -15,13 +15,15 @@ use holdfast_core::node::{self, Node, NodeConfig, Recovered};
 use holdfast_core::raft::Boot;
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_core::time::Instant;
-use holdfast_storage::disk::Disk;
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers};
+use holdfast_storage::disk::{Disk, FileName};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers, Summary};
 use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOptions};
 
+mod copy;
 mod damaged;
 pub(crate) mod old_copy;
 
+use copy::CopyFlags;
 use damaged::Opening;
 
 #[derive(Clone, Debug)]
@@ -41,6 +43,8 @@ pub struct BootConfig {
     pub engine: EngineOptions,
     /// `--force-new-cluster`: this member removes all others.
     pub force_new: bool,
+    /// `--accept-copy`.
+    pub accepted_copy: Option<u32>,
     pub archives: bool,
     /// The name and the URLs of this process.
     pub advertised: Option<Advertised>,
@@ -70,13 +74,15 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
         incarnation: config.incarnation,
         boot: config.boot_id,
     };
-    let (mut engine, (mut wal, recovered), losses) = if Engine::exists(&*disk)? {
-        let files = disk
-            .list("data")
-            .map_err(|error| Fault::disk("cannot open the data directory", "data", error))?;
+    let files = list_data(&*disk)?;
+    let mut copy = None;
+    let (mut engine, (mut wal, recovered), losses) = if Engine::is_among(&*disk, &files) {
         old_copy::refuse(&*disk, &files, config.force_new)?;
         let (log, is_forced) = ((wal_identity, config.wal), config.force_new);
-        Opening { disk: &disk, files, log, is_forced }.open(&config.engine, |engine| {
+        let mut opening = Opening { disk: &disk, files, log, is_forced };
+        let flags = CopyFlags { token: config.accepted_copy, archives: config.archives };
+        copy = opening.prepare_copy(&config.engine, flags)?;
+        opening.open(&config.engine, |engine| {
             let is_removed = machine::is_removed(&engine.snapshot(), config.member);
             if is_removed { Err(node::removed(config.member)) } else { Ok(()) }
         })?
@@ -111,9 +117,33 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     let lost_membership = engine.lacks_state().then(|| KnownPeers::recall(&*disk, engine.birth()));
     let found = Recovered { boot, losses, kept, log_began_late, lost_membership };
     let node = Node::start(node, found, &engine, now)?;
-    let (incarnation, notes) = (config.incarnation, recovered.notes);
-    let member = config.member;
+    let (member, incarnation, mut notes) = (config.member, config.incarnation, recovered.notes);
+    notes.retain(|note| copy.is_none() || !matches!(note, RecoveryNote::Copy { .. }));
+    notes.extend(copy);
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })
+}
+
+/// Makes a whole log of a copy, as a start with `--force-new-cluster` does, for a tool that reads the copy.
+///
+/// # Errors
+/// The copy lacks a file of its state, or the disk fails.
+#[doc(hidden)]
+pub fn settle_copy(
+    disk: &Arc<dyn Disk>,
+    identity: WalIdentity,
+    options: &EngineOptions,
+) -> Result<Option<RecoveryNote>, Fault> {
+    let (files, log) = (list_data(&**disk)?, (identity, WalOptions::default()));
+    let mut opening = Opening { disk, files, log, is_forced: true };
+    let note = opening.prepare_copy(options, CopyFlags { token: None, archives: false })?;
+    if note.is_some() {
+        opening.finish_rebuild(Summary::read(&**disk)?.checkpoint)?;
+    }
+    Ok(note)
+}
+
+fn list_data(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
+    disk.list("data").map_err(|error| Fault::disk("cannot open the data directory", "data", error))
 }
 
 /// Whether a start was refused because the member has lost its term and vote, or its birth. It can

@@ -16,6 +16,7 @@ use std::time::Duration;
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, MemberId};
 use holdfast_core::message::Message;
+use holdfast_core::node::Node;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::{Fault, View};
@@ -41,6 +42,8 @@ pub(super) struct Repairs {
     reported: (usize, bool, bool),
     pass: Pass,
     next_pass: Instant,
+    /// The last entry of the copy that the member has started from, until it is applied.
+    end_of_copy: Option<Index>,
 }
 
 /// The progress of the scrubber.
@@ -58,18 +61,28 @@ enum Pass {
 }
 
 impl Repairs {
-    pub(super) fn new(notes: &[RecoveryNote], now: Instant, interval: Option<Duration>) -> Repairs {
-        let (mut found, mut has_lost_entries) = (Vec::new(), false);
+    pub(super) fn new(notes: &[RecoveryNote], node: &Node, now: Instant) -> Repairs {
+        let (mut found, mut has_lost_entries, mut end_of_copy) = (Vec::new(), false, None);
         for note in notes {
+            if let RecoveryNote::Copy { last, tail, .. } = note {
+                has_lost_entries |= tail.is_some() && node.virtual_tail().is_some();
+                end_of_copy = Some(last.index);
+            }
             let RecoveryNote::Damaged { place, cause, has_lost } = note.clone() else { continue };
             found.push(Fact::Damaged { place: place.clone(), cause });
             has_lost_entries |= has_lost;
             let how = "the log is made anew, and has lost no entry that is needed".into();
             found.extend((!has_lost).then_some(Fact::Repaired { place, how }));
         }
+        let interval = node.limits().scrub_interval;
         let next_pass = interval.map_or(Instant::NEVER, |interval| now + interval.min(FIRST_PASS));
         let ((peers, log, reported), pass) = (Default::default(), Pass::Idle);
-        Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass }
+        Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass, end_of_copy }
+    }
+
+    /// Whether a start would still find a loss in the log.
+    pub(super) fn has_damaged_log(&self) -> bool {
+        !self.log.1.is_empty()
     }
 
     /// Whether the start has found a file with a virtual tail.
@@ -118,6 +131,21 @@ impl Driver {
         }
     }
 
+    /// Names the revision of a copy once its log is applied, and notes its first leader. Called in each turn.
+    pub(super) fn follow_copy(&mut self) {
+        if self.wal.is_copy() && !self.node.is_copy() {
+            self.wal.forget_copy(&mut self.ops);
+        }
+        let is_applied = |end: &mut Index| self.engine.mark().applied.index >= *end;
+        if !self.node.is_copy() && self.repairs.end_of_copy.take_if(is_applied).is_some() {
+            let revision = self.engine.mark().revision.0;
+            self.output.warnings.push(format!(
+                "this member has started from a copy, and is now at revision {revision}. Clients may \
+                 have seen later revisions of the original"
+            ));
+        }
+    }
+
     /// Entries of the log up to `upto` cannot be read.
     pub(super) fn log_damaged(&mut self, upto: Index, fault: Fault) {
         let (known, places) = &mut self.repairs.log;
@@ -139,12 +167,18 @@ impl Driver {
         let (upto, places) = &mut self.repairs.log;
         // A leader may have replaced the damaged entries by fewer ones.
         *upto = self.wal.last().index.min(*upto);
-        if !places.is_empty() && self.engine.checkpoint().0.at.index >= *upto {
+        let saved = self.engine.checkpoint().0.at.index;
+        if !places.is_empty() && saved >= *upto && !self.wal.has_whole_end() {
+            // On a full disk, the next batch needs the file of an old segment.
+            if self.full {
+                self.wal.purge(saved, &mut self.ops);
+            }
+        } else if !places.is_empty() && saved >= *upto {
             let how = "a checkpoint includes the entries";
             let repaired = |place| Fact::Repaired { place, how: how.into() };
             self.output.facts.extend(places.drain(..).map(repaired));
         } else if !places.is_empty()
-            && !self.full
+            && (!self.full || !self.wal.has_whole_end())
             && self.engine.takes_checkpoint()
             && self.engine.mark().applied.index >= *upto
         {

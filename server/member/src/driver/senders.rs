@@ -122,7 +122,7 @@ fn is_open(message: &Message) -> bool {
         Message::Health(_) => true,
         Message::Repair(Repair::AskEntries { .. }) | Message::Summary(_) => true,
         // The entries that add the sender may be among those that this member has lost.
-        Message::Repair(Repair::Entries { .. })
+        Message::Repair(Repair::Entries { .. } | Repair::IsCopy { .. })
         | Message::Transfer(
             Transfer::Offer { .. }
             | Transfer::Chunk { .. }

@@ -52,6 +52,7 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let own = members.iter().find(|member| owner.is_some_and(|owner| owner.member == member.id));
     let mut log = inspect_log(&files, owner, mark.applied)?;
     let entries = std::mem::take(&mut log.entries);
+    let last_readable = entries.keys().next_back().copied().unwrap_or_default();
     let knows_members =
         state.has_tables && entries.into_values().all(|one| one.kind == EntryKind::Normal);
     let has_peers = knows_members.then(|| members.len() != usize::from(own.is_some()));
@@ -69,10 +70,14 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     if matches!(start, Start::Waits(IN_PLACE_OF_DISCARDED)) {
         (findings.index, findings.values) = Default::default();
     }
+    if start.end_of_copy().is_some_and(|end| last_readable <= end.index) {
+        // Only the end is missing, and the note says so.
+        log = LogInspection::default();
+    }
     let has_peers = has_peers.or(matches!(start, Start::Waits(_)).then_some(true));
     let id = owner.map_or("ID".to_owned(), |owner| Hex(owner.member.0).to_string());
     let advice = Advice { path, id: &id, has_peers };
-    let count = list(&mut text, &findings, &log, has_peers);
+    let count = list(&mut text, (&findings, &log), has_peers, start.end_of_copy().is_some());
     let verdict = match start.lacks_data() || !findings.values.is_empty() {
         true => Verdict::Lacking,
         false if count > 0 => Verdict::Redundant,
@@ -86,7 +91,12 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
 }
 
 /// Writes each finding with its consequence. Returns their number.
-fn list(text: &mut String, data: &Findings, log: &LogInspection, has_peers: Option<bool>) -> usize {
+fn list(
+    text: &mut String,
+    (data, log): (&Findings, &LogInspection),
+    has_peers: Option<bool>,
+    is_copy: bool,
+) -> usize {
     let either = |with_peers: &str, alone: &str| match has_peers {
         Some(true) => with_peers.to_owned(),
         Some(false) => alone.to_owned(),
@@ -110,7 +120,14 @@ fn list(text: &mut String, data: &Findings, log: &LogInspection, has_peers: Opti
             &log.damaged,
             either(
                 "a start gets lost entries from the peers, if the member still knows its vote",
-                "a start is refused if entries are lost, unless the member's archive has them",
+                match is_copy {
+                    true => {
+                        "a start from this copy gives up all later entries, which `util salvage` can save"
+                    }
+                    false => {
+                        "a start is refused if entries are lost, unless the member's archive has them"
+                    }
+                },
             ),
         ),
         (&data.redundant, harmless.to_owned()),
@@ -138,9 +155,11 @@ enum Start {
 
 impl Start {
     fn tried(files: &MemberFiles, owner: Option<EngineIdentity>) -> Start {
-        let check_mark = |folder: &Path| refuse_disowned(folder).map_err(|cause| cause.text);
-        let checks: [fn(&Path) -> Result<(), String>; 3] = [check_mark, check_mounted, check_id];
-        if let Err(why) = checks.iter().try_for_each(|check| check(&files.folder)) {
+        let folder = &files.folder;
+        let checked = refuse_disowned(folder).map_err(|cause| cause.text);
+        if let Err(why) =
+            checked.and_then(|()| check_mounted(folder)).and_then(|()| check_id(folder))
+        {
             return Start::Refused(why);
         }
         let Some(EngineIdentity { cluster, member }) = owner else {
@@ -157,6 +176,7 @@ impl Start {
             wal: WalOptions::default(),
             engine: engine_options(),
             force_new: false,
+            accepted_copy: None,
             archives: false,
             advertised: None,
         };
@@ -166,9 +186,16 @@ impl Start {
                 Start::Waits(IN_PLACE_OF_DISCARDED)
             }
             Ok(booted) if booted.node.lacks_state() => Start::Waits("a snapshot"),
-            Ok(booted) if booted.node.virtual_tail().is_some() => Start::Waits("the lost entries"),
+            Ok(booted) if booted.node.virtual_tail().is_some() && !booted.node.is_copy() => {
+                Start::Waits("the lost entries")
+            }
             Ok(booted) => Start::Succeeds(booted.wal.last(), booted.notes),
         }
+    }
+
+    fn end_of_copy(&self) -> Option<Position> {
+        let Start::Succeeds(last, notes) = self else { return None };
+        notes.iter().any(|note| matches!(note, RecoveryNote::Copy { .. })).then_some(*last)
     }
 
     fn lacks_data(&self) -> bool {

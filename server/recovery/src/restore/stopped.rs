@@ -29,6 +29,7 @@ use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::store::{Fault, Store, View};
 use holdfast_member::backup::making::Making;
+use holdfast_member::driver::recovery::settle_copy;
 use holdfast_member::identity;
 use holdfast_storage::disk::{Disk, shows_damage};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Inspection, ValueCache};
@@ -193,15 +194,20 @@ pub(super) fn data_dir_of(path: &Path) -> Option<&Path> {
     let depth = [("member", 1), ("member/snap/db", 3)];
     let (_, depth) = depth.into_iter().find(|(end, _)| path.ends_with(end))?;
     // A data directory may itself be called `member`.
-    let is_data_dir = ["member", "holdfast"].iter().any(|name| path.join(name).is_dir());
-    path.ancestors().nth(depth).filter(|_| !is_data_dir)
+    path.ancestors().nth(depth).filter(|_| !has_member_folder(path))
+}
+
+fn has_member_folder(path: &Path) -> bool {
+    ["member", "holdfast"].iter().any(|name| path.join(name).is_dir())
 }
 
 /// The folder of Holdfast's files that a start in the directory of `path` would use. A folder
 /// counts only if `has_data` holds for it.
 fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>, String> {
     let has_state = |folder: &&Path| has_data(folder);
-    let is_data_dir = path.is_dir() && !path.ends_with(DATABASE) && !has_data(path);
+    // The folder `wal` of a data directory is a `--wal-dir`.
+    let is_member = has_superblock(path) || has_data(path) && !has_member_folder(path);
+    let is_data_dir = path.is_dir() && !path.ends_with(DATABASE) && !is_member;
     let Some(data_dir) = data_dir_of(path).or(is_data_dir.then_some(path)) else {
         // A copy of `member` may have any name.
         let copy = if path.ends_with(DATABASE) { path.ancestors().nth(2) } else { Some(path) };
@@ -272,8 +278,14 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     let text = |fault: Fault| fault.to_string();
     let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
     let identity = Engine::identity(&*disk).map_err(text)?;
-    let mut engine = Engine::open(disk.clone(), identity, engine_options()).map_err(text)?;
     let whose = log_identity(identity);
+    if check_id(folder).is_ok()
+        && let Some(RecoveryNote::Copy { last, tail: Some(tail), .. }) =
+            settle_copy(&disk, whose, &engine_options()).map_err(text)?
+    {
+        eprintln!("Warning: this copy ends at {last}, and its original had entries up to {tail}.");
+    }
+    let mut engine = Engine::open(disk.clone(), identity, engine_options()).map_err(text)?;
     let recovered = check_id(folder).and_then(|()| check_no_loss(folder)).and_then(|()| {
         Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(text)
     });

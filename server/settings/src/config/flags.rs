@@ -136,6 +136,14 @@ pub const FLAGS: &[Flag] = &[
          when all its members answer that they are empty. Set it on all members. Holdfast's own.",
     ),
     flag(
+        "accept-copy",
+        Text,
+        Served,
+        "",
+        "Starts a copy of a running member with the writes that it has. The refusal of the start names the \
+         value, which holds for no later loss. Holdfast's own.",
+    ),
+    flag(
         "force-new-cluster",
         Switch,
         Served,

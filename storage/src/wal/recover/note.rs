@@ -52,6 +52,15 @@ pub enum RecoveryNote {
         /// The last entry that is kept.
         after: Position,
     },
+    /// The files are a copy of a running member, or a backup among newer files.
+    Copy {
+        /// The end of the log.
+        last: Position,
+        /// The latest entry that a file names, if the log lacks it.
+        tail: Option<Position>,
+        /// The folder in which this start has kept the files.
+        aside: Option<String>,
+    },
 }
 
 impl fmt::Display for RecoveryNote {
@@ -84,6 +93,23 @@ impl fmt::Display for RecoveryNote {
                 f,
                 "--force-new-cluster gives up the lost entries after {after}, and the writes in them"
             ),
+            RecoveryNote::Copy { last, tail, aside } => {
+                write!(f, "this member starts from a copy, whose log ends at {last}")?;
+                if let Some(tail) = tail {
+                    write!(
+                        f,
+                        ". The original had entries up to {tail}. A lone member gives them up, and a \
+                         cluster does so when all voters have started from copies"
+                    )?;
+                }
+                aside.iter().try_for_each(|aside| {
+                    write!(
+                        f,
+                        ". A start keeps the former files in the folder {aside}, below `member` and in any --wal-dir. \
+                         `holdfast util salvage` can read the one in `member`. Delete them when you do not need them"
+                    )
+                })
+            }
             RecoveryNote::Unwitnessed => write!(
                 f,
                 "{} is missing or damaged, so this start cannot check that the log is complete; \

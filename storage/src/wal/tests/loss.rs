@@ -253,6 +253,19 @@ fn a_running_log_leaves_a_segment_whose_header_is_overwritten() {
 }
 
 #[test]
+fn a_running_log_notices_that_an_older_segment_has_lost_its_header() {
+    let mut world = with_entries(20);
+    let mut image = world.disk.image();
+    image.get_mut(&file_name(1)).expect("it is there")[..2 * BLOCK].fill(0x5a);
+    world.disk = MemoryDisk::from_image(image);
+    let mut check = world.wal.file_check();
+    check.perform(&world.disk);
+    let findings = world.wal.files_checked(check, &mut world.waiting);
+    assert!(matches!(findings[..], [(_, true)]), "{findings:?}");
+    assert!(world.wal.has_whole_end());
+}
+
+#[test]
 fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
     let mut world = with_entries(3);
     let voted = hard_state(7, 2, 2);

@@ -1,5 +1,7 @@
 //! Tests that a receiver which discards its state takes a snapshot, wherever it is interrupted.
 
+use holdfast_storage::disk::{Disk, DiskOp, FileName};
+
 use super::*;
 
 /// A receiver with a state of several files, and a sender whose later state shares some of them.
@@ -54,6 +56,21 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
     assert!(removed_at_start > 40, "{removed_at_start} files were left to a start");
     // Only a crash between the marker's removal and its creation forgets the discarding.
     assert!(remembered > 50, "{remembered}");
+}
+
+#[test]
+fn a_start_also_removes_the_files_that_the_discarded_state_does_not_name() {
+    let rng = &mut Rng::new(1);
+    let mut pair = outdated(rng);
+    let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+    let file = FileName::new("data", "00000000000000ee.values");
+    receiver.disk.perform(DiskOp::Create { file, len: 4096 }).expect("is made");
+    assert!(receiver.engine.discard_state(&mut ops));
+    receiver.ops.extend(ops);
+    assert_eq!(receiver.complete_one(), []);
+    pair.restart_receiver(false, rng);
+    let names = pair.rigs[1].disk.names();
+    assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
 }
 
 #[test]

@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
-use holdfast_core::entry::EntryKind;
 use holdfast_core::entry::codec::decode_change;
+use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::node::repair::{Fragments, Losses, UNKNOWN_END};
+use holdfast_core::node::repair::{Losses, UNKNOWN_END};
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_storage::disk::{Disk, DiskOp, FileName, shows_damage};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, KnownPeers};
@@ -76,15 +76,8 @@ impl Opening<'_> {
         checkpoint: &SnapshotMeta,
         birth: u64,
     ) -> Result<((Wal, RecoveredLog), Losses), Fault> {
-        let (disk, after) = (&**self.disk, checkpoint.at);
-        if let Some(file) = self.find(Salvage::unfinished_file()) {
-            let cause = "it is damaged, and the log was being made anew from it";
-            let cause = format!("{cause}. {VOTE_IS_LOST}");
-            let unreadable = || {
-                Fault::of(FaultKind::LostVote, "cannot recover the log", file.0.to_string(), cause)
-            };
-            self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
-        }
+        let after = checkpoint.at;
+        self.finish_rebuild(after)?;
         let mut notes = Vec::new();
         let (wal, mut log) = match self.reopen(after) {
             Ok(opened) if !self.is_forced || self.find(Salvage::file()).is_none() => opened,
@@ -94,19 +87,37 @@ impl Opening<'_> {
                 self.reopen(after)?
             }
         };
-        let (tail, fragments) = self.earlier_loss(after, log.hard_state.term)?;
+        let lost = self.earlier_loss(after, log.hard_state.term)?;
         let mut named = self.named_tail(wal.last(), log.hard_state.term)?;
         if named.take_if(|_| self.is_forced).is_some() {
             notes.push(RecoveryNote::GivenUp { after: wal.last() });
         }
+        let is_copy = wal.is_copy() && named.is_none() && lost.as_ref().is_none_or(|it| it.is_copy);
+        let Salvage { tail, fragments, .. } = lost.unwrap_or_default();
         let earlier = self.find(Salvage::file()).map(|(file, _)| file.clone());
         let earlier = earlier.or(named.map(|_| Salvage::named_tail_file()));
-        if let Some(file) = earlier.filter(|_| notes.is_empty()) {
+        if is_copy && earlier.is_some() {
+            notes.push(RecoveryNote::Copy { last: wal.last(), tail, aside: None });
+        } else if let Some(file) = earlier.filter(|_| notes.is_empty()) {
             let cause = "an earlier run has found that the log has lost entries".into();
             notes.push(RecoveryNote::Damaged { place: file.to_string(), cause, has_lost: true });
         }
         log.notes.append(&mut notes);
-        Ok(((wal, log), Losses { tail: tail.max(named), fragments, ..Losses::default() }))
+        Ok(((wal, log), Losses { tail: tail.max(named), fragments, is_copy, ..Losses::default() }))
+    }
+
+    /// Makes the log from `data/new-log`, if that file exists.
+    pub(super) fn finish_rebuild(&mut self, after: Position) -> Result<(), Fault> {
+        let disk = &**self.disk;
+        if let Some(file) = self.find(Salvage::unfinished_file()) {
+            let cause = "it is damaged, and the log was being made anew from it";
+            let cause = format!("{cause}. {VOTE_IS_LOST}");
+            let unreadable = || {
+                Fault::of(FaultKind::LostVote, "cannot recover the log", file.0.to_string(), cause)
+            };
+            self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
+        }
+        Ok(())
     }
 
     /// The virtual tail that a leader has named to an earlier run, if the log still ends before it.
@@ -138,13 +149,13 @@ impl Opening<'_> {
         let left = if is_damage { salvage(disk, self.log.0, after)? } else { None };
         if let Some(fault) = fault.clone().filter(|_| is_damage && left.is_none()) {
             let cause = format!("{}. {VOTE_IS_LOST}", fault.cause);
-            return Err(Fault { kind: FaultKind::LostVote, cause, ..fault });
+            return Err(self.offer_to_accept(Fault { kind: FaultKind::LostVote, cause, ..fault }));
         }
         // The first checkpoint of a member that has joined etcd lists nobody.
         let has_joined = checkpoint.voters.is_empty();
         let can_refill = || !self.is_forced && (has_joined || self.has_peers(checkpoint, birth));
         let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
-            return Err(fault.unwrap_or_else(|| {
+            return Err(fault.map(|fault| self.offer_to_accept(fault)).unwrap_or_else(|| {
                 Fault::of(
                     FaultKind::DamagedLog,
                     "cannot recover the log",
@@ -153,7 +164,8 @@ impl Opening<'_> {
                 )
             }));
         };
-        let (tail, fragments) = self.earlier_loss(after, left.hard_state.term)?;
+        let Salvage { tail, fragments, .. } =
+            self.earlier_loss(after, left.hard_state.term)?.unwrap_or_default();
         left.tail = left.tail.max(tail);
         fragments.from(Index(0)).for_each(|fragment| left.fragments.add(fragment.clone()));
         let mut notes = Vec::new();
@@ -183,26 +195,30 @@ impl Opening<'_> {
         // `left` includes all that this file has.
         self.disk.perform(DiskOp::Remove { file: Salvage::file() }).map_err(failed)?;
         left.rebuild(&**self.disk, self.log, after)?;
-        self.files = self.disk.list("data").map_err(failed)?;
+        self.list_files()
+    }
+
+    pub(super) fn list_files(&mut self) -> Result<(), Fault> {
+        self.files = super::list_data(&**self.disk)?;
         Ok(())
     }
 
     /// The virtual tail and the fragments that a rebuild of the log has left.
-    fn earlier_loss(
+    pub(super) fn earlier_loss(
         &self,
         after: Position,
         term: Term,
-    ) -> Result<(Option<Position>, Fragments), Fault> {
-        let Some(file) = self.find(Salvage::file()) else { return Ok(Default::default()) };
-        let unknown = (Some(Position { term, index: UNKNOWN_END }), Fragments::default());
-        Ok(Salvage::load(&**self.disk, file, after)?
-            .map_or(unknown, |left| (left.tail, left.fragments)))
+    ) -> Result<Option<Salvage>, Fault> {
+        let Some(file) = self.find(Salvage::file()) else { return Ok(None) };
+        let unknown =
+            Salvage { tail: Some(Position { term, index: UNKNOWN_END }), ..Salvage::default() };
+        Ok(Salvage::load(&**self.disk, file, after)?.or(Some(unknown)))
     }
 
     /// Whether another member may exist now. The checkpoint may be older than changes of the members, so
     /// the log and `data/peers` count, too. Only `data/peers` proves a removal, because the entry in the log
     /// may not be committed, or may have been refused. A forced start needs no proof.
-    fn has_peers(&self, checkpoint: &SnapshotMeta, birth: u64) -> bool {
+    pub(super) fn has_peers(&self, checkpoint: &SnapshotMeta, birth: u64) -> bool {
         let (disk, own) = (&**self.disk, self.log.0.member);
         let known = KnownPeers::recall(disk, birth);
         if !known.births.is_empty() || self.find(Salvage::file()).is_some() {
@@ -212,24 +228,22 @@ impl Opening<'_> {
             checkpoint.voters.iter().chain(&checkpoint.learners).copied().collect();
         let left = salvage(disk, self.log.0, checkpoint.at).ok().flatten().unwrap_or_default();
         let loose = left.fragments.from(Index(0)).map(|fragment| &fragment.entry);
-        let changes =
-            left.entries.iter().chain(loose).filter(|entry| entry.kind != EntryKind::Normal);
-        for command in changes.filter_map(|entry| decode_change(&entry.data).ok()) {
-            match command.op {
-                Op::Member(MemberChange::Add { id, .. }) => members.push(id),
-                Op::Member(MemberChange::ForceNew { id }) => members = vec![id],
+        for change in changes_of_members(left.entries.iter().chain(loose)) {
+            match change {
+                MemberChange::Add { id, .. } => members.push(id),
+                MemberChange::ForceNew { id } => members = vec![id],
                 _ => {}
             }
         }
         members.iter().any(|id| *id != own && !known.removed.contains(id))
     }
 
-    fn find(&self, name: FileName) -> Option<&(FileName, u64)> {
+    pub(super) fn find(&self, name: FileName) -> Option<&(FileName, u64)> {
         self.files.iter().find(|(file, _)| *file == name)
     }
 
     /// Law 2: whether each file can be opened, or fails as a damaged one does.
-    fn may_be_damage(&self) -> bool {
+    pub(super) fn may_be_damage(&self) -> bool {
         let opens = |(file, _): &(FileName, u64)| {
             !file.is_own()
                 || self.disk.read(file, 0, &mut [0]).err().as_ref().is_none_or(shows_damage)
@@ -238,6 +252,16 @@ impl Opening<'_> {
             .into_iter()
             .all(|folder| self.disk.list(folder).is_ok_and(|files| files.iter().all(opens)))
     }
+}
+
+pub(super) fn changes_of_members<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+) -> impl Iterator<Item = MemberChange> {
+    let changes = entries.filter(|entry| entry.kind != EntryKind::Normal);
+    changes.filter_map(|entry| match decode_change(&entry.data).ok()?.op {
+        Op::Member(change) => Some(change),
+        _ => None,
+    })
 }
 
 /// Whether a log continues the state that ends at `at`. A log without the next entry may belong to a

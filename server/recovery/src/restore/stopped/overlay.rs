@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
-use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName};
+use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileId, FileName};
 
 use crate::datadir::link;
 
@@ -113,6 +113,17 @@ impl Disk for Overlay {
             DiskOp::Compute(_) => unreachable!("it is computed"),
         }
         Ok(done)
+    }
+
+    fn file_id(&self, file: &FileName) -> Option<FileId> {
+        let known = self.known(file.folder()).ok()?;
+        let (path, _) = known.files.get(file)?.original.as_ref()?;
+        FileId::of(&File::open(path).ok()?)
+    }
+
+    /// No real file is removed, so all of them are kept.
+    fn keep_aside(&self, _aside: &str, _files: &[FileName]) -> io::Result<()> {
+        Ok(())
     }
 
     fn space(&self) -> io::Result<DiskSpace> {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::url::{MemberUrl, are_same_places};
-use crate::config::value;
+use crate::config::{ConfigError, value};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
@@ -31,6 +31,17 @@ pub fn state(text: &str) -> ClusterState {
 
 pub fn is_state(text: &str) -> bool {
     matches!(text, "new" | "existing")
+}
+
+/// Reads `--accept-copy`.
+pub fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
+    let refused = |_| {
+        ConfigError::unfit(format!(
+            "--accept-copy={text:?} is no code of a copy: start the member without this flag, and take \
+             the 8 hex digits from its refusal"
+        ))
+    };
+    (!text.is_empty()).then(|| u32::from_str_radix(text, 16).map_err(refused)).transpose()
 }
 
 /// Reads the list. The members are in name order.

@@ -155,7 +155,14 @@ fn every_flag_of_etcd_is_recorded() {
     });
     assert_eq!(
         missing.collect::<Vec<_>>(),
-        ["await-takeover", "metrics-key-names", "enable-console", "version", "config-file"]
+        [
+            "await-takeover",
+            "accept-copy",
+            "metrics-key-names",
+            "enable-console",
+            "version",
+            "config-file"
+        ]
     );
 }
 

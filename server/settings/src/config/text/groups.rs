@@ -9,7 +9,10 @@
 pub const GROUPS: &[(&str, &str)] = &[
     ("Member", "name data-dir wal-dir config-file version"),
     ("Addresses", "listen- advertise- initial-advertise- socket-"),
-    ("Cluster", "initial- await- strict- max-learners auto-replace heartbeat- election- force-"),
+    (
+        "Cluster",
+        "initial- await- strict- max-learners auto-replace accept- heartbeat- election- force-",
+    ),
     ("Discovery", "discovery-"),
     ("TLS with clients", "cert-file key-file client- trusted- auto-tls"),
     ("TLS between members", "peer-"),

@@ -1,0 +1,201 @@
+//! Tests of members that start from copies of their files, and of losses that look like copies.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::member_folder::{files, text};
+use crate::proto::etcdserverpb::KvClient;
+use crate::rig::{Cluster, Server, has_all, put, range, run, util};
+
+type Backup = BTreeMap<PathBuf, Vec<u8>>;
+
+const ACCEPT: &str = "--accept-copy=";
+
+/// Puts the keys with these numbers.
+async fn write(kv: &mut KvClient, keys: std::ops::Range<u32>) {
+    for nth in keys {
+        kv.put(put(&format!("key-{nth:03}"), "value")).await.expect("is put");
+    }
+}
+
+async fn count(mut kv: KvClient) -> i64 {
+    kv.range(range("key-", "key.")).await.expect("is read").into_inner().count
+}
+
+/// Unpacks as `tar` does, or as `cp` does if `is_in_place`.
+fn unpack(backup: &Backup, is_in_place: bool) {
+    for (path, bytes) in backup {
+        // The old file lives until the new one exists, so the new one gets another inode.
+        let old = fs::File::open(path);
+        if old.is_ok() && !is_in_place {
+            fs::remove_file(path).expect("is removed");
+        }
+        fs::write(path, bytes).expect("is written");
+    }
+}
+
+/// Lets a backup end with the witness that the member has now.
+fn add_witness(backup: &mut Backup, member: &Path) {
+    let witness = member.join("wal/end");
+    backup.insert(witness.clone(), fs::read(witness).expect("is read"));
+}
+
+/// A member with 20 keys, and a copy with the segments of 10 keys and the witness of all.
+async fn copied_while_running(name: &str) -> (Server, Backup) {
+    let mut server = Server::start(name, &[]).await;
+    write(&mut server.kv().await, 0..10).await;
+    let mut backup = files(&server.layout.member_dir(0));
+    write(&mut server.kv().await, 10..20).await;
+    // A start writes the witness.
+    server.kill();
+    server.restart().await;
+    server.kill();
+    add_witness(&mut backup, &server.layout.member_dir(0));
+    for path in files(&server.layout.member_dir(0)).keys().filter(|it| !backup.contains_key(*it)) {
+        fs::remove_file(path).expect("is removed");
+    }
+    (server, backup)
+}
+
+#[tokio::test]
+async fn the_copy_of_a_running_member_starts_and_names_its_revision() {
+    let (mut server, backup) = copied_while_running("copy-running").await;
+    unpack(&backup, false);
+    has_all(
+        &util(&["check", &text(&server.layout.data_dir(0))]),
+        &["damaged places: 0", "from a copy"],
+    );
+    let into = text(&server.layout.dir.join("restored"));
+    has_all(
+        &run(
+            "util",
+            &["snapshot", "restore", &text(&server.layout.data_dir(0)), "--data-dir", &into],
+        )
+        .1,
+        &["revision 11"],
+    );
+    server.restart().await;
+    server.says("has started from a copy, and is now at revision 11").await;
+    assert_eq!(count(server.kv().await).await, 10);
+}
+
+#[tokio::test]
+async fn a_log_that_lacks_its_end_in_the_same_files_needs_the_operators_consent() {
+    let (mut server, backup) = copied_while_running("copy-consent").await;
+    unpack(&backup, true);
+    let said = server.refuses();
+    has_all(&said, &["the disk has lost a part of the log", "a copy of a running member"]);
+    let flag = &said[said.find(ACCEPT).expect("it names the flag")..][..ACCEPT.len() + 8];
+    server.layout.flags.push(format!("{ACCEPT}00000000"));
+    has_all(&server.refuses(), &[flag]);
+    server.layout.flags.push(flag.to_owned());
+    server.restart().await;
+    assert_eq!(count(server.kv().await).await, 10);
+
+    // The flag stays in the unit file, and must not hide a later loss.
+    write(&mut server.kv().await, 10..12).await;
+    server.kill();
+    server.segments().iter().for_each(|file| fs::remove_file(file).expect("is removed"));
+    has_all(&server.refuses(), &["the disk has lost a part of the log"]);
+}
+
+#[tokio::test]
+async fn a_backup_starts_among_later_files_and_keeps_them() {
+    for is_in_place in [false, true] {
+        let mut server = Server::start("copy-unpacked", &["--snapshot-count=5"]).await;
+        write(&mut server.kv().await, 0..10).await;
+        let member = server.layout.member_dir(0);
+        // kubeadm copies a running member, and puts the copy back in place.
+        if is_in_place {
+            server.kill()
+        } else {
+            server.stop().await
+        }
+        let backup = files(&member);
+        server.restart().await;
+        write(&mut server.kv().await, 10..40).await;
+        server.stop().await;
+        let mut later = files(&member.join("data"));
+        later.retain(|path, _| !backup.contains_key(path));
+        unpack(&backup, is_in_place);
+        server.restart().await;
+        assert_eq!(count(server.kv().await).await, 10);
+        let kept = files(&member);
+        assert!(!later.is_empty());
+        for (path, bytes) in later {
+            assert!(kept.values().any(|kept| *kept == bytes), "{} is gone", path.display());
+        }
+        let said = server.says("leftover.").await;
+        let aside = member.join(&said[said.find("leftover.").expect("it is named")..][..17]);
+        let output = text(&server.layout.dir.join("later.db"));
+        has_all(&run("util", &["salvage", &text(&aside), "--output", &output]).1, &["40 keys"]);
+    }
+}
+
+#[tokio::test]
+async fn the_copy_of_a_stopped_member_that_lacks_a_segment_is_refused() {
+    let mut server = Server::start("copy-stopped", &[]).await;
+    write(&mut server.kv().await, 0..10).await;
+    server.stop().await;
+    unpack(&files(&server.layout.member_dir(0)), false);
+    server.segments().iter().for_each(|file| fs::remove_file(file).expect("is removed"));
+    has_all(&server.refuses(), &["cannot recover the log"]);
+}
+
+#[tokio::test]
+async fn a_copy_does_not_hide_a_gap_in_the_log() {
+    let mut server = Server::start("copy-gap", &[]).await;
+    write(&mut server.kv().await, 0..150).await;
+    server.kill();
+    let (whole, data_dir) = (files(&server.layout.member_dir(0)), text(&server.layout.data_dir(0)));
+    // The segment's directory lists the batch of the first key, and not that of the second.
+    for (key, outcome) in
+        [(b"key-005", "a start is refused"), (b"key-145", "`util salvage` can save")]
+    {
+        let mut backup = whole.clone();
+        let mut blocks = backup.values_mut().flat_map(|bytes| bytes.chunks_mut(4096));
+        let hit = blocks.find(|block| block.windows(7).any(|bytes| bytes == key));
+        hit.expect("the log has the key").fill(0);
+        unpack(&backup, false);
+        let (is_whole, said) = run("util", &["check", &data_dir]);
+        assert!(!is_whole && said.contains(outcome), "{said}");
+    }
+    fs::remove_file(&server.segments()[0]).expect("is removed");
+    has_all(&server.refuses(), &["cannot recover the log", ACCEPT]);
+}
+
+#[tokio::test]
+async fn three_copies_of_running_members_elect_a_leader() {
+    let mut cluster = Cluster::with_flags("copy-three", 3, &[]);
+    cluster.start_missing();
+    cluster.wait_until_ready().await.expect("they answer");
+    let mut kv = KvClient::new(cluster.channel(0).await);
+    write(&mut kv, 0..10).await;
+    let members = [0, 1, 2].map(|at| cluster.layout.member_dir(at));
+    let mut backups = members.each_ref().map(|member| files(member));
+    write(&mut kv, 10..20).await;
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.start_missing();
+    cluster.wait_until_ready().await.expect("they answer");
+    (0..3).for_each(|at| cluster.kill(at));
+    for (backup, member) in backups.iter_mut().zip(&members) {
+        add_witness(backup, member);
+        unpack(backup, false);
+    }
+    cluster.start_missing();
+    cluster.wait_until_ready().await.expect("they answer");
+    assert_eq!(count(KvClient::new(cluster.channel(1).await)).await, 10);
+}
+
+#[tokio::test]
+async fn a_member_whose_log_was_deleted_saves_its_state_when_it_is_stopped() {
+    let mut server = Server::start("copy-deleted-log", &[]).await;
+    write(&mut server.kv().await, 0..10).await;
+    for path in files(&server.layout.member_dir(0).join("wal")).keys() {
+        fs::remove_file(path).expect("is removed");
+    }
+    server.stop().await;
+    server.restart().await;
+    assert_eq!(count(server.kv().await).await, 10);
+}

@@ -1,0 +1,77 @@
+//! What a real disk does for copies of a data directory: it tells a file from its copy, and keeps files
+//! aside that a start is about to remove.
+//!
+//! Worked example: `tar` replaces `wal/end`. The new file has the same inode, and a later birth time.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use super::free_space::FUSE;
+use super::{FileName, make_folder, rename_file, sync_name};
+
+/// What a file does not pass on to its copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileId {
+    pub inode: u64,
+    /// Nanoseconds since 1970, or 0 if the file system keeps no birth times.
+    pub born_ns: u64,
+}
+
+impl FileId {
+    /// `None` if the file system has nothing that stays the same for a file.
+    pub fn of(file: &File) -> Option<FileId> {
+        let meta = file.metadata().ok()?;
+        let born = meta.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+        let born_ns = born.map_or(0, |born| born.as_nanos() as u64);
+        // A file system of FUSE may number its inodes anew at each mount.
+        let has_fixed_inodes =
+            || rustix::fs::fstatfs(file).is_ok_and(|it| it.f_type as u32 != FUSE);
+        (born_ns != 0 || has_fixed_inodes()).then_some(FileId { inode: meta.ino(), born_ns })
+    }
+
+    /// The birth times decide if both are known, because a new file may get the inode of a removed one.
+    pub(crate) fn differs(self, other: FileId) -> bool {
+        match self.born_ns.min(other.born_ns) {
+            0 => self.inode != other.inode,
+            _ => self.born_ns != other.born_ns,
+        }
+    }
+}
+
+/// Gives each file a second name in `root/aside`. A folder on another file system gets `aside` itself, and
+/// a link leads there.
+pub(super) fn keep_aside(root: &Path, aside: &str, files: &[FileName]) -> io::Result<()> {
+    for file in files {
+        let (from, folder) = (root.join(&*file.0), root.join(aside).join(file.folder()));
+        let mut linked = link(&from, &folder, file.name());
+        if linked.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices) {
+            make_folder(&root.join(file.folder()).join(aside))?;
+            fs::remove_dir(&folder)?;
+            symlink(Path::new("..").join(file.folder()).join(aside), &folder)?;
+            sync_name(&folder)?;
+            linked = link(&from, &folder, file.name());
+        }
+        // The file system has no hard links.
+        if linked.is_err() {
+            let new = folder.join("copy.new");
+            fs::copy(&from, &new)?;
+            File::open(&new)?.sync_all()?;
+            rename_file(&new, &folder.join(file.name()))?;
+        }
+    }
+    Ok(())
+}
+
+/// An interrupted start may have made the link already.
+fn link(from: &Path, folder: &Path, name: &str) -> io::Result<()> {
+    if !folder.is_dir() {
+        make_folder(folder)?;
+    }
+    match fs::hard_link(from, folder.join(name)) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => sync_name(&folder.join(name)),
+    }
+}

@@ -1,0 +1,207 @@
+//! Reads a log that may be a copy: the evidence for that, and the part of it that was once a whole log.
+//!
+//! A tool copies file by file, and block by block. So the copy of a running log may lack any batch that
+//! was written meanwhile, and may have later ones. A backup that is unpacked over a directory leaves
+//! segments of a later time beside its own. Left out: what a start does with the result
+//! (`server/member/src/driver/recovery/copy.rs`).
+//!
+//! Laws:
+//!  1. Nothing is written to the disk, except that [`CopiedLog::end_if_whole`] removes unfinished files.
+//!  2. The entries of the result come from one *run*: whole batches that an unbroken chain of checksums
+//!     links. So the member has had exactly this log at some moment.
+//!  3. The term, the vote and the virtual tail are the highest that any file shows.
+//!
+//! Worked example: the checkpoint is at 4@1, and the runs have 3@1 to 9@1, and 30@2 to 35@2. The result
+//! has the entries 5 to 9, the term 2, and the tail 35@2.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::entry::HardState;
+use holdfast_core::id::{Index, Position, Term};
+use holdfast_core::store::Fault;
+
+use super::{Batch, Salvage, batches_of, fragments_of};
+use crate::disk::{BLOCK, Disk, FileName};
+use crate::wal::batch::{HEADER, Header, header_crc};
+use crate::wal::recover::classify::Body;
+use crate::wal::recover::scan::{Scan, scan_damaged};
+use crate::wal::recover::{end_if_whole, list};
+use crate::wal::segment::{Geometry, LANES, SegmentHeader, sequence_of};
+use crate::wal::witness::{Origin, Reached, Witness};
+use crate::wal::{WalIdentity, WalOptions};
+
+/// A log whose witness has two valid copies.
+pub struct CopiedLog<'a> {
+    /// The witness and the superblock are other files than those for which the witness was written.
+    pub is_moved: bool,
+    /// The witness was written at an orderly stop.
+    pub is_stopped: bool,
+    /// The term in the witness.
+    pub term: Term,
+    reached: Reached,
+    disk: &'a dyn Disk,
+    identity: WalIdentity,
+}
+
+/// The best log that the files give.
+pub struct CopiedRest {
+    pub left: Salvage,
+    /// The log goes up to the batch that the witness names.
+    pub has_witnessed: bool,
+    /// The files show a loss that no copying explains.
+    pub is_damaged: bool,
+    /// No batch continues the checkpoint, so a needed segment is missing.
+    pub lacks_start: bool,
+}
+
+impl<'a> CopiedLog<'a> {
+    pub fn find(disk: &'a dyn Disk, identity: WalIdentity) -> Option<CopiedLog<'a>> {
+        let (reached, origin) = Witness::peek(disk, &identity)?;
+        let is_moved = origin.is_moved(Origin::files_on(disk));
+        let (term, is_stopped) = (reached.vote?.0, origin.is_stopped);
+        Some(CopiedLog { is_moved, is_stopped, term, reached, disk, identity })
+    }
+
+    /// Names the present end of this log, so that an operator's consent holds for no later loss.
+    pub fn token(&self) -> u32 {
+        let Reached { number, last, seq, .. } = self.reached;
+        let fields = [self.identity.member.0, self.term.0, number, last.0, seq.0];
+        crc32fast::hash(fields.map(u64::to_le_bytes).as_flattened())
+    }
+
+    /// The last entry that the witness names.
+    pub fn last(&self) -> Index {
+        self.reached.last
+    }
+
+    /// The files of all segments.
+    ///
+    /// # Errors
+    /// The folder cannot be listed.
+    pub fn segments(&self) -> Result<Vec<(FileName, u64)>, Fault> {
+        let mut files = list(self.disk)?;
+        files.retain(|(file, _)| sequence_of(file).is_some());
+        Ok(files)
+    }
+
+    /// Whether a segment has acknowledged a batch that this witness would not have allowed (laws 2 and 5 of
+    /// the [`witness`](crate::wal::witness)). The witness is then an older file than that segment. After an
+    /// orderly stop, any such batch counts.
+    ///
+    /// # Errors
+    /// The files are of another member or of a newer release, or cannot be listed.
+    pub fn has_later_segment(&self) -> Result<bool, Fault> {
+        for file in self.segments()? {
+            let Some(first) = self.first_number_if_later(&file.0) else { continue };
+            let scan =
+                scan_damaged(self.disk, file, &self.identity, Index(u64::MAX), &mut Vec::new())?;
+            if self.is_stopped || scan.found.values().any(|found| found.header.watermark >= first) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads only two headers, because each start asks.
+    fn first_number_if_later(&self, file: &FileName) -> Option<u64> {
+        let mut bytes = [0; BLOCK];
+        self.disk.read_medium(file, 0, &mut bytes).ok()?;
+        let head = SegmentHeader::decode(&bytes).ok().filter(|head| head.has_witness)?;
+        self.disk.read_medium(file, Geometry::of(head.len)?.data, &mut bytes[..HEADER]).ok()?;
+        let first = Header::decode(&bytes).filter(|first| first.uuid == head.uuid)?;
+        (first.number > self.reached.number || first.hard_state.term > self.term)
+            .then_some(first.number)
+    }
+
+    /// The end of the log, if recovery accepts it for the checkpoint at `after`.
+    pub fn end_if_whole(&self, options: WalOptions, after: Position) -> Option<Position> {
+        end_if_whole(self.disk, self.identity, options, after)
+    }
+
+    /// The log that continues the checkpoint at `after`. A file of the state names the entry `newest`.
+    ///
+    /// # Errors
+    /// The files are of another member or of a newer release, or cannot be listed.
+    pub fn rest(&self, after: Position, newest: Position) -> Result<CopiedRest, Fault> {
+        let (files, mut bytes) = (self.segments()?, Vec::new());
+        let (mut is_damaged, mut headers, mut batches) = (files.is_empty(), Vec::new(), Vec::new());
+        // The checkpoint's own entry is read, because the next one must name its term.
+        let skipped = Index(after.index.0.saturating_sub(1));
+        for file in files {
+            let scan = scan_damaged(self.disk, file, &self.identity, skipped, &mut bytes)?;
+            headers.extend(scan.found.values().map(|found| found.header.clone()));
+            is_damaged |=
+                scan.len < scan.geometry.len || has_rot(&scan, after) && !is_reused(&scan, &bytes);
+            if scan.head.is_some() {
+                batches.extend(batches_of(scan, &bytes, skipped));
+            }
+        }
+        let logs = runs(batches).into_iter().filter_map(|run| self.log_of(run, after));
+        let end_of = |left: &Salvage| left.entries.last().map_or(after, |entry| entry.at);
+        let best = logs.max_by_key(|(has_witnessed, left)| (*has_witnessed, end_of(left)));
+        let lacks_start = best.is_none();
+        let (has_witnessed, mut left) = best.unwrap_or_default();
+        let votes = headers.iter().map(|header| (header.hard_state.term, header.hard_state.vote));
+        let (term, vote) = votes.chain(self.reached.vote).fold((newest.term, None), Ord::max);
+        left.hard_state = HardState { term, vote, commit: left.hard_state.commit.max(after.index) };
+        // The witness lacks the term of its last entry, which is at most the member's.
+        let is_known = headers.iter().any(|header| self.is_witnessed(header));
+        let witnessed =
+            (!is_known).then_some(Position { term: self.term, index: self.reached.last });
+        let tail = headers.iter().map(Header::last).chain(witnessed).fold(newest, Ord::max);
+        left.tail = Some(tail).filter(|tail| *tail > end_of(&left));
+        Ok(CopiedRest { left, has_witnessed, is_damaged, lacks_start })
+    }
+
+    /// The log of a run, if the run continues the checkpoint, and whether it includes the witnessed batch.
+    fn log_of(&self, mut run: Vec<Batch>, after: Position) -> Option<(bool, Salvage)> {
+        let mut fragments = fragments_of(&mut run);
+        fragments.forget_upto(after.index);
+        let reachable = fragments.reachable(after);
+        let end = run.iter().rposition(|batch| reachable.contains(&batch.header.last()))?;
+        let (last, hard_state) = (run[end].header.last(), run[end].header.hard_state);
+        let hard_state = HardState { commit: hard_state.commit.min(last.index), ..hard_state };
+        let left =
+            Salvage { hard_state, entries: fragments.chain(after, last), ..Salvage::default() };
+        Some((run[..=end].iter().any(|batch| self.is_witnessed(&batch.header)), left))
+    }
+
+    fn is_witnessed(&self, header: &Header) -> bool {
+        Reached::of(header, self.reached.sequence) == self.reached
+    }
+}
+
+/// Whether a needed batch is damaged. A tool reads a file from front to back, and so its directory first. It
+/// can find half a batch only at the place where the member is writing.
+fn has_rot(scan: &Scan, after: Position) -> bool {
+    let is_proven = |number: u64| {
+        let mut next = scan.found.range(number + 1..=number + LANES).map(|(_, found)| found);
+        next.any(|next| next.body == Body::Whole && next.header.watermark >= number)
+    };
+    let mut broken = scan.found.values().filter(|found| found.body == Body::Broken);
+    !scan.begun.is_empty()
+        || broken.any(|found| {
+            let header = &found.header;
+            header.last().index > after.index && is_proven(header.number)
+        })
+}
+
+/// Whether the member has begun to use the file for a later segment while the tool has read it.
+fn is_reused(scan: &Scan, bytes: &[u8]) -> bool {
+    let last = scan.found.keys().next_back();
+    bytes.chunks(BLOCK).filter_map(Header::decode).any(|header| Some(&header.number) > last)
+}
+
+/// Groups the whole batches into runs (law 2). A log that was made anew repeats the numbers of an earlier one.
+fn runs(mut batches: Vec<(u64, Batch)>) -> Vec<Vec<Batch>> {
+    batches.retain(|(_, batch)| batch.is_whole);
+    batches.sort_by_key(|(number, _)| *number);
+    let mut by_next: BTreeMap<(u64, u32), Vec<Batch>> = BTreeMap::new();
+    for (number, batch) in batches {
+        let mut run = by_next.remove(&(number, batch.header.chain)).unwrap_or_default();
+        let next = (number.saturating_add(1), header_crc(&batch.header.encode()));
+        run.push(batch);
+        by_next.insert(next, run);
+    }
+    by_next.into_values().collect()
+}

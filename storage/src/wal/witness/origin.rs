@@ -1,0 +1,110 @@
+//! The third part of the witness: which files it was written for, and how their member has ended.
+//!
+//! A start compares this with the files that it finds, and so recognises a copy
+//! ([`copy`](crate::wal::salvage::copy)). A release without this part writes zeros, which are no evidence.
+//!
+//! Worked example: `cp -a` copies a directory. The witness in the copy names the inodes and birth times of
+//! the original's witness and superblock.
+
+use super::Witness;
+use crate::disk::{Disk, FileId};
+use crate::state_files::superblock::Superblock;
+use crate::wal::batch::{Reader, Writer};
+
+/// The size of this part, in bytes.
+pub(super) const BYTES: usize = 56;
+const FORMAT: u32 = 1;
+const STOPPED: u64 = 1;
+const COPY: u64 = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::wal) struct Origin {
+    /// Counts the writes of the file. It orders two copies that name the same batch.
+    pub writes: u64,
+    /// The witness and the superblock, if they are known.
+    pub files: Option<[FileId; 2]>,
+    /// The member has stopped in order.
+    pub is_stopped: bool,
+    /// The member has started from a copy, and has had no leader since.
+    pub is_copy: bool,
+}
+
+impl Origin {
+    pub fn files_on(disk: &dyn Disk) -> Option<[FileId; 2]> {
+        Some([disk.file_id(&Witness::file())?, disk.file_id(&Superblock::file())?])
+    }
+
+    /// Whether both files are other ones now. A repair, or an older log that is put back, replaces only one.
+    pub fn is_moved(&self, found: Option<[FileId; 2]>) -> bool {
+        let differ = |(noted, found): ([FileId; 2], [FileId; 2])| {
+            noted.into_iter().zip(found).all(|(noted, found)| noted.differs(found))
+        };
+        self.files.zip(found).is_some_and(differ)
+    }
+
+    /// `first` is the checksum of the first part, which binds this part to it.
+    pub(super) fn encode(&self, first: u32) -> [u8; BYTES] {
+        let mut bytes = [0; BYTES];
+        let mut writer = Writer { bytes: &mut bytes, at: 4 };
+        writer.u32(FORMAT);
+        writer.u64(self.writes);
+        writer.u64((u64::from(self.is_stopped) * STOPPED) | (u64::from(self.is_copy) * COPY));
+        for FileId { inode, born_ns } in self.files.into_iter().flatten() {
+            writer.u64(inode);
+            writer.u64(born_ns);
+        }
+        let crc = first ^ crc32fast::hash(&bytes[4..]);
+        bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        bytes
+    }
+
+    pub(super) fn decode(bytes: &[u8], first: u32) -> Origin {
+        let mut reader = Reader { bytes, at: 0 };
+        if (reader.u32(), reader.u32()) != (first ^ crc32fast::hash(&bytes[4..]), FORMAT) {
+            return Origin::default();
+        }
+        let (writes, flags) = (reader.u64(), reader.u64());
+        let files = [(); 2].map(|()| FileId { inode: reader.u64(), born_ns: reader.u64() });
+        let files = Some(files).filter(|files| files[0] != FileId { inode: 0, born_ns: 0 });
+        Origin { writes, files, is_stopped: flags & STOPPED != 0, is_copy: flags & COPY != 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(witness: (u64, u64), superblock: (u64, u64)) -> Option<[FileId; 2]> {
+        Some([witness, superblock].map(|(inode, born_ns)| FileId { inode, born_ns }))
+    }
+
+    #[test]
+    fn the_part_counts_only_beside_the_first_part_that_it_was_written_with() {
+        let origin =
+            Origin { writes: 7, files: files((1, 2), (3, 4)), is_stopped: true, is_copy: true };
+        assert_eq!(Origin::decode(&origin.encode(9), 9), origin);
+        assert_eq!(Origin::decode(&origin.encode(9), 8), Origin::default());
+        assert_eq!(
+            Origin::decode(&[0; BYTES], 9),
+            Origin::default(),
+            "an earlier release wrote it"
+        );
+    }
+
+    #[test]
+    fn only_two_other_files_show_a_copy() {
+        let origin = Origin { files: files((1, 10), (2, 20)), ..Origin::default() };
+        for (found, is_moved) in [
+            (files((1, 10), (2, 20)), false),
+            (files((1, 11), (2, 21)), true),
+            (files((3, 10), (4, 20)), false),
+            (files((3, 0), (4, 0)), true),
+            (files((1, 0), (2, 0)), false),
+            (files((3, 11), (2, 20)), false),
+            (None, false),
+        ] {
+            assert_eq!(origin.is_moved(found), is_moved, "{found:?}");
+        }
+        assert!(!Origin::default().is_moved(origin.files));
+    }
+}
