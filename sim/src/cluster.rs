@@ -119,9 +119,9 @@ impl Cluster {
         used.next().unwrap_or(wanted)
     }
 
-    /// Whether a member other than `victim` may write to a log file that is cut or gone.
+    /// Whether a member other than `victim` has lost a log file, and has not saved its entries yet.
     pub(crate) fn other_has_lost_log_file(&self, victim: usize) -> bool {
-        self.iter().any(|slot| slot.number != victim && slot.disk.has_lost_log_file())
+        self.iter().any(|slot| slot.number != victim && slot.disk.has_unrepaired_log_file())
     }
 
     /// The index of a member that can still be added.

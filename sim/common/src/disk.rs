@@ -32,6 +32,7 @@
 //! Worked example: two sectors are written without a sync. After a crash, each of them is old or
 //! new, at random.
 
+mod copies;
 pub mod damage;
 pub mod failure;
 
@@ -42,7 +43,8 @@ use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{
-    Buffer, Completion, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom, Owner, Token, room_beside,
+    Buffer, Completion, Disk, DiskOp, DiskSpace, Done, FileId, FileName, NoRoom, Owner, Token,
+    room_beside,
 };
 use holdfast_storage::engine::files_behind;
 
@@ -130,6 +132,10 @@ struct State {
     damaged: Vec<FileName>,
     /// The files that were removed from under the running process. Its writes to them succeed.
     unlinked: BTreeSet<FileName>,
+    /// The lost files whose entries the running process has saved elsewhere.
+    replaced: BTreeSet<FileName>,
+    /// The contents of the files that a start has kept aside.
+    aside: Vec<Vec<u8>>,
     failures: Failures,
     has_failed_read: bool,
     is_misplaced: bool,
@@ -176,6 +182,8 @@ impl SimDisk {
             cut: false,
             damaged: Vec::new(),
             unlinked: BTreeSet::new(),
+            replaced: BTreeSet::new(),
+            aside: Vec::new(),
             failures: Failures::default(),
             has_failed_read: false,
             is_misplaced: false,
@@ -364,6 +372,27 @@ impl Disk for SimDisk {
         state.read(file, offset, into)
     }
 
+    /// The power does not fail here, because a failure before a read and one after it leave the same disk.
+    fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        let mut state = self.lock();
+        state.check_power()?;
+        state.read(file, offset, into)
+    }
+
+    fn file_id(&self, file: &FileName) -> Option<FileId> {
+        self.lock().names.get(file).map(|inode| FileId { inode: *inode, born_ns: 0 })
+    }
+
+    fn keep_aside(&self, _aside: &str, files: &[FileName]) -> io::Result<()> {
+        let mut state = self.lock();
+        for file in files {
+            state.burn_fuse()?;
+            let bytes = state.file(file)?.bytes.clone();
+            state.aside.push(bytes);
+        }
+        Ok(())
+    }
+
     fn perform(&self, op: DiskOp) -> io::Result<Done> {
         let op = op.computed();
         let mut state = self.lock();
@@ -420,6 +449,10 @@ impl State {
             Some(left) => *left -= 1,
             None => {}
         }
+        self.check_power()
+    }
+
+    fn check_power(&self) -> io::Result<()> {
         if self.cut { Err(io::Error::other("the power is gone")) } else { Ok(()) }
     }
 
@@ -547,7 +580,9 @@ impl State {
             DiskOp::Write { file, parts, .. } if file.name().starts_with("superblock") => {
                 parts.iter().try_for_each(|(_, copy)| self.inspect_superblock(copy))
             }
-            DiskOp::Rename { from, .. } => self.is_durable(from, None),
+            DiskOp::Rename { from, .. } if !self.unlinked.contains(from) => {
+                self.is_durable(from, None)
+            }
             _ => return Ok(()),
         };
         self.findings.push(found.clone());

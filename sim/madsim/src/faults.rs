@@ -163,7 +163,7 @@ impl<'a> Injection<'a> {
     fn can_spare_a_voter(&self) -> bool {
         let mut others = self.world.hosts.iter().filter(|host| host.number != self.host.number);
         rules::can_spare_a_voter(&self.world.model())
-            && !others.any(|host| host.disk().has_lost_log_file())
+            && !others.any(|host| host.disk().has_unrepaired_log_file())
     }
 
     fn voters(&self) -> usize {

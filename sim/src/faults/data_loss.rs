@@ -84,7 +84,7 @@ impl FaultHandler<'_> {
             return;
         };
         // Until its next check of the files, the member may write entries to a deleted segment.
-        if self.cluster[survivor].disk.has_lost_log_file() {
+        if self.cluster[survivor].disk.has_unrepaired_log_file() {
             return;
         }
         self.cx.say(|| format!("all but m{survivor} are lost"));

@@ -56,6 +56,7 @@ impl World {
                 Fact::Found(found) if found.finding.accuses() && disk.misplacement().is_none() => {
                     self.cx.broke("O0", format!("member {member} says: {fact}"));
                 }
+                Fact::Repaired { place, .. } => disk.note_repair(place),
                 Fact::Unrepaired { .. } => self.cx.counts.damage_unrepaired += 1,
                 Fact::LeaseExpired { .. } => self.cx.counts.leases_expired += 1,
                 Fact::CheckpointSaved { .. } => self.cx.counts.checkpoints += 1,

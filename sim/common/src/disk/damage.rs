@@ -80,6 +80,7 @@ impl SimDisk {
     pub fn damage(&self, name: &FileName, at: usize, damage: Damage) {
         let mut state = self.lock();
         state.damaged.push(name.clone());
+        state.replaced.remove(name);
         let mut rng = state.rng.fork(at as u64);
         let file = state.file(name).expect("the caller has listed the file");
         let (sector, len) = (at / SECTOR * SECTOR, file.bytes.len());
@@ -201,10 +202,28 @@ impl SimDisk {
     /// Whether the running process may write to a file of the log that is cut or gone.
     #[doc(hidden)]
     pub fn has_lost_log_file(&self) -> bool {
+        self.has_lost_file(|_, name| name.folder() == "wal")
+    }
+
+    /// Like [`SimDisk::has_lost_log_file`], until the process reports that it has repaired the loss.
+    #[doc(hidden)]
+    pub fn has_unrepaired_log_file(&self) -> bool {
+        self.has_lost_file(|state, name| name.folder() == "wal" && !state.replaced.contains(name))
+    }
+
+    /// The process reports a repair at this place. If that is untrue, a later fault loses a write.
+    #[doc(hidden)]
+    pub fn note_repair(&self, place: &str) {
+        let mut state = self.lock();
+        let file = state.damaged.iter().find(|file| place.starts_with(&*file.0)).cloned();
+        state.replaced.extend(file);
+    }
+
+    fn has_lost_file(&self, counts: impl Fn(&super::State, &FileName) -> bool) -> bool {
         let state = self.lock();
         let is_cut = |file: &File| file.marks.keys().any(|at| at * SECTOR >= file.bytes.len());
-        let is_of_log = |name: &FileName| name.folder() == "wal";
-        state.unlinked.iter().any(is_of_log) || state.has_file(is_cut, is_of_log)
+        let counts = |name: &FileName| counts(&state, name);
+        state.unlinked.iter().any(counts) || state.has_file(is_cut, counts)
     }
 
     /// Whether the running process may still use a value file that is gone.

@@ -127,6 +127,7 @@ impl SimObserver {
             }
             Fact::SnapshotInstalled { .. } => world.count(|counts| counts.snapshots += 1),
             Fact::Damaged { .. } => world.count(|counts| counts.damage_found += 1),
+            Fact::Repaired { place, .. } => self.host().disk().note_repair(place),
             Fact::LeaseExpired { .. } => world.count(|counts| counts.leases_expired += 1),
             Fact::CheckpointSaved { .. } => world.count(|counts| counts.checkpoints += 1),
             _ => {}

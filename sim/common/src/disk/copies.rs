@@ -1,0 +1,35 @@
+//! What file tools do on a simulated disk: they read an open file, and unpack a backup.
+//!
+//! Worked example: `tar` unpacks `wal/end`. The name then has another inode, and a start can notice that.
+
+use holdfast_storage::disk::FileName;
+
+use super::{File, SimDisk};
+
+impl SimDisk {
+    /// The bytes of an open file, whatever its name is by now. `None` if it was removed.
+    #[doc(hidden)]
+    pub fn content_of_inode(&self, inode: u64) -> Option<Vec<u8>> {
+        self.lock().files.get(&inode).map(|file| file.bytes.clone())
+    }
+
+    /// Writes a durable file. An existing file keeps its inode if `is_in_place`, as with `cp`.
+    #[doc(hidden)]
+    pub fn unpack(&self, name: &FileName, bytes: Vec<u8>, is_in_place: bool) {
+        let mut state = self.lock();
+        let kept = state.names.get(name).copied().filter(|_| is_in_place);
+        state.remove(name);
+        // The member's own files are numbered from 1.
+        let inode = kept.unwrap_or_else(|| state.rng.next() | 1 << 63);
+        state.names.insert(name.clone(), inode);
+        state
+            .files
+            .insert(inode, File { len_durable: bytes.len() as u64, bytes, ..File::default() });
+    }
+
+    /// Whether a start has kept a file with these bytes aside.
+    #[doc(hidden)]
+    pub fn has_kept_aside(&self, bytes: &[u8]) -> bool {
+        self.lock().aside.iter().any(|kept| kept == bytes)
+    }
+}
