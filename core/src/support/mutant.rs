@@ -188,6 +188,10 @@ pub enum Bug {
     NeededMemberWithdraws = 462,
     ConnectedVotersCount = 463,
     StateNeverDiscarded = 464,
+    CopyNotRecognised = 470,
+    LeftoversRemoved = 471,
+    CopiesKeepTails = 472,
+    StopSkipsCheck = 473,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

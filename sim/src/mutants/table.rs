@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 172] = [
+pub const MUTANTS: [Mutant; 176] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 897, "messages are sent before the log is flushed"),
@@ -393,6 +393,14 @@ pub const MUTANTS: [Mutant; 172] = [
     row(Bug::ConnectedVotersCount, "C4", 125, "the strict check counts only connections"),
     // The leader's snapshot never fits on the small disk.
     row(Bug::StateNeverDiscarded, "C5", 8, "a member keeps its outdated state although it may discard it"),
+    // The witness of a copy names a batch that its segments lack.
+    row(Bug::CopyNotRecognised, "O8", 0, "a start takes the copy of a running member for a loss"),
+    // A backup is unpacked over a directory that has a later checkpoint.
+    row(Bug::LeftoversRemoved, "O8", 0, "a start from a backup does not keep the later files aside"),
+    // Three members start from copies, and never elect a leader.
+    row(Bug::CopiesKeepTails, "O8", 0, "copies of all voters wait for the entries that none of them has"),
+    // The log is deleted shortly before the stop, and the next start is refused.
+    row(Bug::StopSkipsCheck, "O9", 0, "an orderly stop does not check the files of the log"),
 ];
 
 /// The bugs in code that only the madsim world runs.

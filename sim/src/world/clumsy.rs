@@ -1,4 +1,4 @@
-//! Runs with an operator who does not read the manual, for the laws O1 to O5, N2 and N3.
+//! Runs with an operator who does not read the manual, for the laws O1 to O5, O8, O9, N2 and N3.
 //!
 //! | law | what must hold |
 //! |---|---|
@@ -15,6 +15,7 @@
 //!  4. The operator chooses a member, and follows the advice of the messages (`clumsy/remedies.rs`).
 //!
 //! A quarter of these runs begin with a firewall and a clone (`clumsy/firewall.rs`, with the laws N2 and N3).
+//! The other seeds get a run in which the operator copies files (`clumsy/copies.rs`, with O8 and O9).
 //!
 //! Clients write a new key with each put. So the *history* of a member is the list of its keys in the order
 //! of their revisions, which any client can read (`clumsy/clients.rs`).
@@ -29,6 +30,7 @@
 //! m1 take writes before m2 starts. m2 is fenced, and the operator replaces it.
 
 mod clients;
+mod copies;
 mod firewall;
 mod first_start;
 mod links;
@@ -49,7 +51,7 @@ use crate::laws::Violation;
 use site::Site;
 
 /// The laws that the main run does not check.
-pub(super) const LAWS: [&str; 7] = ["O1", "O2", "O3", "O4", "O5", "N2", "N3"];
+pub(super) const LAWS: [&str; 9] = ["O1", "O2", "O3", "O4", "O5", "O8", "O9", "N2", "N3"];
 
 /// Machines without a member, which can run clones.
 const SPARES: usize = 2;
@@ -59,15 +61,21 @@ const MEETING: Duration = Duration::from_secs(12);
 
 /// Does the run of a seed, if it has one, and adds the result to its report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let is_wanted = options.only.is_none_or(|only| LAWS.contains(&only));
-    if options.seed.is_multiple_of(2) || !is_wanted || report.violation.is_some() {
+    let copies_files = options.seed.is_multiple_of(2);
+    let is_of_run = |law| LAWS.contains(&law) && matches!(law, "O8" | "O9") == copies_files;
+    if !options.only.is_none_or(is_of_run) || report.violation.is_some() {
         return;
     }
     let mut rng = Rng::new(options.seed).fork(73);
-    let founders = [3, 3, 3, 3, 3, 5, 2, 1][rng.below(8) as usize];
+    let founders = if copies_files { [3, 3, 3, 3, 1, 1, 1, 1] } else { [3, 3, 3, 3, 3, 5, 2, 1] };
+    let founders = founders[rng.below(8) as usize];
     let mut config = quiet(options.seed, founders, SPARES);
     (config.archives, config.limits.strict_reconfig_check) = (false, false);
     (config.limits.auto_replace, config.limits.successor_id_step) = (rng.chance(35), 1 << 20);
+    if copies_files {
+        config.limits.checkpoint_entries = rng.between(10, 200);
+    }
+    let run = if copies_files { copies::run } else { run };
     let mut site = Site::new(config, rng, options.verbose);
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(&mut site))) {
         site.broke("P0", format!("a panic: {}", panic_message(&*panic)));

@@ -12,6 +12,7 @@ use holdfast_core::id::{Incarnation, Index, MemberId, RequestId, Term};
 use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::store::View;
 use holdfast_member::driver::{DriverInput, TurnOutput};
+use holdfast_member::driver_loop::LogEnd;
 
 use super::site::{Process, Site};
 use crate::hardware::clock::Moment;
@@ -53,7 +54,8 @@ pub(super) struct Observed {
 
 #[derive(Default)]
 pub(super) struct Clients {
-    keys: u32,
+    /// The last key that was put.
+    pub keys: u32,
     /// The writes that O2 covers, each with its machine and the voters of that machine's cluster. `None`
     /// while the operator changes disks.
     kept: Option<Vec<(u32, usize, Vec<MemberId>)>>,
@@ -112,7 +114,7 @@ impl Site {
                 );
             }
             // A cluster stays empty for a while in some runs.
-            let is_quiet = self.config.seed.is_multiple_of(3) && self.is_empty_beside_data(at);
+            let is_quiet = self.config.seed % 6 == 3 && self.is_empty_beside_data(at);
             if is_published && !is_quiet && self.rng.chance(8) {
                 self.put(at);
             }
@@ -142,7 +144,8 @@ impl Site {
 
     fn ask(&mut self, at: usize, ask: Ask, call: Call) {
         let deadline = self.instant() + self.config.limits.request_timeout;
-        let Some(process) = &mut self.machines[at].process else { return };
+        let process = self.machines[at].process.as_mut();
+        let Some(process) = process.filter(|it| it.log_end == LogEnd::Open) else { return };
         process.observed.sequence += 1;
         let sequence = process.observed.sequence;
         process.observed.calls.insert(sequence, call);

@@ -21,6 +21,7 @@ use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
+use holdfast_member::driver_loop::LogEnd;
 use holdfast_storage::disk::Token;
 use holdfast_storage::engine::Engine;
 
@@ -38,6 +39,9 @@ use crate::laws::Violation;
 /// The period in which processes dial, and clients send requests.
 const ROUND: Duration = Duration::from_millis(100);
 
+/// The longest wait for an orderly stop.
+const STOP: Duration = Duration::from_secs(5);
+
 pub(super) enum Event {
     Round,
     Turn { at: usize },
@@ -53,6 +57,7 @@ pub(super) struct Process {
     pub inbox: Vec<DriverInput>,
     pub links: Links,
     pub observed: Observed,
+    pub log_end: LogEnd,
     turn_at: Moment,
 }
 
@@ -250,6 +255,7 @@ impl Site {
             return self.exit(at, &fault);
         }
         process.admission.set_log_facts(process.driver.node().log_facts());
+        process.log_end = process.log_end.advanced(&mut process.driver, instant);
         let next = process.driver.deadline().max(instant).since(instant);
         let output = std::mem::take(&mut process.driver.output);
         self.observe_turn(at, &output);
@@ -316,14 +322,23 @@ impl Site {
 
     /// Starts a member. Peers have told it of the members `reported`.
     pub fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
+        if let Err(fault) = self.try_start_as(at, id, reported) {
+            self.exit(at, &fault);
+        }
+    }
+
+    pub fn try_start_as(
+        &mut self,
+        at: usize,
+        id: MemberId,
+        reported: &[Member],
+    ) -> Result<(), Fault> {
         let (now, machine) = (self.instant(), &mut self.machines[at]);
         let config = machine.slot.config(&self.config, &self.genesis);
         let config = BootConfig { member: id, advertised: Some(machine.flags.clone()), ..config };
         machine.waiting = None;
-        let booted = match boot(machine.slot.disk.clone(), &config, now) {
-            Ok(booted) => booted,
-            Err(fault) => return self.exit(at, &fault),
-        };
+        let booted = boot(machine.slot.disk.clone(), &config, now)?;
+        let notes: Vec<String> = booted.notes.iter().map(|note| note.to_string()).collect();
         let mut admission = Admission::new(id, booted.engine.birth());
         admission.set_membership(machine::membership(&booted.engine));
         admission.set_log_facts(booted.node.log_facts());
@@ -335,10 +350,24 @@ impl Site {
             inbox: Vec::new(),
             links: Links::new(reported),
             observed: Observed::default(),
+            log_end: LogEnd::Open,
             turn_at: Moment::NEVER,
         }));
-        self.say(|| format!("m{at} starts as {id}"));
+        self.say(|| format!("m{at} starts as {id} {notes:?}"));
         self.wake(at, Duration::ZERO);
+        Ok(())
+    }
+
+    /// Stops a process as SIGTERM does.
+    pub fn stop_in_order(&mut self, at: usize) {
+        let Some(process) = &mut self.machines[at].process else { return };
+        process.log_end = LogEnd::Wanted;
+        self.wake(at, Duration::ZERO);
+        let end = self.now.after(STOP);
+        while self.process(at).is_some_and(|it| it.log_end != LogEnd::Noted) && self.now < end {
+            self.run_for(Duration::from_micros(200));
+        }
+        self.stop(at);
     }
 
     pub fn stop(&mut self, at: usize) {
