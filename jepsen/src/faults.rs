@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 use crate::harness::{Folder, Side};
-pub use kinds::{Fault, Workload};
+pub use kinds::{Fault, Placement, Workload};
 pub use options::{Network, Options, TlsUse};
 use plan::{Plan, Possible};
 use programs::{Programs, at};

@@ -9,6 +9,7 @@
 //! 2. A member that ends by itself is an error, unless it is being removed and does not panic.
 //! 3. Every wait ends, with an error that names the member.
 
+mod copies;
 mod files;
 mod folders;
 mod network;
@@ -158,7 +159,9 @@ impl<'a> Injector<'a> {
             }
             Fault::DamagedFile | Fault::LostFile => return self.damage(fault, first),
             Fault::LostDisk => self.lose_disk(first)?,
-            Fault::OlderCopy => return self.roll_back(order[order.len() - 1]).await,
+            Fault::OlderCopy | Fault::RunningCopy | Fault::UnpackedBackup => {
+                return self.roll_back(fault, order[order.len() - 1]).await;
+            }
             Fault::SwappedFolder | Fault::MovedFolder => {
                 return self.move_folder(fault, first).await;
             }

@@ -1,4 +1,4 @@
-//! The kinds of faults and of workloads, with their names on the command line.
+//! The kinds of faults, of workloads and of placements, with their names on the command line.
 
 use clap::ValueEnum;
 
@@ -54,14 +54,29 @@ pub enum Fault {
     MovedFolder,
     /// A member starts before its volume is mounted.
     LateMount,
+    /// A follower starts from a copy that was made file by file while it wrote.
+    RunningCopy,
+    /// A backup of a follower is unpacked over its newer files.
+    UnpackedBackup,
 }
 
 impl Fault {
     /// Whether the fault takes data or a member away. Only one such fault happens at a time.
     pub(super) fn takes_data(self) -> bool {
         use Fault::*;
-        matches!(self, DamagedFile | LostFile | LostDisk | OlderCopy | Membership | Restore)
+        matches!(self, DamagedFile | LostFile | LostDisk | Membership | Restore)
+            || self.rolls_back()
             || self.misplaces_folder()
+    }
+
+    fn rolls_back(self) -> bool {
+        matches!(self, Fault::OlderCopy | Fault::RunningCopy | Fault::UnpackedBackup)
+    }
+
+    /// Whether the fault needs the whole log in the folder `member`. Earlier releases refuse links,
+    /// and the faults of folders move or hide only that folder.
+    pub(super) fn needs_plain_placement(self) -> bool {
+        self == Fault::Upgrade || self.misplaces_folder()
     }
 
     fn misplaces_folder(self) -> bool {
@@ -78,7 +93,7 @@ impl Fault {
         let allows = |one: Fault, other: Fault| match one {
             Fault::Restore => other == Fault::ClockJump,
             // The leader must reach the older copy before the copy votes.
-            Fault::OlderCopy => other.is_calm(),
+            _ if one.rolls_back() => other.is_calm(),
             // The log of a member that is stopped must have room for the handover.
             Fault::Upgrade => other != Fault::FullDisk,
             // A start needs room.
@@ -95,7 +110,8 @@ impl Fault {
 
     /// Whether etcd is known to stop, or to lose data, after this fault.
     pub(super) fn defeats_etcd(self) -> bool {
-        matches!(self, Fault::FullDisk | Fault::DamagedFile | Fault::LostFile | Fault::OlderCopy)
+        matches!(self, Fault::FullDisk | Fault::DamagedFile | Fault::LostFile)
+            || self.rolls_back()
             || self.misplaces_folder()
     }
 }
@@ -120,6 +136,22 @@ pub enum Workload {
     Serializable,
     /// Caches that list in pages and then watch, as Kubernetes does.
     Kubernetes,
+}
+
+/// Where the log of a member lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[non_exhaustive]
+pub enum Placement {
+    /// In `member/wal`.
+    Plain,
+    /// In a --wal-dir inside the data directory.
+    WalDirInside,
+    /// In a --wal-dir beside the data directory.
+    WalDirOutside,
+    /// `member/wal` is moved at the first restart, and an absolute link takes its place.
+    AbsoluteLink,
+    /// The same with a relative link.
+    RelativeLink,
 }
 
 /// The name of a value on the command line.

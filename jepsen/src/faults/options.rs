@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum, value_parser};
 
-use super::kinds::{Fault, Workload, name, names};
+use super::kinds::{Fault, Placement, Workload, name, names};
 
 /// The options of a run.
 #[derive(Clone, Debug, Parser)]
@@ -35,6 +35,9 @@ pub struct Options {
     /// The workloads that rounds choose from; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub workloads: Vec<Workload>,
+    /// The places of the log that members choose from; by default all.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    pub placements: Vec<Placement>,
     /// Counts the failed calls and silent watches of etcd's Go client with all endpoints. Faults then
     /// last four seconds longer. Without Go, this client is skipped.
     #[arg(long)]
@@ -108,6 +111,10 @@ impl Options {
         given_or_all(&self.workloads)
     }
 
+    pub(super) fn placements(&self) -> Vec<Placement> {
+        given_or_all(&self.placements)
+    }
+
     /// The command that repeats the plan of one round.
     pub(super) fn repeat(&self, seed: u64) -> String {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
@@ -118,6 +125,7 @@ impl Options {
             ("members", Some(Vec::from_iter(self.members.iter().map(u8::to_string)).join(","))),
             ("faults", Some(names(&self.faults))),
             ("workloads", Some(names(&self.workloads))),
+            ("placements", Some(names(&self.placements))),
             ("tls", (self.tls != TlsUse::Mixed).then(|| name(&self.tls))),
             ("network", (self.network != Network::Auto).then(|| name(&self.network))),
             ("seconds", Some(self.seconds.to_string())),

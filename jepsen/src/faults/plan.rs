@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use super::kinds::{Fault, Workload, names};
+use super::kinds::{Fault, Placement, Workload, names};
 use super::options::{Options, TlsUse};
 use crate::dice::Dice;
 use crate::harness::Side;
@@ -24,6 +24,8 @@ pub(super) struct Plan {
     pub edge_threads: u64,
     /// Whether a member that has lost its disk returns by itself.
     pub has_auto_replace: bool,
+    /// The place of each member's log.
+    pub placements: Vec<Placement>,
     pub workloads: Vec<Workload>,
     pub faults: Vec<Fault>,
 }
@@ -65,6 +67,10 @@ impl Plan {
         let has_namespaces = possible.has_namespaces && !needs_proxy;
         let has_auto_replace = (has_auto_replace && faults.contains(&Fault::LostDisk))
             || faults.contains(&Fault::LateMount);
+        let needs_plain = faults.iter().any(|fault| fault.needs_plain_placement());
+        let places = if needs_plain { vec![Placement::Plain] } else { options.placements() };
+        let placements =
+            (0..members).map(|_| places[dice.below(places.len() as u64) as usize]).collect();
         Plan {
             seed,
             members,
@@ -72,6 +78,7 @@ impl Plan {
             has_namespaces,
             edge_threads,
             has_auto_replace,
+            placements,
             workloads,
             faults,
         }
@@ -97,6 +104,9 @@ impl fmt::Display for Plan {
         if self.has_auto_replace {
             f.write_str(", auto-replace")?;
         }
+        if self.placements.iter().any(|placement| *placement != Placement::Plain) {
+            write!(f, ", logs: {}", names(&self.placements))?;
+        }
         write!(f, "; {}", names(&self.faults))
     }
 }
@@ -118,7 +128,7 @@ mod tests {
         let options = Options::from_flags(flags).expect("they are valid");
         let possible =
             Possible { faults: options.faults(), side: Side::Holdfast, has_namespaces: true };
-        (100..124).map(|seed| Plan::new(seed, &options, &possible)).collect()
+        (100..126).map(|seed| Plan::new(seed, &options, &possible)).collect()
     }
 
     #[test]
@@ -126,8 +136,9 @@ mod tests {
         let (mixed, alone) = (plans(&[]), plans(&["--alone", "--tls", "no"]));
         assert_eq!(mixed, plans(&[]));
         assert!(alone.iter().all(|plan| plan.faults.len() == 1 && !plan.has_tls));
-        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 24);
+        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 26);
         assert_eq!(BTreeSet::from_iter(mixed.iter().map(|is| (is.members, is.has_tls))).len(), 4);
+        assert_eq!(BTreeSet::from_iter(mixed.iter().flat_map(|is| &is.placements)).len(), 5);
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Loss) && plan.has_namespaces)));
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Upgrade) && plan.has(Fault::LostFile))));
     }

@@ -129,6 +129,9 @@ impl Programs {
                 Err("it needs a program with --experimental-auto-replace".into())
             }
             Fault::LateMount => mounts::probe(scratch),
+            Fault::RunningCopy | Fault::UnpackedBackup => {
+                output(Command::new("tar").arg("--version")).map(drop)
+            }
             Fault::Restore => output(self.present.util().arg("--help")).map(drop),
             Fault::Upgrade if self.earlier.is_none() => {
                 Err("it needs --earlier-commit or --earlier-binary".into())

@@ -7,6 +7,7 @@ pub(super) mod disk;
 mod kernel;
 pub(super) mod mounts;
 pub(super) mod namespaces;
+mod placement;
 mod proxy;
 mod sockets;
 
@@ -125,16 +126,18 @@ impl<'a> Testbed<'a> {
     }
 
     /// The flags that name a member and its cluster. `snapshot restore` takes the same flags.
-    pub fn identity(&self, at: usize) -> [String; 4] {
+    pub fn identity(&self, at: usize) -> Vec<String> {
         let layout = &self.cluster.layout;
         let entry = |at| format!("{}={}", layout.name(at), self.peer_url(at));
         let all = Vec::from_iter((0..self.plan.members).map(entry)).join(",");
-        [
+        let flags = [
             format!("--name={}", layout.name(at)),
             format!("--data-dir={}", layout.data_dir(at).display()),
             format!("--initial-advertise-peer-urls={}", self.peer_url(at)),
             format!("--initial-cluster={all}"),
-        ]
+        ];
+        let wal_dir = self.wal_dir(at).map(|folder| format!("--wal-dir={}", folder.display()));
+        flags.into_iter().chain(wal_dir).collect()
     }
 
     /// Starts a member, unless it has a process.
@@ -142,6 +145,7 @@ impl<'a> Testbed<'a> {
         if self.cluster.process(at).is_some() {
             return Ok(());
         }
+        self.link_log(at)?;
         let (mut command, is_filtered) = (self.command(at), self.plan.has_disk_filter());
         let (cluster, network) = (&mut self.cluster, &self.network);
         // The process inherits the namespace and the filter of the thread that starts it.
@@ -236,7 +240,9 @@ impl<'a> Testbed<'a> {
     /// The flags that etcd or an earlier release may lack. A program gets those that it knows.
     fn newer_flags(&self, program: &Program) -> Vec<String> {
         let plan = self.plan;
-        let has_damage = plan.has(Fault::DamagedFile) || plan.has(Fault::LostFile);
+        let has_damage = [Fault::DamagedFile, Fault::LostFile, Fault::RunningCopy]
+            .iter()
+            .any(|is| plan.has(*is));
         let flags = [
             // A member that was away for a few seconds needs a snapshot.
             ("--snapshot-catchup-entries", Some("100".to_owned())),

@@ -1,23 +1,19 @@
-//! The faults of a member's files: damage, a lost file, a lost disk, and an older copy of the disk.
+//! The faults of a member's files: damage, a lost file, and a lost disk.
 //!
-//! Damage to the last writes before a crash looks like an interrupted write, and an older copy looks
-//! healthy. `docs/TROUBLESHOOTING.md` promises to survive these only if the leader reaches the member before
-//! it votes. So they hit only followers, in episodes in which the leader stays.
+//! Damage to the last writes before a crash looks like an interrupted write. `docs/TROUBLESHOOTING.md`
+//! promises to survive it only if the leader reaches the member before it votes. So it hits only
+//! followers, in episodes in which the leader stays.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
-
-use tokio::time::sleep;
+use std::path::Path;
 
 use super::{Injector, members};
 use crate::dice::Dice;
 use crate::faults::kinds::Fault;
 use crate::faults::plan::shuffled;
-use crate::faults::programs::{at, output};
+use crate::faults::programs::at;
 
 impl Injector<'_> {
     /// Damages or removes one file of a member, which runs in half of the cases.
@@ -30,9 +26,9 @@ impl Injector<'_> {
         }
         let folder = self.testbed.cluster.layout.member_dir(victim);
         // Holdfast keeps its state in `data`, and etcd in `snap`.
-        let parts =
-            ["data", "snap", "wal"].into_iter().filter(|part| *part != "wal" || may_hit_log);
-        let entries = parts.flat_map(|part| fs::read_dir(folder.join(part))).flatten().flatten();
+        let parts = ["data", "snap"].map(|part| folder.join(part)).into_iter();
+        let parts = parts.chain(may_hit_log.then(|| self.testbed.log_folder(victim)));
+        let entries = parts.flat_map(fs::read_dir).flatten().flatten();
         let mut files =
             Vec::from_iter(entries.map(|entry| entry.path()).filter(|is| holds_data(is)));
         files.sort();
@@ -70,39 +66,22 @@ impl Injector<'_> {
         Ok(format!("{} loses its data directory", members(&[victim])))
     }
 
-    /// Copies the disk of a follower, lets the follower go on, and then puts the copy back.
-    pub(super) async fn roll_back(&mut self, victim: usize) -> Result<Option<String>, String> {
-        let victim = (victim + usize::from(victim == self.leader)) % self.testbed.plan.members;
-        let data = self.testbed.cluster.layout.data_dir(victim);
-        let copy = data.with_extension("copy");
-        self.kill(&[victim])?;
-        remove(&copy)?;
-        output(Command::new("cp").arg("-a").arg(&data).arg(&copy))?;
-        self.testbed.start(victim)?;
-        self.wait_for_service().await?;
-        sleep(Duration::from_millis(500)).await;
-        if self.find_leader().await.is_none_or(|leader| leader == victim) {
-            return Ok(None);
-        }
-        self.kill(&[victim])?;
-        self.wipe(victim)?;
-        fs::rename(&copy, &data).map_err(at(&copy))?;
-        Ok(Some(format!("{} gets an older copy of its data directory", members(&[victim]))))
-    }
-
     pub(super) fn wipe(&self, victim: usize) -> Result<(), String> {
-        remove(&self.testbed.cluster.layout.data_dir(victim))
+        self.testbed.folders(victim).iter().try_for_each(|folder| remove(folder))
     }
 }
 
-fn remove(folder: &PathBuf) -> Result<(), String> {
+pub(super) fn remove(folder: &Path) -> Result<(), String> {
     if folder.exists() { fs::remove_dir_all(folder).map_err(at(folder)) } else { Ok(()) }
 }
 
-/// Whether a file is neither unfinished nor a reserve of space.
+/// Whether a file is neither unfinished, nor a reserve of space, nor a note on the owner of a
+/// `--wal-dir`.
 fn holds_data(file: &Path) -> bool {
     let is_unfinished = file.extension().is_some_and(|end| end == "new" || end == "tmp");
-    file.is_file() && !is_unfinished && !file.ends_with("reserve")
+    file.is_file()
+        && !is_unfinished
+        && !["reserve", "log-id", "data-dir"].iter().any(|name| file.ends_with(name))
 }
 
 /// Damages a file at a byte that is not zero, because logs are mostly unused space. Returns what it
