@@ -13,6 +13,8 @@ pub mod client;
 pub mod command_line;
 pub mod dice;
 pub mod faults;
+#[doc(hidden)]
+pub mod files;
 pub mod harness;
 pub mod kill;
 #[doc(hidden)]

@@ -81,7 +81,7 @@ fn holds_data(file: &Path) -> bool {
     let is_unfinished = file.extension().is_some_and(|end| end == "new" || end == "tmp");
     file.is_file()
         && !is_unfinished
-        && !["reserve", "log-id", "data-dir"].iter().any(|name| file.ends_with(name))
+        && !["reserve", "log-id", "data-dir", "data-inode"].iter().any(|name| file.ends_with(name))
 }
 
 /// Damages a file at a byte that is not zero, because logs are mostly unused space. Returns what it
