@@ -297,8 +297,9 @@ fn start(site: &mut Site, at: usize, backup: &Backup, may_need_consent: bool) {
             {
                 slot.accepted_copy = Some(code)
             }
-            _ if backup.has_raced && fault.kind == FaultKind::IncompleteCopy => break,
-            _ if backup.has_raced && may_need_consent && fault.kind == FaultKind::DamagedState => {
+            _ if backup.has_raced
+                && matches!(fault.kind, FaultKind::IncompleteCopy | FaultKind::DamagedState) =>
+            {
                 break;
             }
             _ => return site.broke("O8", format!("m{at} does not start from its copy: {fault}")),
