@@ -56,10 +56,10 @@ pub(super) struct LogCare {
     /// The operations that wait (law 2). Their owners limit their number.
     held: Vec<(Token, DiskOp)>,
     /// The checks of the files are numbered from 1: the last one that has begun, that has ended, and that
-    /// has found a loss in the log.
+    /// has not shown a whole log.
     begun: u64,
     ended: u64,
-    with_loss: u64,
+    in_doubt: u64,
 }
 
 enum Operation {
@@ -90,7 +90,7 @@ impl LogCare {
             held: Vec::new(),
             begun: 0,
             ended: 0,
-            with_loss: 0,
+            in_doubt: 0,
         }
     }
 
@@ -110,9 +110,10 @@ impl LogCare {
         self.misplacement.is_some()
     }
 
-    /// Whether this check of the files, or a later one, has found a loss. `None` until it has ended.
-    pub(super) fn has_found_loss(&self, check: u64) -> Option<bool> {
-        (self.ended >= check).then_some(self.with_loss >= check)
+    /// Whether this check of the files, or a later one, has found a loss or has left out the witness.
+    /// `None` until it has ended.
+    pub(super) fn leaves_doubt(&self, check: u64) -> Option<bool> {
+        (self.ended >= check).then_some(self.in_doubt >= check)
     }
 
     pub(super) fn are_peers_saved(&self) -> bool {
@@ -162,6 +163,9 @@ impl Driver {
         } else {
             let wanted = must_check.then(|| {
                 (care.next_check, care.begun) = (now + CHECK_PERIOD, care.begun + 1);
+                if !self.wal.is_witness_at_rest() {
+                    care.in_doubt = care.begun;
+                }
                 (self.wal.file_check(), self.engine.needed_files(), care.peers.clone())
             });
             let (sender, receiver) = channel();
@@ -218,8 +222,12 @@ impl Driver {
         self.log_care.saved_peers = checked.saved_peers;
         self.engine.files_missing(&checked.missing_of_state);
         self.log_care.ended = self.log_care.begun;
+        // A check leaves out a witness that is being written.
+        if !self.wal.is_witness_at_rest() {
+            self.log_care.in_doubt = self.log_care.begun;
+        }
         for (fault, had_entries) in self.wal.files_checked(checked.log, &mut self.ops) {
-            self.log_care.with_loss = self.log_care.begun;
+            self.log_care.in_doubt = self.log_care.begun;
             if had_entries {
                 self.log_lost(fault);
             } else {

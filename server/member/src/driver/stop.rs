@@ -3,7 +3,7 @@
 //! Somebody may have deleted or overwritten a file of the log since the last check. The member is then the
 //! last place that has its entries, its term and its vote.
 //!
-//! Law: the step ends only when a check that began after the last repair has found no loss.
+//! Law: the step ends only when a check that began after the last repair has found all files whole.
 //!
 //! Worked example: all files in `wal` are gone. The member writes a new witness, a new segment and a
 //! checkpoint. The second check finds nothing, and the process ends.
@@ -39,7 +39,7 @@ impl LogEnd {
             }
             // Nothing is written to a folder that has lost its path.
             LogEnd::Checking(_) if driver.log_care.is_misplaced() => LogEnd::Noted,
-            LogEnd::Checking(number) => match driver.log_care.has_found_loss(number) {
+            LogEnd::Checking(number) => match driver.log_care.leaves_doubt(number) {
                 None => self,
                 Some(_) if driver.repairs.has_damaged_log() || !is_at_rest => self,
                 Some(true) => LogEnd::Checking(driver.check_files(now)),
