@@ -173,7 +173,10 @@ fn expect_service(site: &mut Site, all: &[usize], is_rollback: bool, placing: Pl
     if site.running() != all || 2 * states <= all.len() {
         return false;
     }
-    if all_serve(site, all) {
+    // A later copy without a state takes a snapshot when the majority's log has passed its own. The finding
+    // about that copy ends then, which may be shortly before the end of the first wait.
+    let has_resolved = |site: &Site| site.machines.iter().any(|it| it.resolved_at > began);
+    if all_serve(site, all) || is_rollback && has_resolved(site) && all_serve(site, all) {
         return true;
     }
     let processes = || all.iter().filter_map(|at| site.process(*at));

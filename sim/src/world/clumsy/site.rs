@@ -73,6 +73,8 @@ pub(super) struct Machine {
     pub is_in_use: bool,
     /// The last finding of its process, the remedy in the message, and the peers that the message names.
     pub message: Option<(Finding, Remedy, Vec<MemberId>)>,
+    /// When a finding of its process has last ended.
+    pub resolved_at: Option<Moment>,
     /// The id and the history of the last process on its present disk.
     pub last_seen: Option<(MemberId, Vec<u32>)>,
     /// Machines reach each other if they are on the same side.
@@ -122,6 +124,7 @@ impl Site {
                 unmounted: None,
                 is_in_use: false,
                 message: None,
+                resolved_at: None,
                 last_seen: None,
                 side: false,
                 firewall: None,
@@ -284,7 +287,9 @@ impl Site {
             Fact::Found(it) => {
                 self.machines[at].message = Some((it.finding, it.remedy, it.peers.clone()))
             }
-            Fact::Resolved(_) => self.machines[at].message = None,
+            Fact::Resolved(_) => {
+                (self.machines[at].message, self.machines[at].resolved_at) = (None, Some(self.now))
+            }
             Fact::MembersChanged { change: MemberChange::Remove { id }, .. } => {
                 self.removed.insert(*id);
             }
