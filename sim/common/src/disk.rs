@@ -130,6 +130,8 @@ struct State {
     cut: bool,
     /// The files that have ever been damaged.
     damaged: Vec<FileName>,
+    /// The value files that a tool has written.
+    unpacked: Vec<FileName>,
     /// The files that were removed from under the running process. Its writes to them succeed.
     unlinked: BTreeSet<FileName>,
     /// The lost files whose entries the running process has saved elsewhere.
@@ -181,6 +183,7 @@ impl SimDisk {
             fuse: None,
             cut: false,
             damaged: Vec::new(),
+            unpacked: Vec::new(),
             unlinked: BTreeSet::new(),
             replaced: BTreeSet::new(),
             aside: Vec::new(),
@@ -276,7 +279,7 @@ impl SimDisk {
         files.names = state.names.clone();
         files.files = state.files.iter().map(|(id, file)| (*id, copied(file))).collect();
         files.file_next = state.file_next;
-        files.damaged = state.damaged.clone();
+        (files.damaged, files.unpacked) = (state.damaged.clone(), state.unpacked.clone());
         drop(files);
         copy
     }
@@ -597,7 +600,8 @@ impl State {
             self.read(file, 0, &mut bytes).map(|()| bytes)
         });
         // A file that was damaged later says nothing about the order of the writes.
-        let damaged = self.damaged.clone();
+        // Neither does a value file that a tool has unpacked, because the member has not written it.
+        let damaged = [&self.damaged[..], &self.unpacked].concat();
         let excused = |what: String| match damaged.iter().any(|file| what.contains(file.name())) {
             true => Ok(()),
             false => Err(what),

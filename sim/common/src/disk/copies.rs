@@ -19,6 +19,9 @@ impl SimDisk {
         let mut state = self.lock();
         let kept = state.names.get(name).copied().filter(|_| is_in_place);
         state.remove(name);
+        if name.name().ends_with(".values") {
+            state.unpacked.push(name.clone());
+        }
         // The member's own files are numbered from 1.
         let inode = kept.unwrap_or_else(|| state.rng.next() | 1 << 63);
         state.names.insert(name.clone(), inode);
