@@ -30,6 +30,12 @@ impl SimDisk {
             .insert(inode, File { len_durable: bytes.len() as u64, bytes, ..File::default() });
     }
 
+    /// Whether a power failure would leave this file unchanged.
+    #[doc(hidden)]
+    pub fn is_synced(&self, name: &FileName) -> bool {
+        self.lock().is_durable(name, None).is_ok()
+    }
+
     /// Whether a start has kept a file with these bytes aside.
     #[doc(hidden)]
     pub fn has_kept_aside(&self, bytes: &[u8]) -> bool {

@@ -245,7 +245,7 @@ fn is_at_rest(files: &[(FileName, u64)]) -> bool {
 }
 
 /// Stops a member, and gives it the files of a backup that has at most `keys` keys. Returns the files that
-/// are left of a checkpoint with more keys.
+/// are left of a checkpoint with more keys. A power failure may change files that are not synced.
 fn put_back(
     site: &mut Site,
     at: usize,
@@ -264,7 +264,7 @@ fn put_back(
         let is_sealed = [".manifest", ".values"].iter().any(|end| file.name().ends_with(end));
         saved > keys as i64 && is_sealed && backup.files.iter().all(|(own, _)| own != file)
     };
-    let left = disk.files().into_iter().filter(|(file, _)| is_left(file));
+    let left = disk.files().into_iter().filter(|(file, _)| is_left(file) && disk.is_synced(file));
     let leftovers = left.map(|(file, _)| (file.clone(), disk.content(&file))).collect();
     for (name, bytes) in &backup.files {
         disk.unpack(name, bytes.clone(), placing == Placing::InPlace);
