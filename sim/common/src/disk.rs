@@ -130,7 +130,7 @@ struct State {
     cut: bool,
     /// The files that have ever been damaged.
     damaged: Vec<FileName>,
-    /// The value files that a tool has written.
+    /// The files that a tool has written.
     unpacked: Vec<FileName>,
     /// The files that were removed from under the running process. Its writes to them succeed.
     unlinked: BTreeSet<FileName>,
@@ -600,16 +600,17 @@ impl State {
             self.read(file, 0, &mut bytes).map(|()| bytes)
         });
         // A file that was damaged later says nothing about the order of the writes.
-        // Neither does a value file that a tool has unpacked, because the member has not written it.
-        let damaged = [&self.damaged[..], &self.unpacked].concat();
+        let damaged = self.damaged.clone();
         let excused = |what: String| match damaged.iter().any(|file| what.contains(file.name())) {
             true => Ok(()),
             false => Err(what),
         };
         match files {
-            Ok(files) => files
-                .iter()
-                .try_for_each(|(file, len)| self.is_durable(file, Some(*len)).or_else(excused)),
+            Ok(mut files) => {
+                files.retain(|(file, _)| !self.is_work_of_tool(file));
+                let mut files = files.iter();
+                files.try_for_each(|(file, len)| self.is_durable(file, Some(*len)).or_else(excused))
+            }
             Err(what) => excused(format!("{manifest}: {what}")),
         }
     }

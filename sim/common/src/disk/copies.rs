@@ -4,7 +4,15 @@
 
 use holdfast_storage::disk::FileName;
 
-use super::{File, SimDisk};
+use super::{File, SimDisk, State};
+
+impl State {
+    /// Whether a tool has written this value file, or may have left it out of its copy.
+    pub(super) fn is_work_of_tool(&self, file: &FileName) -> bool {
+        let is_left_out = !self.unpacked.is_empty() && !self.names.contains_key(file);
+        file.name().ends_with(".values") && (is_left_out || self.unpacked.contains(file))
+    }
+}
 
 impl SimDisk {
     /// The bytes of an open file, whatever its name is by now. `None` if it was removed.
@@ -19,9 +27,7 @@ impl SimDisk {
         let mut state = self.lock();
         let kept = state.names.get(name).copied().filter(|_| is_in_place);
         state.remove(name);
-        if name.name().ends_with(".values") {
-            state.unpacked.push(name.clone());
-        }
+        state.unpacked.push(name.clone());
         // The member's own files are numbered from 1.
         let inode = kept.unwrap_or_else(|| state.rng.next() | 1 << 63);
         state.names.insert(name.clone(), inode);
