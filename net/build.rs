@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     prost_build::Config::new()
         .bytes(["."])
         .btree_map(["."])
+        .enable_type_names()
         .service_generator(Box::new(Clients))
         .compile_fds(compiler.file_descriptor_set())?;
     Ok(())

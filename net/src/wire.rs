@@ -26,7 +26,7 @@
 use bytes::{Bytes, BytesMut};
 use holdfast_core::api::query::{Answer, AnswerBody, Header, Query, RangeAnswer};
 use holdfast_core::api::rejection::Rejection;
-use prost::Message;
+use prost::{Message, Name};
 
 use crate::call::{Code, GrpcStatus, Method};
 use crate::payload::{Payload, PayloadBuilder};
@@ -43,6 +43,7 @@ mod health;
 mod kv;
 mod lease;
 mod maintenance;
+mod mistyped;
 mod read;
 mod shown;
 mod status;
@@ -215,12 +216,21 @@ fn assemble_answer(origin: Origin, answer: &Answer, out: &mut PayloadBuilder) {
     }
 }
 
-/// Decodes the message of a unary call that does not become a [`Query`].
+/// Decodes a request that does not become a [`Query`].
+///
+/// # Errors
+/// The bytes are not such a message.
+#[doc(hidden)]
+pub fn decode_request<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
+    Ok(decode(message)?)
+}
+
+/// Decodes any message. A field with a wrong wire type is an error here.
 ///
 /// # Errors
 /// The bytes are not such a message.
 pub fn decode_message<M: Message + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
-    Ok(decode(message)?)
+    Ok(M::decode(message.clone()).map_err(|_| read::Malformed)?)
 }
 
 /// Encodes one message of a RangeStream. Only the last one has a header.
@@ -229,8 +239,9 @@ pub fn encode_range_piece(origin: Origin, header: Option<Header>, range: &RangeA
 }
 
 /// Decodes a message with prost, where speed does not matter.
-fn decode<M: Message + Default>(message: &Bytes) -> Result<M, read::Malformed> {
-    M::decode(message.clone()).map_err(|_| read::Malformed)
+fn decode<M: Name + Default>(message: &Bytes) -> Result<M, read::Malformed> {
+    let again = || M::decode(&mistyped::removed(&M::full_name(), message)?[..]).ok();
+    M::decode(message.clone()).ok().or_else(again).ok_or(read::Malformed)
 }
 
 fn append(message: &impl Message, out: &mut BytesMut) {

@@ -102,14 +102,14 @@ fn secret(text: String) -> Secret {
     Secret(text.into_bytes().into())
 }
 
-fn read<M: prost::Message + Default>(
+fn read<M: prost::Name + Default>(
     message: &Bytes,
     op: impl FnOnce(M) -> AuthOp,
 ) -> Result<Query, GrpcStatus> {
     query(message, |request| AuthQuery::Op(op(request)))
 }
 
-fn query<M: prost::Message + Default>(
+fn query<M: prost::Name + Default>(
     message: &Bytes,
     query: impl FnOnce(M) -> AuthQuery,
 ) -> Result<Query, GrpcStatus> {

@@ -5,17 +5,12 @@
 //!
 //! Worked example: `08 3c 11 07 00×7` is a LeaseGrant whose id is a fixed64. `08 3c` is left.
 
-use std::sync::LazyLock;
-
 use bytes::Bytes;
 use prost::encoding::bytes::encode as put_field;
-use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
+use prost_reflect::{Kind, MessageDescriptor};
 
-use crate::proto::DESCRIPTORS;
+use crate::wire::mistyped::POOL;
 use crate::wire::read::TXN_DEPTH_MAX;
-
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("the build has written them"));
 
 /// Each level of a transaction is two messages, and the last one has a request.
 const DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;

@@ -32,7 +32,7 @@ pub(super) struct Backups {
 impl Backups {
     pub fn begin(&mut self, caller: Caller, message: &Bytes, context: &mut CallContext) {
         let Caller { call: stream, by } = caller;
-        if let Err(status) = wire::decode_message::<SnapshotRequest>(message) {
+        if let Err(status) = wire::decode_request::<SnapshotRequest>(message) {
             return context.end(stream, status);
         }
         context.open(stream, Method::Snapshot, CallState::Backup(by.clone()));

@@ -37,7 +37,7 @@ pub fn may_answer(query: &Query) -> bool {
 pub fn may_check(method: Method, message: &Bytes) -> bool {
     match method {
         Method::Range => {
-            let range = wire::decode_message::<RangeRequest>(message);
+            let range = wire::decode_request::<RangeRequest>(message);
             range.map_or(true, |range| range.serializable)
         }
         Method::Status => true,

@@ -28,7 +28,7 @@ use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::{Code, GrpcStatus, Method};
 use holdfast_net::payload::Payload;
 use holdfast_net::wire::{Origin, WireLimits};
-use prost::Message;
+use prost::{Message, Name};
 
 mod campaign;
 mod lock;
@@ -270,8 +270,8 @@ impl Proclaim {
     }
 }
 
-fn read<M: Message + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
-    holdfast_net::wire::decode_message(message)
+fn read<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
+    holdfast_net::wire::decode_request(message)
 }
 
 /// Refuses an empty key, which the inner request would refuse before anything else.
