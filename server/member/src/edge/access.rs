@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_core::api::auth::{AuthState, Secret, TokenChange};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::Identity;
+use holdfast_core::api::request::{Identity, Txn};
 use holdfast_core::id::Index;
 use holdfast_core::machine::guard::{Act, Guard, KeyReader};
 use holdfast_core::store::View;
@@ -161,6 +161,20 @@ impl Access {
     ) -> Result<(), Rejection> {
         let who = self.identify(by)?;
         self.guard.permit(view, &who, act)
+    }
+
+    /// As [`Access::permit`], for a transaction of reads. As in etcd, an outdated token is refused even if
+    /// the transaction names no key.
+    pub(super) fn permit_txn(
+        &mut self,
+        view: &dyn View,
+        by: &Credential,
+        txn: &Txn,
+    ) -> Result<(), Rejection> {
+        let who = self.identify(by)?;
+        self.guard.permit(view, &who, Act::Txn(txn))?;
+        let is_old = (1..self.state().revision).contains(&who.auth_revision);
+        if is_old { Err(Rejection::AuthOldRevision) } else { Ok(()) }
     }
 
     /// The checker for each key that the caller is about to be shown. `None` if it may see all

@@ -626,7 +626,7 @@ fn permitted(
 ) -> Result<Option<KeyReader>, Rejection> {
     let act = match read {
         Read::Range(range) | Read::Piece(range) => Act::Range(&range.keys),
-        Read::Txn(txn) => Act::Txn(txn),
+        Read::Txn(txn) => return access.permit_txn(&source.snapshot, by, txn).map(|()| None),
         Read::Members | Read::Login(_) => Act::Identified,
         Read::Downgrade(_) | Read::HashKv(..) | Read::Hash => Act::Admin,
         Read::Leases(_) | Read::LeaseKeys(_) => return access.reader(&source.snapshot, by),

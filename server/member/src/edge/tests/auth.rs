@@ -634,6 +634,7 @@ fn a_signed_token_ends_with_the_next_change_of_users() {
     rig.call(AuthOp::RoleAdd { name: "other".to_owned() });
     assert_eq!(rig.ask(&bob, get(point("a"))), Err(Rejection::AuthOldRevision));
     assert_eq!(rig.ask(&bob, put("a", 0)), Err(Rejection::AuthOldRevision));
+    assert_eq!(rig.ask(&bob, Query::Txn(Default::default())), Err(Rejection::AuthOldRevision));
     // Calls that need root ignore the auth revision.
     assert!(rig.ask(&root, Query::Auth(AuthQuery::Op(AuthOp::UserList))).is_ok());
     let bob = rig.log_in("bob", "b").expect("the right password");
