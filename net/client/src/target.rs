@@ -4,8 +4,10 @@
 //! endpoint without a host, which means this machine; 2. an endpoint without a port, to which
 //! etcdctl cannot connect, has the port of its scheme, or etcd's port if it has no scheme.
 //!
-//! Worked example: `:2379`, `localhost` and `http://localhost:2379/` are all `localhost:2379`.
+//! Worked example: `:2379`, `[localhost]` and `http://localhost:2379/` are all `localhost:2379`.
 //! `unix:///run/a` is the socket `/run/a`, and `unix://a` the socket `a` in the current folder.
+
+use holdfast_net::runtime::address::{address_and_path, resolvable};
 
 use crate::exit::Exit;
 
@@ -46,14 +48,13 @@ impl Target {
                 return Err(Exit::new(Exit::BAD_ARGS, text));
             }
         };
-        let authority = rest.split('/').next().unwrap_or_default();
+        let (authority, _) = address_and_path(rest);
         // The colons of an IPv6 address are in brackets.
         let (host, given) = match authority.rsplit_once(':') {
             Some((host, given)) if !given.contains(']') => (host, given),
             _ => (authority, port),
         };
-        let host = if host.is_empty() { "localhost" } else { host };
-        let address = format!("{host}:{given}");
+        let address = resolvable(&format!("{host}:{given}"), "localhost");
         match address.parse::<http::uri::Authority>() {
             Ok(parsed) if parsed.port_u16().is_some() => {
                 Ok(Target { address, is_unix: false, is_secure })

@@ -23,6 +23,25 @@ pub fn is_secure(url: &str) -> bool {
     url.starts_with("https://") || url.starts_with("unixs://")
 }
 
+/// Splits the part of a URL after `://` into `host:port` and the path. A user, a query and a fragment
+/// are left out.
+#[doc(hidden)]
+pub fn address_and_path(rest: &str) -> (&str, &str) {
+    let rest = rest.split(['?', '#']).next().unwrap_or(rest);
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    (authority.rsplit('@').next().unwrap_or(authority), path)
+}
+
+/// Rewrites Go's forms of `host:port` for the system's resolver. Only an IPv6 address keeps its brackets,
+/// and an empty host becomes `unnamed`.
+#[doc(hidden)]
+pub fn resolvable(address: &str, unnamed: &str) -> String {
+    let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
+    let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let host = inner.filter(|inner| !inner.contains(':')).unwrap_or(host);
+    format!("{}:{port}", if host.is_empty() { unnamed } else { host })
+}
+
 /// Chooses among the addresses of a name: the first one of IPv4, as in Go. On many machines the
 /// first address of `localhost` is `::1`, but clients dial 127.0.0.1.
 pub fn preferred_address(places: &[SocketAddr]) -> Option<SocketAddr> {

@@ -2,7 +2,7 @@
 //!
 //! Not handled here: whether a change is allowed. Peer URLs are checked as by Go's `types.NewURLs`:
 //! a scheme, a host with a port, and no path. The URLs of a new member are sorted, those of an
-//! update keep their order.
+//! update keep their order. As in the flags, a URL loses its user, query and fragment.
 //!
 //! Worked example: `http://10.0.0.1:2380/` has a path, `/`, and is refused.
 
@@ -17,6 +17,7 @@ use super::decode;
 use super::header::Origin;
 use crate::call::GrpcStatus;
 use crate::proto::etcdserverpb as pb;
+use crate::runtime::address::address_and_path;
 
 pub(super) fn decode_member_list(message: &Bytes) -> Result<Query, GrpcStatus> {
     let request: pb::MemberListRequest = decode(message)?;
@@ -25,9 +26,7 @@ pub(super) fn decode_member_list(message: &Bytes) -> Result<Query, GrpcStatus> {
 
 pub(super) fn decode_member_add(message: &Bytes) -> Result<Query, GrpcStatus> {
     let request: pb::MemberAddRequest = decode(message)?;
-    let mut peer_urls: Vec<String> =
-        request.peer_ur_ls.iter().map(|url| url.trim().to_owned()).collect();
-    check_peer_urls(&peer_urls)?;
+    let mut peer_urls = peer_urls(&request.peer_ur_ls)?;
     peer_urls.sort();
     Ok(Query::Write(Write::MemberAdd { peer_urls, is_learner: request.is_learner }))
 }
@@ -39,8 +38,7 @@ pub(super) fn decode_member_remove(message: &Bytes) -> Result<Query, GrpcStatus>
 
 pub(super) fn decode_member_update(message: &Bytes) -> Result<Query, GrpcStatus> {
     let request: pb::MemberUpdateRequest = decode(message)?;
-    check_peer_urls(&request.peer_ur_ls)?;
-    let (id, peer_urls) = (MemberId(request.id), request.peer_ur_ls);
+    let (id, peer_urls) = (MemberId(request.id), peer_urls(&request.peer_ur_ls)?);
     Ok(Query::Write(Write::MemberChange(MemberChange::Update { id, peer_urls })))
 }
 
@@ -49,32 +47,36 @@ pub(super) fn decode_member_promote(message: &Bytes) -> Result<Query, GrpcStatus
     Ok(Query::Write(Write::MemberChange(MemberChange::Promote { id: MemberId(request.id) })))
 }
 
-fn check_peer_urls(urls: &[String]) -> Result<(), Rejection> {
-    if urls.is_empty() || !urls.iter().all(|url| is_peer_url(url)) {
-        return Err(Rejection::MemberBadUrls);
-    }
-    Ok(())
+fn peer_urls(given: &[String]) -> Result<Vec<String>, Rejection> {
+    let urls: Option<Vec<String>> = given.iter().map(|url| peer_url(url.trim())).collect();
+    urls.filter(|urls| !urls.is_empty()).ok_or(Rejection::MemberBadUrls)
 }
 
-/// Whether this is a valid peer URL. A member that cannot be reached could cost the cluster its
-/// quorum.
-fn is_peer_url(url: &str) -> bool {
-    let Some((scheme, rest)) = url.split_once("://") else { return false };
-    let is_place = match scheme {
-        "http" | "https" => has_port(rest),
+/// The spelling in which members dial a URL. `None` if it is invalid, because a member that cannot be
+/// reached could cost the cluster its quorum.
+fn peer_url(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once(':')?;
+    let scheme = scheme.to_ascii_lowercase();
+    let place = match (scheme.as_str(), rest.strip_prefix("//")) {
+        ("http" | "https", Some(rest)) => match address_and_path(rest) {
+            (address, "") if has_port(address) => address,
+            _ => return None,
+        },
         // The path of a Unix socket.
-        "unix" | "unixs" => !rest.is_empty(),
-        _ => false,
+        ("unix" | "unixs", file) => file.unwrap_or(rest),
+        _ => return None,
     };
-    is_place && !rest.contains(|c: char| c.is_whitespace() || c.is_control())
+    let is_word =
+        !place.is_empty() && !place.contains(|c: char| c.is_whitespace() || c.is_control());
+    is_word.then(|| format!("{scheme}://{place}"))
 }
 
 fn has_port(host: &str) -> bool {
     let Some((name, port)) = host.rsplit_once(':') else { return false };
-    let bracketed = name.starts_with('[') && name.ends_with(']');
+    let bracketed = name.starts_with('[') && name.ends_with(']') && name.contains(':');
     let name_fits = bracketed || !name.contains([':', '[', ']']);
     let port_fits = port.bytes().all(|digit| digit.is_ascii_digit());
-    name_fits && port_fits && !name.contains(['/', '?', '#', '%', '@'])
+    name_fits && port_fits && !name.contains('%')
 }
 
 pub(super) fn member_add_response(
@@ -120,13 +122,15 @@ mod tests {
     fn peer_urls_are_checked_as_go_checks_them() {
         let hosts = ["http://a:2380", "https://10.0.0.1:2380", "http://[::1]:2380"];
         for good in hosts.into_iter().chain(["unix:///run/a.sock", "unixs://a:1"]) {
-            assert!(check_peer_urls(&[good.to_string()]).is_ok(), "{good}");
+            assert_eq!(peer_url(good).as_deref(), Some(good));
         }
-        let hosts = ["http://a", "http://a:2380/", "http://a:x", "http://::1:2"];
+        assert_eq!(peer_url("HTTP://u:p@a:1?q#f").as_deref(), Some("http://a:1"));
+        assert_eq!(peer_url("unix:/run/a").as_deref(), Some("unix:///run/a"));
+        let hosts = ["http://a", "http://a:2380/", "http://a:x", "http://::1:2", "http://[a]:1"];
         for bad in hosts.into_iter().chain(["", "a:2380", "ftp://a:1", "unix://", "unix:///a b"]) {
-            assert_eq!(check_peer_urls(&[bad.into()]), Err(Rejection::MemberBadUrls), "{bad}");
+            assert_eq!(peer_urls(&[bad.into()]), Err(Rejection::MemberBadUrls), "{bad}");
         }
-        assert_eq!(check_peer_urls(&[]), Err(Rejection::MemberBadUrls));
+        assert_eq!(peer_urls(&[]), Err(Rejection::MemberBadUrls));
     }
 
     #[test]

@@ -27,6 +27,7 @@ use holdfast_core::store::Fault;
 use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::address::{address_and_path, resolvable};
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_pages::http::member_pages::bind;
@@ -127,7 +128,7 @@ async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
         let why = "a gateway connects to host:port, not to unix sockets";
         return Err(fault("cannot use the endpoints", &target.url, why));
     }
-    let address = flags.text("listen-addr");
+    let address = &resolvable(flags.text("listen-addr"), "0.0.0.0");
     let members: Vec<Member> = targets.into_iter().map(Member::from).collect();
     refuse_itself(address, &members).await?;
     let runtime = TokioRuntime::new();
@@ -185,13 +186,13 @@ impl From<Target> for Member {
 /// `host:port` of an endpoint. Without a port, it is etcd's.
 fn address_of(url: &str) -> String {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let address = rest.split('/').next().unwrap_or_default();
+    let (address, _) = address_and_path(rest);
     let port = address.rsplit_once(':').map(|(_, port)| port);
     match port {
         Some(port) if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => {
-            address.to_owned()
+            resolvable(address, "localhost")
         }
-        _ => format!("{address}:2379"),
+        _ => resolvable(&format!("{address}:2379"), "localhost"),
     }
 }
 

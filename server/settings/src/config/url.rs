@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use holdfast_net::runtime::address::{address_of, is_secure, preferred_address};
+use holdfast_net::runtime::address::{address_and_path, address_of, is_secure, preferred_address};
 
 /// A checked URL. Ordered as text, which is etcd's order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,9 +41,7 @@ impl MemberUrl {
             }
             _ => return Err(bad_scheme(text)),
         };
-        let rest = rest.split(['?', '#']).next().unwrap_or(rest);
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let address = authority.rsplit('@').next().unwrap_or(authority);
+        let (address, path) = address_and_path(rest);
         let address = format!("{address}{}", if address.ends_with(':') { "0" } else { "" });
         let port = port(&address)
             .ok_or_else(|| format!("URL address does not have the form \"host:port\": {text}"))?;

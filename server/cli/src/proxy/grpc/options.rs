@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use holdfast_client::options::{RECEIVE_MAX, SEND_MAX, pings};
 use holdfast_net::grpc::{Http2Options, KeepaliveOptions};
+use holdfast_net::runtime::address::resolvable;
 use holdfast_settings::config::MemberUrl;
 use holdfast_tls::files::certificates;
 use holdfast_tls::names::{Allowed, Names};
@@ -176,7 +177,7 @@ impl Options {
             return Err("--metrics-addr has https: give --cert-file and --key-file, too".to_owned());
         }
         Ok(Options {
-            address: flags.text("listen-addr").to_owned(),
+            address: resolvable(flags.text("listen-addr"), "0.0.0.0"),
             metrics,
             advertised,
             resolver,
