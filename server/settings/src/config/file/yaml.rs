@@ -13,6 +13,8 @@
 //! Worked example: `log-outputs: [stdout, a.log]` is the setting `log-outputs` with a list of two
 //! texts.
 
+mod margins;
+
 use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
@@ -70,6 +72,10 @@ pub struct Flaw {
 /// # Errors
 /// The first part of the text that is no setting.
 pub fn parse(text: &str) -> Result<Document, Flaw> {
+    parse_strictly(text).or_else(|flaw| parse_strictly(&margins::added(text).ok_or(flaw)?))
+}
+
+fn parse_strictly(text: &str) -> Result<Document, Flaw> {
     let mut reader = Reader {
         text,
         events: Parser::new_from_str(text),
@@ -351,6 +357,15 @@ mod tests {
         ),
         ("a: &x {b: 1, c: 2}\nd:\n  <<: *x\n  c: 3\n", "1 a.b=1; 1 a.c=2; 1 d.b=1; 4 d.c=3"),
         ("a: 1\n---\nb: 2\n", "1 a=1"),
+        ("a: [\nx,# one\n\t'y'\n]#two\nb: 1\n", "1 a=[\"x\", \"y\"]; 5 b=1"),
+        ("a:\n  b: &x {c: 1,\nd: 2}\n", "2 a.b.c=1; 3 a.b.d=2"),
+        ("a: \"x,\\\ny\\\"\nz\"\nb: 'it''s\n\nso'# c\n", "1 a=x,y\" z; 4 b=it's\nso"),
+        (
+            "a: it's [\n  'so\nb: |\n  \"x\n  'y'#\nc: 'z'#\n",
+            "1 a=it's [ 'so; 3 b=\"x\n'y'#\n; 6 c=z",
+        ),
+        ("%YAML 1.1\n--- # c\na: [\nx]\nb: 'y'#\n", "3 a=[\"x\"]; 5 b=y"),
+        ("a: x#y\nb: [x#y,\nz]\n", "1 a=x#y; 2 b=[\"x#y\", \"z\"]"),
     ];
 
     #[test]
@@ -397,6 +412,24 @@ mod tests {
             growing += &format!("k{at}: &k{at} {{a: {of}, b: {of}}}\n");
         }
         assert!(shown(&growing).contains("! "), "it is refused");
+    }
+
+    #[test]
+    fn added_spaces_change_no_value() {
+        const PIECES: [&str; 20] = [
+            "a: ", "\nb: ", "\n  c: ", "x", " y", "\n", "\n  ", "\n    ", "[", "]", "{", "}", ",",
+            "'", "\"", "|", "#", " #", "\\", "&x ",
+        ];
+        let (mut rng, mut changed) = (holdfast_core::support::rng::Rng::new(1), 0);
+        for _ in 0..100_000 {
+            let pieces = (0..rng.below(10)).map(|_| PIECES[rng.below(20) as usize]);
+            let text = format!("k: {}\n", String::from_iter(pieces));
+            if let (Ok(found), Some(spaced)) = (parse_strictly(&text), margins::added(&text)) {
+                assert_eq!(parse_strictly(&spaced), Ok(found), "{text:?}");
+                changed += usize::from(spaced != text);
+            }
+        }
+        assert!(changed > 100, "{changed}");
     }
 
     /// Tests law 1 with texts made of all characters and words that have a meaning in YAML.
