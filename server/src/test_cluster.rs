@@ -18,9 +18,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{ErrorKind, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
+use holdfast_cli::go_line;
 use holdfast_host::start::{self, supervisor};
 use holdfast_server::{Cluster, Config, Error};
 use signal_hook::consts::SIGINT;
@@ -60,7 +62,9 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     if args == ["help"] {
         args = vec!["--help".into()];
     }
-    let arguments = Arguments::parse_from(args);
+    static DESCRIPTION: LazyLock<clap::Command> = LazyLock::new(Arguments::command);
+    // clap reports a wrong line in its own words, with the usage.
+    let arguments = Arguments::parse_from(go_line::for_clap(&DESCRIPTION, &args).unwrap_or(args));
     // It raises the limit of open files. The relay needs two more for each connection.
     start::connections_max();
     let ended =

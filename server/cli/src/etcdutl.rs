@@ -12,6 +12,7 @@
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
@@ -19,7 +20,9 @@ use holdfast_net::wire::SERVER_VERSION;
 
 use crate::ctl::command_line::{completion, unknown_topic};
 use crate::ctl::complain;
+use crate::go_line;
 use command::{Command, Line, Snapshot};
+use print::Form;
 
 mod archive;
 mod command;
@@ -67,6 +70,8 @@ impl From<String> for Failure {
     }
 }
 
+static DESCRIPTION: LazyLock<clap::Command> = LazyLock::new(Line::command);
+
 /// etcd's exit code for wrong operands.
 const BAD_ARGUMENTS: i32 = 128;
 
@@ -85,34 +90,40 @@ pub fn main(args: &[OsString]) -> i32 {
 /// The text to print, or the failure.
 fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     let program = std::iter::once(OsString::from(NAME));
-    let line = match Line::try_parse_from(program.chain(args.iter().cloned())) {
+    let spelled = go_line::for_clap(&DESCRIPTION, args).map_err(command::with_usage)?;
+    let line = match Line::try_parse_from(program.chain(spelled)) {
         Ok(line) => line,
         Err(error) if error.kind() == ErrorKind::InvalidSubcommand && args[0] == "help" => {
             return nearest_help(args);
         }
         Err(error) => return command::refusal(&error).map(String::into_bytes),
     };
-    let form = line.write_out;
+    let form = || Form::named(&line.write_out);
+    // Holdfast's own commands have other exit codes.
+    let own_form = || form().map_err(|failure| Failure::from(failure.sentence));
     let text = match line.command {
         None => return Ok(command::help().into_bytes()),
         Some(Command::Completion { shell }) => return script(shell.as_deref()),
         Some(Command::Check { data_dir }) => {
-            return damage::check(Path::new(&one("check", data_dir)?), form);
+            return damage::check(Path::new(&one("check", data_dir)?), own_form()?);
         }
         Some(Command::Salvage(flags)) => {
             return damage::salvage(
                 Path::new(&one("salvage", flags.data_dir.clone())?),
                 &flags,
-                form,
+                own_form()?,
             );
         }
         Some(Command::Pod(task)) => pod::run(task)?,
-        Some(Command::Version) => version(),
-        Some(Command::Defrag { data_dir }) => storage::defrag(&data_dir)?,
+        Some(Command::Version(_)) => version(),
+        Some(Command::Defrag { data_dir, .. }) => storage::defrag(&data_dir)?,
         Some(Command::Migrate(migrate)) => storage::migrate(&migrate)?,
-        Some(Command::Hashkv { filename, rev }) => hash::run(&one("hashkv", filename)?, rev, form)?,
+        Some(Command::Hashkv { filename, rev }) => {
+            let filename = one("hashkv", filename).map_err(|failure| failure.sentence)?;
+            hash::run(&filename, rev, form()?)?
+        }
         Some(Command::Snapshot(Snapshot::Status { filename })) => {
-            status::run(&one("snapshot status", filename)?, form)?
+            status::run(&one("snapshot status", filename)?, form()?)?
         }
         Some(Command::Snapshot(Snapshot::Restore(restore))) => restore::run(&restore)?,
         Some(Command::Snapshot(Snapshot::List(archive))) => archive::list(&archive)?,

@@ -4,4 +4,6 @@
 pub mod ctl;
 pub mod dispatch;
 pub mod etcdutl;
+#[doc(hidden)]
+pub mod go_line;
 pub mod proxy;

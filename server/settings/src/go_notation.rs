@@ -1,12 +1,13 @@
 //! Reads and writes numbers, durations, quoted text and sizes in Go's notation, which scripts
 //! depend on.
 //!
-//! The functions are pure. Errors have the texts of Go's `strconv` and `time`. Underscores in
-//! numbers are not supported, and durations beyond Go's `Duration` are errors.
+//! The functions are pure. Errors have the texts of Go's `strconv` and `time`. Durations beyond
+//! Go's `Duration` are errors.
 //!
 //! Worked example: [`parse_duration`] reads `1m30s` as ninety seconds, and [`duration`] writes them
 //! as `1m30s`. [`parse_int`] of `x` returns `strconv.ParseInt: parsing "x": invalid syntax`.
 
+use std::fmt;
 use std::time::Duration;
 
 use holdfast_member::telemetry::notation::took;
@@ -19,29 +20,46 @@ pub fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Parses a signed number. Base 0 takes the base from the prefix `0x`, `0o`, `0b` or `0`.
+/// Parses a signed number. Base 0 takes the base from the prefix `0x`, `0o`, `0b` or `0`, and allows
+/// underscores between digits.
 pub fn parse_int(text: &str, base: u32) -> Result<i64, String> {
-    let fail = |why: &str| format!("strconv.ParseInt: parsing {}: {why}", quote(text));
-    let (negative, digits) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    let (base, digits) = if base == 0 { base_of(digits) } else { (base, digits) };
-    if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
-        return Err(fail("invalid syntax"));
-    }
-    let signed = if negative { format!("-{digits}") } else { digits.to_owned() };
-    i64::from_str_radix(&signed, base).map_err(|_| fail("value out of range"))
+    signed(text, base).map_err(|why| format!("strconv.ParseInt: parsing {}: {why}", quote(text)))
 }
 
-/// Parses a number without a sign. Base 0 takes the base from the prefix, as in [`parse_int`].
+/// Parses a number without a sign. Base 0 is as in [`parse_int`].
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
-    let fail = |why: &str| format!("strconv.ParseUint: parsing {}: {why}", quote(text));
-    let (base, digits) = if base == 0 { base_of(text) } else { (base, text) };
-    if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
-        return Err(fail("invalid syntax"));
+    unsigned(text, base).map_err(|why| format!("strconv.ParseUint: parsing {}: {why}", quote(text)))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BadNumber {
+    Malformed,
+    OutOfRange,
+}
+
+impl fmt::Display for BadNumber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            BadNumber::Malformed => "invalid syntax",
+            BadNumber::OutOfRange => "value out of range",
+        })
     }
-    u64::from_str_radix(digits, base).map_err(|_| fail("value out of range"))
+}
+
+pub(crate) fn signed(text: &str, base: u32) -> Result<i64, BadNumber> {
+    let magnitude = i128::from(unsigned(text.strip_prefix(['-', '+']).unwrap_or(text), base)?);
+    let value = if text.starts_with('-') { -magnitude } else { magnitude };
+    i64::try_from(value).map_err(|_| BadNumber::OutOfRange)
+}
+
+pub(crate) fn unsigned(text: &str, base: u32) -> Result<u64, BadNumber> {
+    let takes_underscores = base == 0 && text.split('_').all(|part| !part.is_empty());
+    let (base, digits) = if base == 0 { base_of(text) } else { (base, text) };
+    let digits = if takes_underscores { digits.replace('_', "") } else { digits.to_owned() };
+    if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
+        return Err(BadNumber::Malformed);
+    }
+    u64::from_str_radix(&digits, base).map_err(|_| BadNumber::OutOfRange)
 }
 
 fn base_of(digits: &str) -> (u32, &str) {
@@ -177,10 +195,10 @@ fn quote_char(letter: char, out: &mut String) {
 }
 
 /// Whether Go prints a character as it is: no control character, no space of another width, no
-/// unassigned code. `escape_debug` uses the same list, but also escapes a combining character at
-/// the start of a text. So another character is put in front.
+/// unassigned code. `escape_debug` uses the same list, but also escapes an apostrophe, and a combining
+/// character at the start of a text. So another character is put in front.
 fn is_print(letter: char) -> bool {
-    format!(".{letter}").escape_debug().nth(1) == Some(letter)
+    letter == '\'' || format!(".{letter}").escape_debug().nth(1) == Some(letter)
 }
 
 /// Reads the quoted text at the start of `text` (`"..."` with escapes, or raw between backquotes).

@@ -244,20 +244,27 @@ fn a_transaction_is_three_blocks() {
     assert_eq!((request.success.len(), request.failure.len()), (2, 1));
 }
 
-/// Some editors begin a file with a byte order mark, end lines with two characters, and leave out
-/// the last line end.
+/// Some editors begin a file with a byte order mark, and end lines with two characters.
 #[test]
 fn a_transaction_may_be_a_file_of_any_editor() {
     let read = |text: &str| txn::read(&mut Cursor::new(text.to_owned()), |_| Ok(()));
     let whole = read("ver(\"a\") = \"0\"\n\nput a 1\n\nget a\n\n").expect("a transaction");
     for text in [
         "ver(\"a\") = \"0\"\n\nput a 1\n\nget a\n",
-        "ver(\"a\") = \"0\"\n\nput a 1\n\nget a",
-        "\u{feff}ver(\"a\") = \"0\"\r\n\r\nput a 1\r\n\r\nget a",
+        "\u{feff}ver(\"a\") = \"0\"\r\n\r\nput a 1\r\n\r\nget a\r\n",
     ] {
         assert_eq!(read(text), Ok(whole.clone()), "{text:?}");
     }
     assert_eq!(read("\nput a 1\n\n").expect("a transaction").success, whole.success);
+}
+
+#[test]
+fn a_transaction_that_ends_within_a_line_is_refused() {
+    let whole = "ver(\"k\") = \"1\"\n\nput a 1\n\n del --prefix app/old/\r\n";
+    for end in (1..whole.len()).filter(|end| !whole[..*end].ends_with('\n')) {
+        let (code, said) = refusal(txn::read(&mut Cursor::new(&whole[..end]), |_| Ok(())));
+        assert!(code == 3 && said.contains("ends within a line"), "{:?}: {said}", &whole[..end]);
+    }
 }
 
 #[test]
@@ -325,6 +332,11 @@ fn a_watch_splits_keys_from_the_command() {
 
 #[test]
 fn gos_notations() {
+    assert_eq!(go_notation::quote("it's"), "\"it's\"");
+    let numbers = ["1_0", "0x_f", "-0_7", "1__0", "_1", "1_", "0_x1", "+-1"];
+    let numbers = numbers.map(|text| go_notation::parse_int(text, 0).ok());
+    assert_eq!(numbers, [Some(10), Some(15), Some(-7), None, None, None, None, None]);
+    assert!(go_notation::parse_int("1_0", 10).is_err(), "only base 0 has underscores");
     let span = |text: &str| go_notation::parse_duration(text);
     assert_eq!(span("1m30s"), Ok(Duration::from_secs(90)));
     assert_eq!(span("1.5h"), Ok(Duration::from_secs(5400)));
@@ -490,6 +502,9 @@ fn endpoints_are_addresses_in_many_spellings() {
         ("https://h", "h:443"),
         ("[::1]:2379", "[::1]:2379"),
         ("[::1]", "[::1]:2379"),
+        ("[127.0.0.1]:1", "127.0.0.1:1"),
+        ("[h]", "h:2379"),
+        ("http://u:p@h:1?q#f", "h:1"),
     ] {
         assert_eq!(address(endpoint), Ok(expected.to_owned()), "{endpoint}");
     }

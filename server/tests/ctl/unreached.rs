@@ -38,7 +38,7 @@ fn commands_name_the_cause_and_keep_their_text_and_code() {
             ("endpoint health", 1),
             ("endpoint status --cluster", 1),
             ("defrag", 1),
-            ("snapshot save unused.db", 1),
+            ("snapshot save unused.db", 5),
             ("takeover status", 1),
         ] {
             scope.spawn(move || {

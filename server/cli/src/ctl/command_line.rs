@@ -18,7 +18,7 @@ use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use holdfast_settings::config::nearest;
 
 use super::commands::auth::Verb;
-use super::flags::{Flag, FlagError, Flags, Kind, Operands};
+use super::flags::{Flag, FlagError, Flags, Operands, first_word};
 pub use help::options;
 pub(crate) use help::unknown_topic;
 use help::{page, usage};
@@ -169,7 +169,9 @@ fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit>
     let mut help = None;
     loop {
         let here = path[path.len() - 1];
-        let Some(at) = first_word(&path, &rest) else { return Ok((path, rest)) };
+        let known = path.iter().flat_map(|command| command.flags.iter().chain(command.shared));
+        let known: Vec<Flag> = known.copied().collect();
+        let Some(at) = first_word(&known, &rest) else { return Ok((path, rest)) };
         if here.below.is_empty() {
             return Ok((path, rest));
         }
@@ -206,34 +208,6 @@ fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit>
     }
 }
 
-/// The position of the first argument that is neither a flag nor a flag's value.
-fn first_word(path: &[&'static Command], args: &[Vec<u8>]) -> Option<usize> {
-    let known = || path.iter().flat_map(|command| command.flags.iter().chain(command.shared));
-    let takes_next = |arg: &[u8]| match arg {
-        [b'-', b'-', name @ ..] => {
-            let switch = known().find(|flag| flag.name.as_bytes() == name);
-            !name.contains(&b'=')
-                && name != b"help"
-                && switch.is_none_or(|flag| flag.kind != Kind::Switch)
-        }
-        [b'-', letter] => {
-            let flag = known().find(|flag| flag.short == Some(char::from(*letter)));
-            *letter != b'h' && flag.is_none_or(|flag| flag.kind != Kind::Switch)
-        }
-        _ => false,
-    };
-    let mut at = 0;
-    while at < args.len() {
-        match args[at].as_slice() {
-            b"--" => return None,
-            arg if takes_next(arg) => at += 2,
-            [b'-', _, ..] => at += 1,
-            _ => return Some(at),
-        }
-    }
-    None
-}
-
 fn pick(
     mut commands: impl Iterator<Item = &'static Command> + Clone,
     word: &str,
@@ -248,3 +222,34 @@ fn pick(
 
 /// The program's name in messages, which is etcdctl's because scripts compare messages.
 pub const NAME: &str = "etcdctl";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ctl::flags::Kind;
+
+    fn all_flags(command: &Command) -> Vec<Flag> {
+        let own = command.flags.iter().chain(command.shared).copied();
+        own.chain(command.below.iter().flat_map(all_flags)).collect()
+    }
+
+    #[test]
+    fn every_switch_and_every_number_takes_the_forms_of_go() {
+        let proxies = [crate::proxy::tcp::FLAGS, crate::proxy::grpc::FLAGS].concat();
+        for flag in [all_flags(&ROOT), proxies].concat() {
+            let forms: &[(&str, &str)] = match flag.kind {
+                Kind::Switch => {
+                    &[("", "true"), ("=1", "true"), ("=T", "true"), ("=False", "false")]
+                }
+                Kind::Number | Kind::Count => &[("=0x10", "16"), ("=1_6", "16"), ("=020", "16")],
+                Kind::Span => &[("=90s", "1m30s")],
+                Kind::Text | Kind::List => &[],
+            };
+            for (given, meant) in forms {
+                let (mut flags, arg) = (Flags::new(vec![flag]), format!("--{}{given}", flag.name));
+                flags.parse(&[arg.clone().into_bytes()]).expect(&arg);
+                assert_eq!(flags.printed(flag.name), *meant, "{arg}");
+            }
+        }
+    }
+}

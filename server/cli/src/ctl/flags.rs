@@ -99,8 +99,37 @@ impl Flag {
     }
 }
 
+/// As in pflag, an item may stand in double quotes.
 fn list(text: &str) -> Vec<String> {
-    if text.is_empty() { Vec::new() } else { text.split(',').map(str::to_owned).collect() }
+    let item = |item: &str| item.trim_matches('"').to_owned();
+    if text.is_empty() { Vec::new() } else { text.split(',').map(item).collect() }
+}
+
+/// A switch of every command.
+const HELP: Flag = Flag::switch("help", "").or('h');
+
+/// The position of the first argument that is neither a flag nor a flag's value. As in cobra, an unknown flag
+/// has a value.
+pub(crate) fn first_word(known: &[Flag], args: &[Vec<u8>]) -> Option<usize> {
+    let has_value = |flag: Option<&Flag>| flag.is_none_or(|flag| flag.kind != Kind::Switch);
+    let takes_next = |arg: &[u8]| match arg {
+        b"--help" | b"-h" => false,
+        [b'-', b'-', name @ ..] => {
+            !name.contains(&b'=') && has_value(known.iter().find(|it| it.name.as_bytes() == name))
+        }
+        [b'-', letter] => has_value(known.iter().find(|it| it.short == Some(char::from(*letter)))),
+        _ => false,
+    };
+    let mut at = 0;
+    while at < args.len() {
+        match args[at].as_slice() {
+            b"--" => return None,
+            arg if takes_next(arg) => at += 2,
+            [b'-', _, ..] => at += 1,
+            _ => return Some(at),
+        }
+    }
+    None
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,7 +167,8 @@ pub struct Operands {
 
 impl Flags {
     /// All flags have their defaults.
-    pub fn new(vocabulary: Vec<Flag>) -> Flags {
+    pub fn new(mut vocabulary: Vec<Flag>) -> Flags {
+        vocabulary.push(HELP);
         let values = vocabulary.iter().map(|flag| {
             let value = match flag.default {
                 "" => flag.zero(),
@@ -165,7 +195,13 @@ impl Flags {
                 _ => operands.all.push(arg.clone()),
             }
         }
-        Ok(operands)
+        // A set of flags may parse several lines.
+        let wants_help = self.values.insert(HELP.name, Value::Switch(false));
+        if matches!(wants_help, Some(Value::Switch(true))) {
+            Err(FlagError::Help)
+        } else {
+            Ok(operands)
+        }
     }
 
     /// Parses `--name`, `--name=value` and `--name value`.
@@ -185,12 +221,8 @@ impl Flags {
             None => (shown(body), None),
         };
         let Some(flag) = self.vocabulary.iter().find(|flag| flag.name == name).copied() else {
-            let help = name == "help" && given.is_none();
-            let unknown = FlagError::Bad(format!(
-                "unknown flag: --{}",
-                holdfast_tls::secrets::argument(&name)
-            ));
-            return Err(if help { FlagError::Help } else { unknown });
+            let name = holdfast_tls::secrets::argument(&name);
+            return Err(FlagError::Bad(format!("unknown flag: --{name}")));
         };
         let value = match given {
             Some(value) => value,
@@ -216,7 +248,7 @@ impl Flags {
             let Some(flag) = found else {
                 let left = holdfast_tls::secrets::argument(&shown(left));
                 let unknown = format!("unknown shorthand flag: {letter:?} in -{left}");
-                return Err(if letter == 'h' { FlagError::Help } else { FlagError::Bad(unknown) });
+                return Err(FlagError::Bad(unknown));
             };
             let (value, next): (&[u8], &[u8]) = match tail {
                 [b'=', value @ ..] => (value, b""),

@@ -2,24 +2,25 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use holdfast_settings::config::size;
+use holdfast_settings::go_notation;
 
-use super::print::Form;
 use super::{Failure, NAME};
 
 /// A command line.
 #[derive(Debug, Parser)]
 #[command(name = NAME, about = "Commands for which no server needs to run", infer_subcommands = true)]
 pub struct Line {
-    /// The form of the output
-    #[arg(short = 'w', long, global = true, value_enum, default_value_t = Form::Simple)]
-    pub write_out: Form,
-    /// How long to wait for a data directory that another process uses
-    #[arg(long, global = true, value_name = "DURATION", default_value = "10s")]
-    timeout: String,
+    /// The form of the output: fields, json, simple or table
+    #[arg(short = 'w', long, global = true, default_value = "simple")]
+    pub write_out: String,
+    /// Has no effect: a data directory that another process uses is refused at once
+    #[arg(long, global = true, value_name = "DURATION", value_parser = go_notation::parse_duration)]
+    timeout: Option<Duration>,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
@@ -44,13 +45,15 @@ pub enum Command {
         /// The data directory of a member that does not run
         #[arg(long)]
         data_dir: PathBuf,
+        #[command(flatten)]
+        _strays: Strays,
     },
     /// Shows the hash of the keys in a snapshot
     Hashkv {
         /// The snapshot, or the data directory of a stopped Holdfast
         filename: Vec<OsString>,
         /// The last revision to include; 0 for all
-        #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+        #[arg(long, default_value_t = 0)]
         rev: i64,
     },
     /// Checks that a data directory can be used by a version
@@ -65,7 +68,14 @@ pub enum Command {
     #[command(subcommand, alias = "s")]
     Snapshot(Snapshot),
     /// Shows the version of etcdutl that this stands for
-    Version,
+    Version(Strays),
+}
+
+// etcdutl ignores the operands of a command that takes none.
+#[derive(Debug, Args)]
+pub struct Strays {
+    #[arg(hide = true)]
+    _words: Vec<OsString>,
 }
 
 const CHECK_CODES: &str = "Exit codes:
@@ -174,7 +184,7 @@ pub struct Restore {
     #[arg(long)]
     pub skip_hash_check: bool,
     /// Has no effect: files are not mapped into memory
-    #[arg(long, value_name = "BYTES", value_parser = |text: &str| size::expanded(text).parse::<u64>())]
+    #[arg(long, value_name = "BYTES", value_parser = |text: &str| go_notation::parse_uint(&size::expanded(text), 0))]
     pub initial_memory_map_size: Option<u64>,
     /// Raises the newest revision, so that watchers notice the restore. Needs --mark-compacted. From an archive, it is always
     /// raised, if not by this
@@ -197,6 +207,8 @@ pub struct Migrate {
     /// Has no effect: there is nothing that could fail
     #[arg(long)]
     pub force: bool,
+    #[command(flatten)]
+    _strays: Strays,
 }
 
 /// The page of the whole tool.
@@ -234,5 +246,9 @@ pub fn refusal(error: &clap::Error) -> Result<String, Failure> {
             text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
         }
     };
-    Err(format!("{sentence}\nRun '{NAME} --help' for usage.").into())
+    Err(with_usage(sentence))
+}
+
+pub fn with_usage(sentence: String) -> Failure {
+    format!("{sentence}\nRun '{NAME} --help' for usage.").into()
 }

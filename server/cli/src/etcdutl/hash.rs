@@ -33,7 +33,7 @@ pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Fai
     if revision > 0 && revision < compacted {
         return Err("mvcc: required revision has been compacted".to_owned().into());
     }
-    let revision = if revision > 0 { revision } else { newest };
+    let revision = if revision == 0 { newest } else { revision };
     let hash = hash_of(&database, revision, compacted).map_err(damaged)?;
     let field = |title, name, key, value: i64| Field {
         title,

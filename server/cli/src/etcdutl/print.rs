@@ -3,14 +3,14 @@
 //! Worked example: the fields `Hash` 5 and `Revision` 7 become `5, 7` in the format simple, and
 //! `{"hash":5,"revision":7}` in JSON.
 
-use clap::ValueEnum;
+use holdfast_client::exit::Exit;
 use serde_json::Value;
 
 use super::Failure;
 use crate::ctl::print::table::draw;
 
 /// `--write-out`
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// A field a line.
     Fields,
@@ -22,6 +22,24 @@ pub enum Form {
     Simple,
     /// With borders.
     Table,
+}
+
+impl Form {
+    /// Only the commands that print in a form check its name, as in etcdutl.
+    pub fn named(name: &str) -> Result<Form, Failure> {
+        match name {
+            "fields" => Ok(Form::Fields),
+            "json" => Ok(Form::Json),
+            "protobuf" => Ok(Form::Protobuf),
+            "simple" => Ok(Form::Simple),
+            "table" => Ok(Form::Table),
+            _ => Err(unsupported("unsupported output format: use fields, json, simple or table")),
+        }
+    }
+}
+
+fn unsupported(sentence: &str) -> Failure {
+    Failure { code: Exit::BAD_FEATURE, sentence: sentence.to_owned() }
 }
 
 /// One value in a command's output.
@@ -57,8 +75,6 @@ pub fn print(fields: &[Field], form: Form) -> Result<String, Failure> {
             };
             fields.iter().map(line).collect()
         }
-        Form::Protobuf => {
-            return Err("protobuf not supported as output format".to_owned().into());
-        }
+        Form::Protobuf => return Err(unsupported("protobuf not supported as output format")),
     })
 }

@@ -28,12 +28,12 @@ pub fn migrate(order: &Migrate) -> Result<String, Failure> {
     match version {
         Some((3_u32, minor)) if (5..=7_u32).contains(&minor) => {}
         Some((3, 0..5)) => {
-            return Err("target version \"3.5\" is the lowest one".to_owned().into());
+            return Err(Failure::of_line("target version \"3.5\" is the lowest one"));
         }
         _ => {
             let given = &order.target_version;
             let sentence = format!("wrong target version {given:?}: use 3.5, 3.6 or 3.7");
-            return Err(sentence.into());
+            return Err(Failure::of_line(sentence));
         }
     }
     check_has_member(&order.data_dir)?;

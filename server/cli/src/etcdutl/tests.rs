@@ -58,6 +58,8 @@ fn a_wrong_command_line_is_refused_like_etcdutl_does() {
             "couldn't find local name \"m1\" in the initial cluster configuration: \
              --initial-cluster must contain --name exactly",
         ),
+        ("hashkv", 1, "hashkv requires exactly one argument"),
+        ("hashkv a -w yaml", 4, "unsupported output format: use fields, json, simple or table"),
         ("hashkv /nowhere", 1, "open /nowhere: no such file or directory"),
         ("defrag --data-dir /nowhere", 1, "/nowhere holds no data of a member: check --data-dir"),
     ];
@@ -72,6 +74,63 @@ fn the_flags_for_an_archive_are_refused_with_a_file() {
     for flag in ["--to-time", "--to-revision", "--timeline", "--archive-keys"] {
         let (_, sentence) = refused(&format!("snapshot restore a.db {flag} 1"));
         assert!(sentence.contains(flag) && sentence.contains("cannot be used"), "{sentence}");
+    }
+}
+
+/// Each flag of each command, with the names of that command.
+fn all_flags(command: &'static clap::Command) -> Vec<(String, &'static clap::Arg)> {
+    let own = command.get_arguments().filter(|arg| arg.get_long().is_some());
+    let below = command.get_subcommands().flat_map(|below| {
+        all_flags(below)
+            .into_iter()
+            .map(|(names, arg)| (format!("{} {names}", below.get_name()), arg))
+    });
+    own.map(|arg| (String::new(), arg)).chain(below).collect()
+}
+
+fn spelled(line: &str) -> Result<Vec<OsString>, String> {
+    go_line::for_clap(&DESCRIPTION, &Vec::from_iter(line.split_whitespace().map(OsString::from)))
+}
+
+#[test]
+fn every_switch_and_every_number_takes_the_forms_of_go() {
+    let (mut switches, mut numbers) = (0, 0);
+    for (command, arg) in all_flags(&DESCRIPTION) {
+        let name = arg.get_long().expect("it is a flag");
+        let with = |value: &str| spelled(&format!("{command} --{name}={value}"));
+        let takes = |value: &str| {
+            let alone =
+                clap::Arg::new("it").long("it").value_parser(arg.get_value_parser().clone());
+            clap::Command::new("").arg(alone).try_get_matches_from(["", "--it", value]).is_ok()
+        };
+        if takes("true") && !takes("x") {
+            for (value, meant) in [("1", "true"), ("T", "true"), ("f", "false"), ("False", "false")]
+            {
+                assert_eq!(with(value), with(meant), "{command} --{name}={value}");
+            }
+            assert!(with("true").is_ok() && with("true") != with("false"), "{command} --{name}");
+            switches += 1;
+        } else if takes("16") && !takes("x") {
+            for value in ["0x10", "1_6", "0b10000", "0o20"] {
+                assert_eq!(with(value), with("16"), "{command} --{name}={value}");
+            }
+            numbers += 1;
+        }
+    }
+    assert!(switches >= 7 && numbers >= 8, "{switches} switches, {numbers} numbers");
+}
+
+#[test]
+fn a_line_of_etcdutl_is_respelled_for_clap() {
+    for (given, meant) in [
+        ("--rev 010 hash a -wjson", "hashkv --write-out=json --rev=8 -- a"),
+        ("s --name a res --name b --data-dir= f", "snapshot restore --name=b -- f"),
+        ("s restore --to-revision 010", "snapshot restore --to-revision=010"),
+        ("s restore --skip-hash-check --skip-hash-check=0", "snapshot restore"),
+        ("pod restore --upload=t -- --name=x", "pod restore --upload -- --name=x"),
+        ("salvage -h=true", "salvage --help"),
+    ] {
+        assert_eq!(spelled(given).expect(given).join(OsStr::new(" ")), meant);
     }
 }
 

@@ -4,7 +4,7 @@
 //! Worked example: `0x10` is the number 16, `1h30m` is 5,400 s, `T` is on.
 
 use super::size;
-use crate::go_notation;
+use crate::go_notation::{self, BadNumber};
 
 pub fn switch(text: &str) -> Result<bool, String> {
     go_notation::parse_bool(text).map_err(|_| MALFORMED.into())
@@ -12,23 +12,11 @@ pub fn switch(text: &str) -> Result<bool, String> {
 
 /// A number that is not negative, with Go's prefixes and underscores.
 pub fn count(text: &str) -> Result<u64, String> {
-    let (base, digits) = radix(text);
-    let digits = strip_underscores(digits, base != 10).ok_or(MALFORMED)?;
-    if digits.is_empty() || !digits.bytes().all(|byte| (byte as char).is_digit(base)) {
-        return Err(MALFORMED.into());
-    }
-    u64::from_str_radix(&digits, base).map_err(|_| OUT_OF_RANGE.into())
+    go_notation::unsigned(text, 0).map_err(reason)
 }
 
 pub fn signed(text: &str) -> Result<i64, String> {
-    let (negative, magnitude) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let magnitude = i128::from(count(magnitude)?);
-    let value = if negative { -magnitude } else { magnitude };
-    i64::try_from(value).map_err(|_| OUT_OF_RANGE.into())
+    go_notation::signed(text, 0).map_err(reason)
 }
 
 /// Checks a number of bytes, which may have a unit. `parse` reads the plain number.
@@ -49,28 +37,11 @@ pub fn list(text: &str) -> Vec<&str> {
     if text.is_empty() { Vec::new() } else { text.split(',').map(str::trim).collect() }
 }
 
-fn radix(text: &str) -> (u32, &str) {
-    let Some(rest) = text.strip_prefix('0') else { return (10, text) };
-    match rest.as_bytes().first() {
-        None => (10, text),
-        Some(b'x' | b'X') => (16, &rest[1..]),
-        Some(b'o' | b'O') => (8, &rest[1..]),
-        Some(b'b' | b'B') => (2, &rest[1..]),
-        Some(_) => (8, rest),
-    }
-}
-
-/// Removes underscores. Go allows `_` only between digits, and between a prefix and a digit.
-fn strip_underscores(digits: &str, after_prefix: bool) -> Option<String> {
-    let bad_start = digits.starts_with('_') && !after_prefix;
-    if bad_start || digits.ends_with('_') || digits.contains("__") {
-        return None;
-    }
-    Some(digits.replace('_', ""))
+fn reason(bad: BadNumber) -> String {
+    if bad == BadNumber::Malformed { MALFORMED.into() } else { bad.to_string() }
 }
 
 const MALFORMED: &str = "parse error";
-const OUT_OF_RANGE: &str = "value out of range";
 
 #[cfg(test)]
 mod tests {

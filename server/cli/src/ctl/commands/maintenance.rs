@@ -177,7 +177,9 @@ pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
             format!("snapshot must be requested to one selected node, not multiple [{given}]");
         return Err(Exit::new(Exit::INTERRUPTED, text));
     }
-    let client = settings.connect().await?;
+    let client = Client::new(settings.clone())?;
+    let connected = client.connect().await;
+    connected.map_err(|failure| Exit::new(Exit::INTERRUPTED, error_text(&failure.status)))?;
     let has_limit = session.invocation.flags.changed("command-timeout");
     let limit = if has_limit { settings.time } else { Duration::MAX };
     let late = |_| Exit::new(Exit::INTERRUPTED, DEADLINE);

@@ -2,11 +2,11 @@
 //!
 //! The input has three blocks of lines: the conditions, the operations if all of them hold, and the
 //! operations otherwise. Each block ends with an empty line. The last one may also end with the
-//! input.
+//! input, after a whole line.
 //!
 //! `compare.rs` parses the conditions, and `kv.rs` builds the requests. Laws: 1. nothing is sent
-//! before all three blocks were parsed; 2. input that ends before the last block is refused,
-//! because it may have been cut off.
+//! before all three blocks were parsed; 2. input that ends before the last block, or within a line, is
+//! refused, because it may have been cut off.
 //!
 //! Worked example: the input has the lines `ver("a") = "0"`, empty, `put a new`, empty, `get a`,
 //! empty. It writes `a` if that key does not exist, and reads it otherwise.
@@ -15,6 +15,7 @@ use std::io::BufRead;
 
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
+use holdfast_client::options::Caller;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_settings::go_notation;
 use pb::request_op::Request;
@@ -23,21 +24,23 @@ use super::{compare, kv};
 use crate::ctl::client::Client;
 use crate::ctl::command_line::Action;
 use crate::ctl::print::Answer;
-use crate::ctl::settings::Settings;
 use crate::ctl::{Session, command_line};
 
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     if !session.operands().is_empty() {
         return Err(Exit::new(Exit::BAD_ARGS, "txn command does not accept argument"));
     }
-    let settings = Settings::of(&mut session).await?;
+    let client = Client::of(&mut session).await?;
+    // A wrong password is reported before the user types a transaction.
+    if matches!(client.settings.caller, Caller::User(..)) {
+        client.connect().await?;
+    }
     let interactive = session.invocation.flags.switch("interactive");
     let request = read(&mut std::io::stdin().lock(), |prompt| match interactive {
         true => crate::ctl::say(format!("{prompt}\n").as_bytes()),
         false => Ok(()),
     })?;
-    let client = Client::new(settings.from_now())?;
-    client.perform(&method::TXN, &request, Answer::Txn).await
+    client.restarted().perform(&method::TXN, &request, Answer::Txn).await
 }
 
 /// Reads a transaction. `prompt` gets the name of each block before it is read.
@@ -85,6 +88,11 @@ fn line(input: &mut impl BufRead, is_last: bool) -> Result<Option<Vec<u8>>, Exit
     let mut line = Vec::new();
     if input.read_until(b'\n', &mut line).map_err(unread)? == 0 && !is_last {
         return Err(Exit::new(Exit::INVALID_INPUT, "EOF"));
+    }
+    if line.last().is_some_and(|end| *end != b'\n') {
+        let text = "EOF: the input ends within a line, so it may have been cut off. Nothing was sent. \
+                    End the last line with a newline";
+        return Err(Exit::new(Exit::INVALID_INPUT, text));
     }
     let line = line.trim_ascii().to_vec();
     Ok((!line.is_empty()).then_some(line))

@@ -256,6 +256,9 @@ fn alarms(answer: &pb::AlarmResponse) -> Object {
 }
 
 fn hashes(endpoints: &[Hash]) -> Json {
+    if endpoints.is_empty() {
+        return Json::Null;
+    }
     Json::array(endpoints, |of| {
         let hash = headed(of.answer.header.as_ref())
             .opt("hash", u64::from(of.answer.hash))
