@@ -7,6 +7,7 @@
 //! | `calls.rs` | the calls of clients |
 //! | `upstream.rs` | the connections to members |
 //! | `watches.rs`, `watching.rs` | watches of the same range share one |
+//! | `admission.rs` | a member decides on each new watch |
 //! | `renewals.rs` | renewals of the same lease share one |
 //! | `reads.rs` | answers to serializable reads, which are kept for a second |
 //! | `space.rs` | `--namespace` |
@@ -18,6 +19,7 @@
 //! Worked example: 1,000 clients watch the same prefix through a proxy. The members see one
 //! connection with one watch.
 
+mod admission;
 mod calls;
 mod members;
 mod options;

@@ -1,5 +1,6 @@
 //! Tests of `holdfast grpc-proxy` with the binary: keys, watches, leases, users and certificates.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,7 @@ use holdfast_cli::ctl::from_flags;
 use holdfast_client::keeper::{Keeper, Renewal};
 use holdfast_client::watches::Watches;
 use holdfast_jepsen::client;
-use holdfast_jepsen::harness::Authority;
+use holdfast_jepsen::harness::{Authority, Signal};
 use pb::{KvClient, LeaseClient};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -231,6 +232,70 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
 }
 
 #[tokio::test]
+async fn a_member_decides_on_each_new_watch() {
+    let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
+    let proxy = started("proxy-decides-front", &server, &[]).await;
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let (mut old, _) = Watching::open(channel.clone(), watch("a", 0)).await;
+    // The event shows that the proxy's own watch exists.
+    server.kv().await.put(put("a", "1")).await.expect("is put");
+    assert_eq!(old.events(1).await, ["r2 put a=1"]);
+    rig::ctl(&server, &["user", "add", "root:pw"]);
+    rig::ctl(&server, &["auth", "enable"]);
+    let (_, refusal) = Watching::open(channel, watch("a", 0)).await;
+    let reason = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
+    assert_eq!((refusal.canceled, &refusal.cancel_reason[..]), (true, reason));
+    rig::ctl(&server, &["put", "a", "2", "--user=root:pw"]);
+    assert_eq!(old.events(1).await, ["r3 put a=2"], "as at a member, an open watch goes on");
+    has_all(&http_get(proxy.cluster.layout.ports[0].0, "/health"), &["200 OK"]);
+}
+
+#[tokio::test]
+async fn new_watches_pass_over_a_member_that_is_silent() {
+    // Without transactions, the proxy checks the permission with a read.
+    let server = Server::start("proxy-silent", &["--max-txn-ops=0"]).await;
+    let frozen = Server::start("proxy-silent-frozen", &["--max-txn-ops=0"]).await;
+    let proxy =
+        started("proxy-silent-front", &server, &["--endpoints", &frozen.layout.client_url(0)])
+            .await;
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let mut members = BTreeSet::new();
+    while members.len() < 2 {
+        let answer = KvClient::new(channel.clone()).range(get("a")).await.expect("it serves");
+        members.insert(answer.into_inner().header.expect("it has one").member_id);
+    }
+    frozen.signal(0, Signal::STOP).expect("it runs");
+    for _ in 0..3 {
+        assert!(!Watching::open(channel.clone(), watch("a", 0)).await.1.canceled);
+    }
+    for _ in 0..4 {
+        let read =
+            timeout(PATIENCE, async { KvClient::new(channel.clone()).range(get("a")).await });
+        read.await.expect("it went to the frozen member").expect("it serves");
+    }
+}
+
+#[tokio::test]
+async fn a_thousand_watchers_share_one_watch_at_the_member() {
+    let server = Server::start("proxy-thousand", &[]).await;
+    let proxy = started("proxy-thousand-front", &server, &[]).await;
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let mut all = Vec::new();
+    for _ in 0..1000 {
+        all.push(Watching::open(channel.clone(), watch("a", 0)).await.0);
+    }
+    server.kv().await.put(put("a", "1")).await.expect("is put");
+    for watching in &mut all {
+        assert_eq!(watching.events(1).await, ["r2 put a=1"]);
+    }
+    let start = Instant::now();
+    while !http_get(server.layout.ports[0].0, "/metrics").contains("mvcc_watcher_total 1\n") {
+        assert!(start.elapsed() < PATIENCE, "the member has not exactly one watcher");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
 async fn clients_that_do_not_read_hold_nobody_up() {
     let server = Server::start("proxy-slow", &[]).await;
     let proxy = started("proxy-slow-front", &server, &[]).await;
@@ -286,6 +351,9 @@ async fn users_and_leases_are_the_cluster_s() {
     assert!(well, "{granted}");
     let kept = format!("lease {lease} keepalived with TTL(100)\n");
     assert_eq!(ctl(&proxy, &["lease", "keep-alive", "--once", &lease]), (kept, true));
+    rig::ctl(&server, &["lease", "revoke", &lease]);
+    let (said, well) = ctl(&proxy, &["lease", "keep-alive", "--once", &lease]);
+    assert!(!well && said.contains("requested lease not found"), "{said}");
     for args in [
         &["user", "add", "root:pw"][..],
         &["user", "grant-role", "root", "root"],

@@ -24,7 +24,8 @@ use holdfast_client::link::Fault;
 use holdfast_net::call::{self, Call, FromClient, GrpcStatus, Method, Reply, StreamId};
 use holdfast_net::grpc::{Services, Streams, Taken};
 use holdfast_net::proto::etcdserverpb as pb;
-use prost::Message;
+use holdfast_net::wire::decode_request;
+use prost::{Message, Name};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ use tonic::{Code, Status};
 
 use super::members::Members;
 use super::reads::{Reads, Span, written_by};
-use super::renewals::Renewals;
+use super::renewals::{Lease, Renewals};
 use super::space::Space;
 use super::upstream::Upstream;
 use super::watching::Watching;
@@ -123,7 +124,9 @@ impl Proxy {
         }
     }
 
-    fn begin(self: &Rc<Proxy>, call: Call) {
+    fn begin(self: &Rc<Proxy>, mut call: Call) {
+        // etcd's proxy takes an empty token for none.
+        call.metadata.token.take_if(|token| token.is_empty());
         let (stream, method) = (call.stream, call.method);
         let requires_leader = call.metadata.require_leader;
         let has_many = method.is_client_stream();
@@ -204,10 +207,9 @@ impl Proxy {
         match (call.method, &self.members) {
             (Method::Range, _) => self.range(call).await,
             (Method::Put | Method::DeleteRange | Method::Txn, _) => self.write(call).await,
-            (Method::LeaseRevoke, _) => {
-                let ask = pb::LeaseRevokeRequest::decode(call.message.clone()).map_err(broken)?;
+            (method, _) if outdates_reads(method) => {
                 let answer = self.pass(call, call.message.clone()).await;
-                self.renewals.forget(ask.id);
+                self.reads.borrow_mut().clear(Instant::now());
                 answer
             }
             (Method::MemberList, Some(members)) => {
@@ -226,7 +228,7 @@ impl Proxy {
     }
 
     async fn range(&self, call: &Call) -> Result<Bytes, Status> {
-        let mut ask = pb::RangeRequest::decode(call.message.clone()).map_err(broken)?;
+        let mut ask: pb::RangeRequest = read(&call.message)?;
         let is_kept = ask.serializable && !self.is_ordered;
         let question = is_kept.then(|| {
             // This copies the message, because its memory is shared with other messages. Without
@@ -238,7 +240,7 @@ impl Proxy {
         {
             return Ok(answer);
         }
-        let seen = self.watching.header().revision;
+        let (sent, seen) = (Instant::now(), self.watching.header().revision);
         let mut answer = self.pass(call, call.message.clone()).await?;
         let mut header = header_of(&answer)?;
         if self.is_ordered && ask.serializable && header.revision < seen {
@@ -247,27 +249,30 @@ impl Proxy {
             answer = self.pass(call, ask.encode_to_vec().into()).await?;
             header = header_of(&answer)?;
         }
-        self.watching.note(&header);
+        match ask.serializable {
+            true => self.watching.note(&header),
+            false => self.watching.note_linearizable(&header, seen),
+        }
         if let Some(question) = question {
             let (span, read) =
                 (Span::new(&ask.key, &ask.range_end), (answer.clone(), header.revision));
-            self.reads.borrow_mut().keep(Instant::now(), question, span, read);
+            self.reads.borrow_mut().keep(sent, question, span, read);
         }
         Ok(answer)
     }
 
     async fn write(&self, call: &Call) -> Result<Bytes, Status> {
-        let message = call.message.clone();
+        let message = &call.message;
         let spans = match call.method {
             Method::Put => {
-                let put = pb::PutRequest::decode(message).map_err(broken)?;
+                let put: pb::PutRequest = read(message)?;
                 vec![Span::new(&put.key, &Bytes::new())]
             }
             Method::DeleteRange => {
-                let delete = pb::DeleteRangeRequest::decode(message).map_err(broken)?;
+                let delete: pb::DeleteRangeRequest = read(message)?;
                 vec![Span::new(&delete.key, &delete.range_end)]
             }
-            _ => written_by(&pb::TxnRequest::decode(message).map_err(broken)?),
+            _ => written_by(&read(message)?),
         };
         let answered = self.pass(call, call.message.clone()).await;
         // A failed write may still have changed the data.
@@ -314,13 +319,12 @@ impl Proxy {
                         is_last = true;
                         continue;
                     };
-                    let ask = pb::LeaseKeepAliveRequest::decode(message).map_err(broken)?;
-                    let (proxy, given) = (self.clone(), call.metadata.clone());
-                    renewals.spawn_local(async move {
-                        let lease = (given.token.clone(), ask.id);
-                        let renew = || proxy.clone().renew(given, ask);
-                        proxy.renewals.renew(lease, renew).await
-                    });
+                    let ask: pb::LeaseKeepAliveRequest = read(&message)?;
+                    let given = call.metadata.clone();
+                    let (token, requires_leader) = (given.token.clone(), given.require_leader);
+                    let lease = Lease { id: ask.id, token, requires_leader };
+                    let request = self.clone().renew(given, ask);
+                    renewals.spawn_local(self.renewals.clone().renew(lease, request));
                 }
             }
         }
@@ -355,6 +359,14 @@ impl Proxy {
     }
 }
 
+/// Whether a call can change keys that it does not name, or take a permission away.
+fn outdates_reads(method: Method) -> bool {
+    use Method::*;
+    matches!(method, LeaseRevoke | Compact | Lock | Unlock | Campaign | Proclaim | Resign)
+        || matches!(method, AuthEnable | UserDelete | UserChangePassword | UserRevokeRole)
+        || matches!(method, RoleDelete | RoleGrantPermission | RoleRevokePermission)
+}
+
 /// The metadata of a call to a member (law 2).
 pub(super) fn metadata(given: &call::Metadata) -> Result<MetadataMap, Status> {
     let mut metadata = MetadataMap::new();
@@ -383,9 +395,14 @@ struct Headed {
     header: Option<pb::ResponseHeader>,
 }
 
-fn header_of(answer: &Bytes) -> Result<pb::ResponseHeader, Status> {
+pub(super) fn header_of(answer: &Bytes) -> Result<pb::ResponseHeader, Status> {
     let headed = Headed::decode(answer.clone()).map_err(broken)?;
     Ok(headed.header.unwrap_or_default())
+}
+
+/// Decodes a client's request as a member does.
+pub(super) fn read<M: Name + Default>(message: &Bytes) -> Result<M, Status> {
+    decode_request(message).map_err(|status| Status::internal(status.message))
 }
 
 pub(super) fn broken(error: prost::DecodeError) -> Status {

@@ -39,9 +39,9 @@ use hyper_util::rt::TokioTimer;
 use prost::Message;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 use tonic::metadata::MetadataMap;
 
+use super::admission::is_refusal;
 use super::calls::Proxy;
 use crate::ctl;
 
@@ -145,8 +145,8 @@ async fn health(proxy: &Proxy) -> Response<Body> {
     let asked = proxy.upstream.ask(Method::Range, &metadata, request.into());
     let failure = match timeout(CHECK, asked).await {
         Ok(Ok(_)) => None,
-        // A member that can refuse a permission is healthy.
-        Ok(Err(status)) if status.code() == Code::PermissionDenied => None,
+        // A member that can refuse a permission, or a caller without a login, is healthy.
+        Ok(Err(status)) if is_refusal(status.code()) => None,
         Ok(Err(status)) => Some(status.message().to_owned()),
         Err(_) => Some("context deadline exceeded".to_owned()),
     };

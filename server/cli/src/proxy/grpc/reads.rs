@@ -1,9 +1,10 @@
 //! Caches the answers to serializable ranges for a second.
 //!
 //! Laws:
-//!  1. An answer is reused for at most [`AGE_MAX`]. So the cache makes a serializable read at most
-//!     this much older than the member's data, even if somebody writes without this proxy.
-//!  2. A write through this proxy removes the answers for ranges that it changes.
+//!  1. An answer is reused for at most [`AGE_MAX`] after its request was sent. So a serializable read is
+//!     like one from a member that lags by that time, in its keys and in its permissions.
+//!  2. A write through this proxy removes the answers for ranges that it changes. Any other call that can
+//!     change keys or permissions removes all answers.
 //!  3. Only callers with the same token share answers, because permissions were checked for that
 //!     token.
 //!  4. The number and the size of the answers are limited.
@@ -71,6 +72,8 @@ pub struct Reads {
     bytes: usize,
     /// The newest revision that was written through this proxy.
     written: i64,
+    /// When all answers were last removed.
+    cleared: Option<Instant>,
     pub hits: u64,
     pub misses: u64,
 }
@@ -91,19 +94,19 @@ impl Reads {
         found
     }
 
-    /// Caches the answer of a member that was at `revision`.
-    pub fn keep(&mut self, now: Instant, question: Question, span: Span, read: (Bytes, i64)) {
+    /// Caches the answer of a member that was at `revision`, to a request that was sent at `sent`.
+    pub fn keep(&mut self, sent: Instant, question: Question, span: Span, read: (Bytes, i64)) {
         let (answer, revision) = read;
         // The answer can be older than a write that was answered in the meantime.
-        if revision < self.written || answer.len() > BYTES_MAX / 16 {
+        if revision < self.written || Some(sent) <= self.cleared || answer.len() > BYTES_MAX / 16 {
             return;
         }
         self.remove(&question);
         self.bytes += answer.len() + question.1.len();
         self.order.push_back(question.clone());
-        self.kept.insert(question, Kept { answer, span, until: now + AGE_MAX });
+        self.kept.insert(question, Kept { answer, span, until: sent + AGE_MAX });
         while let Some(oldest) = self.order.front() {
-            let is_due = self.kept.get(oldest).is_none_or(|kept| kept.until <= now);
+            let is_due = self.kept.get(oldest).is_none_or(|kept| kept.until <= sent);
             if !is_due && self.bytes <= BYTES_MAX && self.order.len() <= ANSWERS_MAX {
                 break;
             }
@@ -120,6 +123,13 @@ impl Reads {
         let stale = self.kept.iter().filter(|(_, kept)| meets(kept));
         let stale: Vec<Question> = stale.map(|(question, _)| question.clone()).collect();
         stale.iter().for_each(|question| self.remove(question));
+    }
+
+    /// Removes all answers, and refuses those that are under way.
+    pub fn clear(&mut self, now: Instant) {
+        self.kept.clear();
+        self.order.clear();
+        (self.bytes, self.cleared) = (0, Some(now));
     }
 
     /// Removes an answer, but leaves its question in `order`. If the same question is cached again,
@@ -207,6 +217,9 @@ mod tests {
         reads.wrote(7, &[span("b", "")]);
         assert_eq!(reads.find(now, &question("q")), Some("y".into()), "another key was written");
         assert_eq!((reads.hits, reads.misses), (2, 3));
+        reads.clear(now + AGE_MAX / 2);
+        reads.keep(now, question("r"), all(), ("z".into(), 7));
+        assert_eq!(reads.count(), 0, "both were read before a change of permissions");
     }
 
     #[tokio::test]

@@ -1,173 +1,141 @@
-//! Renews leases. One renewal serves all clients that keep the same lease alive.
+//! Renews leases. Clients that wait for a renewal of the same lease share one.
 //!
 //! Laws:
-//!  1. No client gets a longer time to live than the lease has.
-//!  2. A client that asks during a renewal gets the answer of that renewal. So does a client that
-//!     asks soon after it: within a tenth of the lease's time to live, and at most [`REUSE_MAX`].
-//!     The seconds that have passed are subtracted.
-//!  3. Only callers with the same token share a renewal.
-//!  4. After a lease was revoked through this proxy, no client is told that it exists. After a
-//!     revocation elsewhere, clients can still be told so for the time of law 2.
+//!  1. A client's answer comes from a request that was sent after the client has asked. So no client is
+//!     told that a lease exists which was revoked before its question.
+//!  2. A renewal waits for the one before it, but at most [`WAIT_MAX`]. Further clients join it meanwhile.
+//!  3. Only callers with the same token share a renewal, and only if both or neither require a leader.
+//!  4. A renewal ends when no client waits for it.
 //!
-//! Worked example: within a second, 50 clients renew the lease 7, which has 30 seconds. The members
-//! get one renewal, and most clients get 29 seconds.
+//! Worked example: 50 clients renew the lease 7 while one renewal is under way. They share the next one,
+//! which is sent when that one is answered.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_net::proto::etcdserverpb as pb;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::timeout;
 use tonic::Status;
 
-/// The longest time for which an answer is reused, however long the lease is.
-const REUSE_MAX: Duration = Duration::from_secs(10);
+/// The longest wait for an earlier renewal, which may have gone to a frozen member.
+const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// The token of the caller, and the id of the lease.
-pub type Lease = (Option<String>, i64);
+/// The properties that renewals must have in common to be shared.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Lease {
+    pub id: i64,
+    pub token: Option<String>,
+    pub requires_leader: bool,
+}
 
 type Answer = Result<pb::LeaseKeepAliveResponse, Status>;
 
+#[derive(Default)]
 struct Renewal {
-    asked: Instant,
-    answer: watch::Receiver<Option<Answer>>,
+    is_sent: Cell<bool>,
+    answer: watch::Sender<Option<Answer>>,
 }
 
 #[derive(Default)]
 pub struct Renewals {
-    known: RefCell<HashMap<Lease, Renewal>>,
+    /// The newest renewal of each lease, until it has ended.
+    newest: RefCell<HashMap<Lease, Rc<Renewal>>>,
 }
 
 impl Renewals {
-    /// Renews a lease. Calls `renew` only if there is no recent renewal to share.
+    /// Renews a lease. Runs `request` only if no other renewal waits to be sent.
     ///
     /// # Errors
     /// The renewal failed. A missing lease is no error: the answer says that it is missing.
-    pub async fn renew<F: Future<Output = Answer> + 'static>(
-        self: &Rc<Renewals>,
+    pub async fn renew(
+        self: Rc<Renewals>,
         lease: Lease,
-        renew: impl FnOnce() -> F,
+        request: impl Future<Output = Answer> + 'static,
     ) -> Answer {
-        let (asked, mut answer) = self.latest(&lease).unwrap_or_else(|| self.begin(lease, renew()));
-        let answered = answer.wait_for(Option::is_some).await.map(|answer| answer.clone());
-        let answered = answered.ok().flatten();
-        let mut answer =
-            answered.unwrap_or_else(|| Err(Status::unavailable("the renewal was given up")))?;
-        answer.ttl = left(answer.ttl, asked.elapsed());
-        Ok(answer)
-    }
-
-    /// Drops the renewals of a lease that was revoked.
-    pub fn forget(&self, id: i64) {
-        self.known.borrow_mut().retain(|(_, known), _| *known != id);
-    }
-
-    /// The renewal that a caller can share, by law 2.
-    fn latest(&self, lease: &Lease) -> Option<(Instant, watch::Receiver<Option<Answer>>)> {
-        let known = self.known.borrow();
-        let renewal = known.get(lease)?;
-        let is_useful = match &*renewal.answer.borrow() {
-            None => true,
-            Some(Ok(answer)) => renewal.asked.elapsed() < reusable(answer.ttl),
-            Some(Err(_)) => false,
+        let newest = self.newest.borrow().get(&lease).cloned();
+        let mut answer = match newest {
+            Some(waiting) if !waiting.is_sent.get() => waiting.answer.subscribe(),
+            earlier => self.begin(lease, earlier, request),
         };
-        is_useful.then(|| (renewal.asked, renewal.answer.clone()))
+        let answered = answer.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        answered.unwrap_or_else(|| Err(Status::unavailable("the renewal was given up")))
     }
 
-    /// Starts a renewal. It continues even if the client that has asked for it leaves, because
-    /// others may wait for it.
+    /// Starts a renewal in a task of its own, because others may wait for it after its client has left.
     fn begin(
-        self: &Rc<Renewals>,
+        self: Rc<Renewals>,
         lease: Lease,
-        renew: impl Future<Output = Answer> + 'static,
-    ) -> (Instant, watch::Receiver<Option<Answer>>) {
-        let (sender, answer) = watch::channel(None);
-        let asked = Instant::now();
-        let renewal = Renewal { asked, answer: answer.clone() };
-        self.known.borrow_mut().insert(lease.clone(), renewal);
-        let renewals = self.clone();
+        earlier: Option<Rc<Renewal>>,
+        request: impl Future<Output = Answer> + 'static,
+    ) -> watch::Receiver<Option<Answer>> {
+        let renewal = Rc::new(Renewal::default());
+        let answer = renewal.answer.subscribe();
+        self.newest.borrow_mut().insert(lease.clone(), renewal.clone());
         tokio::task::spawn_local(async move {
-            let answered = renew.await;
-            let useful = answered.as_ref().map_or(Duration::ZERO, |answer| reusable(answer.ttl));
-            sender.send_replace(Some(answered));
-            sleep(useful).await;
-            let mut known = renewals.known.borrow_mut();
-            // Another renewal may have replaced this one.
-            if known.get(&lease).is_some_and(|renewal| renewal.asked == asked) {
-                known.remove(&lease);
+            if let Some(mut earlier) = earlier.map(|earlier| earlier.answer.subscribe()) {
+                drop(timeout(WAIT_MAX, earlier.wait_for(Option::is_some)).await);
+            }
+            renewal.is_sent.set(true);
+            tokio::select! {
+                biased;
+                () = renewal.answer.closed() => {}
+                answered = request => drop(renewal.answer.send_replace(Some(answered))),
+            }
+            let mut newest = self.newest.borrow_mut();
+            if newest.get(&lease).is_some_and(|newest| Rc::ptr_eq(newest, &renewal)) {
+                newest.remove(&lease);
             }
         });
-        (asked, answer)
+        answer
     }
-}
-
-/// How long an answer can be reused.
-fn reusable(ttl: i64) -> Duration {
-    (Duration::from_secs(ttl.max(0).unsigned_abs()) / 10).min(REUSE_MAX)
-}
-
-/// The remaining time to live (law 1). It is at least 1 for a lease that exists, because 0 means
-/// that there is none.
-fn left(ttl: i64, passed: Duration) -> i64 {
-    if ttl <= 0 {
-        return ttl;
-    }
-    // The answer has whole seconds, rounded down. Each second that has begun since is subtracted,
-    // except in the first 100 ms, which the call itself can take.
-    let seconds = passed.as_millis() / 1000 + u128::from(passed.as_millis() >= 100);
-    (ttl - i64::try_from(seconds).unwrap_or(i64::MAX)).max(1)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use tokio::task::LocalSet;
+    use tokio::time::sleep;
 
     use super::*;
 
-    #[test]
-    fn time_that_has_passed_is_taken_off() {
-        let passed = Duration::from_millis;
-        assert_eq!(
-            [left(10, passed(5)), left(10, passed(900)), left(10, passed(1100))],
-            [10, 9, 8]
-        );
-        assert_eq!([left(0, passed(900)), left(-1, passed(0)), left(1, passed(90))], [0, -1, 1]);
-        assert_eq!([reusable(30), reusable(i64::MAX)], [passed(3000), REUSE_MAX]);
+    /// Clients that ask after these pauses, at a member that takes `delay` for each answer. Returns the
+    /// number of the request that has answered each client.
+    async fn requests_of(clients: &[(u64, Option<&str>)], delay_ms: u64) -> Vec<i64> {
+        let (renewals, sent) = (Rc::new(Renewals::default()), Rc::new(Cell::new(0)));
+        let (local, mut asked) = (LocalSet::new(), Vec::new());
+        for &(pause_ms, token) in clients {
+            let (renewals, sent) = (renewals.clone(), sent.clone());
+            let lease = Lease { id: 7, token: token.map(str::to_owned), requires_leader: false };
+            let request = async move {
+                let ttl = sent.replace(sent.get() + 1);
+                sleep(Duration::from_millis(delay_ms)).await;
+                Ok(pb::LeaseKeepAliveResponse { ttl, ..Default::default() })
+            };
+            asked.push(local.spawn_local(async move {
+                sleep(Duration::from_millis(pause_ms)).await;
+                renewals.renew(lease, request).await.expect("it is renewed").ttl
+            }));
+        }
+        local.await;
+        assert!(renewals.newest.borrow().is_empty(), "nothing is remembered");
+        let mut numbers = Vec::new();
+        for client in asked {
+            numbers.push(client.await.expect("it has ended"));
+        }
+        numbers
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clients_that_ask_together_share_a_renewal() {
-        let (renewals, asked) = (Rc::new(Renewals::default()), Rc::new(Cell::new(0)));
-        let renew = |lease: Lease| {
-            let (renewals, asked) = (renewals.clone(), asked.clone());
-            async move {
-                let answer = renewals.renew(lease, || async move {
-                    asked.set(asked.get() + 1);
-                    sleep(Duration::from_millis(10)).await;
-                    Ok(pb::LeaseKeepAliveResponse { ttl: 30, ..Default::default() })
-                });
-                answer.await.expect("it is renewed").ttl
-            }
-        };
-        let own = || (None, 7);
-        LocalSet::new()
-            .run_until(async {
-                assert_eq!(tokio::join!(renew(own()), renew(own())), (30, 30));
-                assert_eq!(asked.get(), 1);
-                sleep(Duration::from_secs(2)).await;
-                assert_eq!(renew(own()).await, 27, "an answer of two seconds ago");
-                assert_eq!(asked.get(), 1);
-                assert_eq!(renew((Some("t".into()), 7)).await, 30, "another caller");
-                sleep(Duration::from_secs(2)).await;
-                assert_eq!((renew(own()).await, asked.get()), (30, 3));
-                renewals.forget(7);
-                renew(own()).await;
-                assert_eq!(asked.get(), 4, "it was revoked, and only the members know the rest");
-            })
-            .await;
+    async fn a_client_shares_only_a_renewal_that_is_sent_after_its_question() {
+        let clients = [(0, None), (10, None), (20, None), (30, Some("t")), (60, None), (900, None)];
+        assert_eq!(requests_of(&clients, 50).await, [0, 2, 2, 1, 3, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_renewal_does_not_wait_for_a_frozen_member() {
+        let clients = [(0, None), (10, None), (50, None), (200, None)];
+        assert_eq!(requests_of(&clients, 60_000).await, [0, 1, 1, 2]);
     }
 }

@@ -16,8 +16,10 @@ use holdfast_net::proto::mvccpb::{Event, KeyValue};
 use holdfast_net::proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use pb::request_op::Request;
 use pb::response_op::Response;
-use prost::Message;
+use prost::Name;
 use tonic::Status;
+
+use super::calls::read;
 
 /// The end of a range that goes to the end of all keys.
 const TO_THE_END: &[u8] = b"\0";
@@ -191,16 +193,18 @@ impl Space {
         Ok(())
     }
 
+    /// As in etcd, an empty key stands for the prefix itself here.
     fn txn(&self, ask: &mut pb::TxnRequest) -> Result<(), Status> {
         for compare in &mut ask.compare {
-            has_key(&compare.key)?;
             self.interval(&mut compare.key, &mut compare.range_end);
         }
         for op in ask.success.iter_mut().chain(&mut ask.failure) {
             match &mut op.request {
-                Some(Request::RequestRange(ask)) => self.range(ask)?,
-                Some(Request::RequestPut(ask)) => self.put(ask)?,
-                Some(Request::RequestDeleteRange(ask)) => self.delete(ask)?,
+                Some(Request::RequestRange(ask)) => self.interval(&mut ask.key, &mut ask.range_end),
+                Some(Request::RequestPut(ask)) => ask.key = self.key(&ask.key).into(),
+                Some(Request::RequestDeleteRange(ask)) => {
+                    self.interval(&mut ask.key, &mut ask.range_end);
+                }
                 Some(Request::RequestTxn(ask)) => self.txn(ask)?,
                 None => {}
             }
@@ -235,19 +239,19 @@ fn has_key(key: &Bytes) -> Result<(), Status> {
     }
 }
 
-fn edit<M: Message + Default>(
+fn edit<M: Name + Default>(
     message: &Bytes,
     change: impl FnOnce(&mut M) -> Result<(), Status>,
 ) -> Result<Bytes, Status> {
-    let decoded = M::decode(message.clone());
-    let mut decoded =
-        decoded.map_err(|error| Status::internal(format!("the message is broken: {error}")))?;
+    let mut decoded = read(message)?;
     change(&mut decoded)?;
     Ok(decoded.encode_to_vec().into())
 }
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
     fn range(key: &'static str, end: &'static str) -> pb::RangeRequest {

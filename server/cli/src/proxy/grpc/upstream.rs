@@ -7,6 +7,8 @@
 //!  1. A failed call that may have changed data is not repeated. A call that changes nothing, or
 //!     was certainly not sent, goes to another member.
 //!  2. If no member can be reached, a call waits at most [`PATIENCE`] for one.
+//!  3. A member that has missed the limit of [`Upstream::ask_within`] may be frozen. It gets calls only if no
+//!     other member can, until it answers again.
 //!
 //! Worked example: one of three members is killed. The reads that it has not answered go to another
 //! member. The proxy tries about once a second to connect to the killed one again.
@@ -69,6 +71,8 @@ pub struct Options {
 
 struct Line {
     link: RefCell<Option<Link>>,
+    /// Law 3.
+    is_silent: Cell<bool>,
     task: Cell<Option<AbortHandle>>,
 }
 
@@ -143,7 +147,11 @@ impl Upstream {
                 .keep_alive_timeout(patience)
                 .keep_alive_while_idle(self.options.keepalive_idle);
         }
-        let line = Rc::new(Line { link: RefCell::default(), task: Cell::default() });
+        let line = Rc::new(Line {
+            link: RefCell::default(),
+            is_silent: Cell::default(),
+            task: Cell::default(),
+        });
         let keeper = Keeper {
             line: Rc::downgrade(&line),
             route,
@@ -160,6 +168,10 @@ impl Upstream {
     /// # Errors
     /// No member could be reached in time.
     pub async fn link(&self) -> Result<Link, Status> {
+        self.line().await.map(|(_, link)| link)
+    }
+
+    async fn line(&self) -> Result<(Rc<Line>, Link), Status> {
         let mut opened = self.opened.subscribe();
         let wait = async {
             loop {
@@ -176,13 +188,40 @@ impl Upstream {
         })
     }
 
-    fn next_open(&self) -> Option<Link> {
+    fn next_open(&self) -> Option<(Rc<Line>, Link)> {
         let lines = self.lines.borrow();
-        let open = lines.values().filter_map(|line| line.link.borrow().clone());
-        let open: Vec<Link> = open.filter(Link::is_open).collect();
+        let open =
+            lines.values().filter_map(|line| Some((line.clone(), line.link.borrow().clone()?)));
+        let mut open: Vec<_> = open.filter(|(_, link)| link.is_open()).collect();
+        if open.iter().any(|(line, _)| !line.is_silent.get()) {
+            open.retain(|(line, _)| !line.is_silent.get());
+        }
         let turn = self.turn.get();
         self.turn.set(turn.wrapping_add(1));
-        (!open.is_empty()).then(|| open[turn % open.len()].clone())
+        (!open.is_empty()).then(|| open.swap_remove(turn % open.len()))
+    }
+
+    /// Asks one member. An answer that takes longer than `limit` counts as Unavailable.
+    pub async fn ask_within(
+        &self,
+        limit: Duration,
+        method: Method,
+        metadata: MetadataMap,
+        message: Bytes,
+    ) -> Result<Bytes, Status> {
+        let (line, link) = self.line().await?;
+        if let Ok(answered) = timeout(limit, link.ask(method.path(), metadata, message)).await {
+            return answered.map_err(|fault| fault.status);
+        }
+        if !line.is_silent.replace(true) {
+            let line = Rc::downgrade(&line);
+            tokio::task::spawn_local(async move {
+                // A refusal shows life, too. After a break, the next connection gets a new chance.
+                drop(link.ask(Method::Status.path(), MetadataMap::new(), Bytes::new()).await);
+                line.upgrade().inspect(|line| line.is_silent.set(false));
+            });
+        }
+        Err(Status::unavailable(format!("a member has not answered in {limit:?}")))
     }
 
     /// Makes a call with one request and one answer.

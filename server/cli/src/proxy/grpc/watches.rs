@@ -5,7 +5,8 @@
 //! same filters and the same token, share a source. This is a state machine: it takes the messages
 //! of clients and members, and returns [`Step`]s that the caller carries out.
 //!
-//! [`super::watching`] has the connections, and [`super::space`] the namespace.
+//! [`super::watching`] has the connections, and [`super::space`] the namespace. A watch gets here only
+//! after a member has permitted it ([`super::admission`]).
 //!
 //! Laws:
 //!  1. A client gets every event of its watch from the first revision on, once, in order, until it
@@ -19,10 +20,9 @@
 //!  4. A source without watches is closed.
 //!  5. A compaction ends only those watches of a source that lack events from before the compacted
 //!     revision.
-//!  6. If a member refuses the token of a source, the calls end whose clients know that their
-//!     watches exist. A member checks a token only when it creates a watch, so these clients do not
-//!     expect a refusal. They log in again, and continue in a new call. Other clients get the
-//!     refusal.
+//!  6. If a member refuses the token of a source, the calls of its watches end. A member checks a token
+//!     only when it creates a watch, so these clients do not expect a refusal. They log in again, and
+//!     continue in a new call.
 //!
 //! Worked example: 100 clients watch the prefix `a` and share one source. A client comes back after
 //! a pause and wants the events since revision 70, while the source is at 90. It gets a source of
@@ -33,7 +33,6 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_client::client::has_login_ended;
-use holdfast_client::watches::COMPACTED;
 use holdfast_net::call::StreamId;
 use holdfast_net::payload::{Payload, PayloadBuilder};
 use holdfast_net::proto::etcdserverpb as pb;
@@ -59,7 +58,7 @@ pub struct SourceId(pub u64);
 pub enum Step {
     /// Send a message to a client.
     Tell(StreamId, Payload),
-    /// Open a source at a member. [`Watches::request`] returns its request.
+    /// Open a source at a member. [`Watches::restart`] returns its request.
     Open(SourceId),
     Close(SourceId),
     AskProgress(SourceId),
@@ -69,25 +68,16 @@ pub enum Step {
 
 struct Watch {
     kind: Rc<Kind>,
-    /// The first revision whose events the client lacks. 0 if the watch starts with new events, and
-    /// their first revision is not known yet.
+    /// The first revision whose events the client lacks.
     next: i64,
-    /// The newest known revision when the client asked for the watch.
-    floor: i64,
-    /// Whether the watch starts with new events. The first answer tells the client where they
-    /// begin.
-    is_open: bool,
     wants_progress: bool,
-    /// Whether the client was told that the watch exists.
-    is_confirmed: bool,
     source: Option<SourceId>,
 }
 
 struct Source {
     kind: Rc<Kind>,
-    /// The source delivers every event from this revision on. `None` until the member has named the
-    /// revision.
-    from: Option<i64>,
+    /// The source delivers every event from this revision on.
+    from: i64,
     /// The revision of the newest event that it has delivered.
     last: i64,
     /// It has delivered every event up to this revision.
@@ -112,6 +102,8 @@ struct Client {
     /// no such question is open.
     asked: Option<i64>,
     next_id: i64,
+    /// The watches that a member has ended. As at a member, they keep their ids until they are cancelled.
+    ended: BTreeSet<i64>,
 }
 
 /// The watches of all clients, and their sources.
@@ -168,24 +160,29 @@ impl Watches {
         }
     }
 
-    /// Handles a client's request for a watch.
-    pub fn create(&mut self, stream: StreamId, token: Option<String>, ask: pb::WatchCreateRequest) {
-        if ask.start_revision < 0 {
-            return self.refuse(stream, &refusal(COMPACTED));
+    /// Records the header of a linearizable answer. `known` is the newest revision from before its request.
+    /// A lower revision shows that the cluster was restored from a backup.
+    pub fn note_linearizable(&mut self, header: &pb::ResponseHeader, known: i64) {
+        if header.revision < known {
+            self.seen = 0;
         }
+        self.note(header);
+    }
+
+    /// Adds a watch that a member has permitted.
+    pub fn create(&mut self, stream: StreamId, token: Option<String>, ask: pb::WatchCreateRequest) {
         let client = self.clients.entry(stream).or_default();
+        let is_taken = |id| self.watches.contains_key(&(stream, id)) || client.ended.contains(&id);
         let mut id = ask.watch_id;
         if id == 0 {
-            while self.watches.contains_key(&(stream, client.next_id)) {
-                client.next_id += 1;
-            }
-            id = client.next_id;
-            client.next_id += 1;
-        } else if self.watches.contains_key(&(stream, id)) {
+            id = (client.next_id..).find(|id| !is_taken(*id)).unwrap_or_default();
+            client.next_id = id + 1;
+        } else if is_taken(id) {
             let reason = "mvcc: duplicate watch ID provided on the WatchStream";
-            return self.refuse(stream, &refusal(reason));
+            return self.refuse(stream, reason);
         }
-        let (next, wants_progress) = (ask.start_revision, ask.progress_notify);
+        let next = if ask.start_revision == 0 { self.seen + 1 } else { ask.start_revision };
+        let wants_progress = ask.progress_notify;
         let common = pb::WatchCreateRequest {
             start_revision: 0,
             progress_notify: true,
@@ -197,18 +194,15 @@ impl Watches {
         };
         let kind = Rc::new(Kind { token, request: common.encode_to_vec() });
         let kind = self.kinds.get_key_value(&kind).map_or(kind.clone(), |(known, _)| known.clone());
-        let floor = self.seen;
-        let is_open = next == 0;
-        let watch =
-            Watch { kind, next, floor, is_open, wants_progress, is_confirmed: false, source: None };
-        self.watches.insert((stream, id), watch);
+        self.watches.insert((stream, id), Watch { kind, next, wants_progress, source: None });
+        self.tell(stream, &pb::WatchResponse { watch_id: id, created: true, ..Default::default() });
         self.join((stream, id));
     }
 
     pub fn cancel(&mut self, stream: StreamId, id: i64) {
-        if self.watches.contains_key(&(stream, id)) {
-            // Clients expect the message that a watch exists before the one that it has ended.
-            self.introduce((stream, id));
+        let has_ended =
+            self.clients.get_mut(&stream).is_some_and(|client| client.ended.remove(&id));
+        if has_ended || self.watches.contains_key(&(stream, id)) {
             self.part((stream, id));
             self.watches.remove(&(stream, id));
             let answer = pb::WatchResponse { watch_id: id, canceled: true, ..Default::default() };
@@ -216,7 +210,11 @@ impl Watches {
         }
     }
 
+    /// As at a member, a call without watches gets no answer.
     pub fn ask_progress(&mut self, stream: StreamId) {
+        if self.ids_of(stream).is_empty() {
+            return;
+        }
         let seen = self.seen;
         self.clients.entry(stream).or_default().asked = Some(seen);
         self.ask_again(stream);
@@ -264,12 +262,17 @@ impl Watches {
         }
     }
 
-    /// The token and the request for a source, at its start and after each break of its connection.
-    pub fn request(&self, source: SourceId) -> Option<(Option<String>, pb::WatchCreateRequest)> {
-        let source = self.sources.get(&source)?;
+    /// Lets a source begin with the first revision that one of its watches lacks, at its start and after
+    /// each break of its connection. Returns its token and its request.
+    pub fn restart(&mut self, id: SourceId) -> Option<(Option<String>, pb::WatchCreateRequest)> {
+        let source = self.sources.get_mut(&id)?;
+        let watches = source.watches.iter().filter_map(|id| self.watches.get(id));
+        let from = watches.map(|watch| watch.next).min()?;
+        (source.from, source.last, source.done, source.is_created) = (from, 0, from - 1, false);
         let request = pb::WatchCreateRequest::decode(&source.kind.request[..]);
         let mut request = request.expect("it was encoded here");
-        request.start_revision = source.from.map_or(0, |from| from.max(source.done + 1));
+        // Members report no progress for a watch that starts after their newest revision.
+        request.start_revision = if from - 1 == self.seen { self.seen.max(1) } else { from };
         Some((source.kind.token.clone(), request))
     }
 
@@ -319,35 +322,17 @@ impl Watches {
 
     /// Whether a watch may share a source (law 2).
     fn fits(watch: &Watch, source: &Source) -> bool {
-        match (watch.next, source.from) {
-            // Both start with new events, and their first revision is not known yet.
-            (0, None) => true,
-            (_, None) | (0, Some(_)) => false,
-            (next, Some(from)) => {
-                let is_behind = !source.is_current() && source.done + 1 < next;
-                from <= next && source.last < next && !is_behind
-            }
-        }
+        let is_behind = !source.is_current() && source.done + 1 < watch.next;
+        source.from <= watch.next && source.last < watch.next && !is_behind
     }
 
     /// Lets a watch share a source, or opens one for it.
     fn join(&mut self, id: WatchId) {
-        let seen = self.seen;
         let Some(watch) = self.watches.get_mut(&id) else { return };
         if self.clients.get(&id.0).is_some_and(|client| client.is_full) || watch.source.is_some() {
             return;
         }
         let sources = self.kinds.entry(watch.kind.clone()).or_default();
-        if watch.next == 0 {
-            // The watch starts after all revisions that the source has delivered, or that any
-            // answer has shown.
-            let known = sources.iter().filter_map(|id| self.sources.get(id));
-            let news = known.filter(|source| source.is_current()).find_map(|source| {
-                let news = source.last.max(seen) + 1;
-                source.from.is_some_and(|from| from <= news).then_some(news)
-            });
-            watch.next = news.unwrap_or(0);
-        }
         let found = sources
             .iter()
             .copied()
@@ -356,12 +341,11 @@ impl Watches {
             self.next_source += 1;
             let new = SourceId(self.next_source);
             sources.push(new);
-            let from = (watch.next > 0).then_some(watch.next);
             let source = Source {
                 kind: watch.kind.clone(),
-                from,
+                from: watch.next,
                 last: 0,
-                done: from.map_or(0, |from| from - 1),
+                done: watch.next - 1,
                 goal: 0,
                 is_created: false,
                 watches: BTreeSet::new(),
@@ -371,11 +355,7 @@ impl Watches {
             new
         });
         watch.source = Some(source);
-        let source = self.sources.get_mut(&source).expect("it was found, or made");
-        source.watches.insert(id);
-        if source.is_created {
-            self.introduce(id);
-        }
+        self.sources.get_mut(&source).expect("it was found, or made").watches.insert(id);
     }
 
     /// Takes a watch off its source, and closes the source if that was its last watch.
@@ -410,39 +390,10 @@ impl Watches {
     /// break of the connection.
     fn begin(&mut self, id: SourceId, revision: i64) {
         let Some(source) = self.sources.get_mut(&id) else { return };
-        source.is_created = true;
-        let from = *source.from.get_or_insert(revision + 1);
-        source.done = source.done.max(from - 1);
-        source.goal = revision;
+        (source.is_created, source.goal) = (true, revision);
         if !source.is_current() {
             self.steps.push_back(Step::AskProgress(id));
         }
-        for watch in source.watches.clone() {
-            if let Some(known) = self.watches.get_mut(&watch)
-                && known.next == 0
-            {
-                known.next = from.max(known.floor + 1);
-            }
-            self.introduce(watch);
-        }
-    }
-
-    /// Tells a client that its watch exists, unless it knows.
-    fn introduce(&mut self, id: WatchId) {
-        let Some(watch) = self.watches.get_mut(&id) else { return };
-        if std::mem::replace(&mut watch.is_confirmed, true) {
-            return;
-        }
-        // A client that reconnects continues after this revision.
-        let revision = if watch.is_open { watch.floor.max(watch.next - 1) } else { self.seen };
-        let header = pb::ResponseHeader { revision, ..self.header };
-        let answer = pb::WatchResponse {
-            header: Some(header),
-            watch_id: id.1,
-            created: true,
-            ..Default::default()
-        };
-        self.tell(id.0, &answer);
     }
 
     /// Passes events on to the watches of a source. They arrive in the order of their revisions,
@@ -486,7 +437,7 @@ impl Watches {
         for (stream, watch_id) in source.watches.clone() {
             let Some(watch) = self.watches.get_mut(&(stream, watch_id)) else { continue };
             // A watch that starts later has no progress yet.
-            if watch.next == 0 || watch.next > revision + 1 {
+            if watch.next > revision + 1 {
                 continue;
             }
             watch.next = revision + 1;
@@ -526,9 +477,7 @@ impl Watches {
         for other in all.iter().filter(|other| **other != first) {
             let other = &self.sources[other];
             let fits = |id: &&WatchId| {
-                self.watches
-                    .get(*id)
-                    .is_some_and(|watch| watch.is_confirmed && Watches::fits(watch, main))
+                self.watches.get(*id).is_some_and(|watch| Watches::fits(watch, main))
             };
             moved.extend(other.watches.iter().filter(fits).copied());
         }
@@ -550,7 +499,7 @@ impl Watches {
         let watches = watches.unwrap_or_default();
         self.close(id);
         if has_login_ended(&why.cancel_reason) {
-            self.log_out(&watches);
+            return self.log_out(&watches);
         }
         for (stream, watch_id) in watches {
             let next = self.watches.get(&(stream, watch_id)).map_or(0, |watch| watch.next);
@@ -558,11 +507,8 @@ impl Watches {
                 self.join((stream, watch_id));
                 continue;
             }
-            let Some(watch) = self.watches.remove(&(stream, watch_id)) else { continue };
-            if !watch.is_confirmed {
-                self.refuse(stream, why);
-                continue;
-            }
+            self.watches.remove(&(stream, watch_id));
+            self.clients.entry(stream).or_default().ended.insert(watch_id);
             let answer = pb::WatchResponse {
                 header: why.header,
                 watch_id,
@@ -575,25 +521,21 @@ impl Watches {
         }
     }
 
-    /// Removes the clients that know that one of these watches exists, and ends their calls.
+    /// Removes the clients of these watches, and ends their calls.
     fn log_out(&mut self, watches: &BTreeSet<WatchId>) {
-        for id in watches {
-            if self.watches.get(id).is_some_and(|watch| watch.is_confirmed) {
-                self.leave(id.0);
-                self.steps.push_back(Step::LogOut(id.0));
-            }
+        for stream in watches.iter().map(|(stream, _)| *stream).collect::<BTreeSet<_>>() {
+            self.leave(stream);
+            self.steps.push_back(Step::LogOut(stream));
         }
     }
 
     /// Refuses a client's request for a watch.
-    fn refuse(&mut self, stream: StreamId, why: &pb::WatchResponse) {
+    pub fn refuse(&mut self, stream: StreamId, reason: &str) {
         let answer = pb::WatchResponse {
-            header: Some(why.header.unwrap_or(self.header)),
             watch_id: -1,
             created: true,
             canceled: true,
-            compact_revision: why.compact_revision,
-            cancel_reason: why.cancel_reason.clone(),
+            cancel_reason: reason.to_owned(),
             ..Default::default()
         };
         self.tell(stream, &answer);
@@ -604,10 +546,6 @@ impl Watches {
         answer.header.get_or_insert(self.header);
         self.steps.push_back(Step::Tell(stream, Bytes::from(answer.encode_to_vec()).into()));
     }
-}
-
-fn refusal(reason: &str) -> pb::WatchResponse {
-    pb::WatchResponse { cancel_reason: reason.to_owned(), ..Default::default() }
 }
 
 fn revision(event: &Event) -> i64 {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_client::client::Queue;
 use holdfast_client::link::Fault;
+use holdfast_client::watches::NO_LEADER;
 use holdfast_net::call::{self, Call, Method, Reply, StreamId};
 use holdfast_net::grpc::Taken;
 use holdfast_net::proto::etcdserverpb as pb;
@@ -32,19 +33,19 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::calls::{CallInput, Proxy, broken, metadata};
+use super::calls::{CallInput, Proxy, broken, header_of, metadata, read};
 use super::watches::{SourceId, Step, Watches};
 
 /// How long members may be without a leader, or out of reach, before the calls that require a
 /// leader end.
-const ELECTION_MAX: Duration = Duration::from_secs(5);
+pub(super) const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 /// The pause between two attempts to continue a source.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a source is asked for its progress, if its watches are to move to the main source, or
 /// if a client waits for the answer.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The most requests to a member that can wait to be sent.
 const ASKS_MAX: usize = 16;
@@ -74,6 +75,10 @@ impl Watching {
 
     pub fn note(&self, header: &pb::ResponseHeader) {
         self.watches.borrow_mut().note(header);
+    }
+
+    pub fn note_linearizable(&self, header: &pb::ResponseHeader, known: i64) {
+        self.watches.borrow_mut().note_linearizable(header, known);
     }
 
     /// The number of clients' watches, and the number of sources.
@@ -119,25 +124,48 @@ impl Proxy {
             let awaits_progress = self.watching.watches.borrow().awaits_progress(stream);
             tokio::select! {
                 biased;
+                () = line.room.notified() => self.watching.watches.borrow_mut().drain(stream),
                 message = line.messages.recv() => {
                     let Some(message) = message else { return Ok(()) };
-                    let request = pb::WatchRequest::decode(message).map_err(broken)?;
-                    let mut watches = self.watching.watches.borrow_mut();
-                    match request.request_union {
-                        Some(RequestUnion::CreateRequest(ask)) => {
-                            watches.create(stream, call.metadata.token.clone(), ask);
-                        }
-                        Some(RequestUnion::CancelRequest(ask)) => watches.cancel(stream, ask.watch_id),
-                        Some(RequestUnion::ProgressRequest(_)) => watches.ask_progress(stream),
-                        None => {}
-                    }
+                    self.take_request(call, read(&message)?).await?;
                 }
-                () = line.room.notified() => self.watching.watches.borrow_mut().drain(stream),
                 () = sleep(ASK_EVERY), if awaits_progress => {
                     self.watching.watches.borrow_mut().ask_again(stream);
                 }
             }
             self.settle();
+        }
+    }
+
+    /// The requests of a call are taken one after the other, because clients match the answers by their order.
+    async fn take_request(&self, call: &Call, request: pb::WatchRequest) -> Result<(), Status> {
+        let (stream, watches) = (call.stream, &self.watching.watches);
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(ask)) => {
+                match self.reason_to_refuse(&call.metadata, ask.clone()).await? {
+                    Some(reason) => watches.borrow_mut().refuse(stream, &reason),
+                    None => watches.borrow_mut().create(stream, call.metadata.token.clone(), ask),
+                }
+            }
+            Some(RequestUnion::CancelRequest(ask)) => {
+                watches.borrow_mut().cancel(stream, ask.watch_id)
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.ask_for_revision().await;
+                watches.borrow_mut().ask_progress(stream);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Writes may have gone past the proxy. An empty transaction shows a member's revision, and needs no login.
+    async fn ask_for_revision(&self) {
+        let asked =
+            self.upstream.ask_within(ASK_EVERY, Method::Txn, Default::default(), Bytes::new());
+        // Without an answer, the client gets an older revision, which is still true.
+        if let Ok(header) = asked.await.and_then(|answer| header_of(&answer)) {
+            self.watching.note(&header);
         }
     }
 
@@ -189,7 +217,7 @@ impl Proxy {
             if lost.get_or_insert_with(Instant::now).elapsed() > ELECTION_MAX {
                 let streams = self.watching.watches.borrow().streams(id);
                 for stream in self.that_require_leader(streams) {
-                    self.end(stream, Err(Status::unavailable("etcdserver: no leader")));
+                    self.end(stream, Err(Status::unavailable(NO_LEADER)));
                 }
             }
             sleep(PAUSE).await;
@@ -203,7 +231,7 @@ impl Proxy {
         id: SourceId,
         lost: &mut Option<Instant>,
     ) -> Result<Infallible, Status> {
-        let request = self.watching.watches.borrow().request(id);
+        let request = self.watching.watches.borrow_mut().restart(id);
         let (token, mut request) = request.ok_or_else(|| Status::cancelled("it is closed"))?;
         self.space.watch(&mut request);
         let (asks, queue) = mpsc::channel(ASKS_MAX);
@@ -239,6 +267,6 @@ impl Proxy {
 }
 
 /// Whether another attempt would fail, too (law 3). The rule is that of etcd's client.
-fn is_final(status: &Status) -> bool {
+pub(super) fn is_final(status: &Status) -> bool {
     !matches!(status.code(), Code::Unavailable | Code::Internal)
 }

@@ -101,17 +101,17 @@ impl World {
             1 => self.revision + 1,
             _ => 1 + self.rng.below(self.revision as u64 + 2) as i64,
         };
-        let seen = self.watches.seen;
         let known: Vec<i64> = self.ids(stream);
         let progress_notify = self.rng.chance(50);
         let request =
             pb::WatchCreateRequest { start_revision, progress_notify, ..Default::default() };
+        // The member's permission shows the newest revision.
+        self.watches.note(&self.header(self.revision).expect("there is one"));
         self.watches.create(stream, None, request);
         let id = self.ids(stream).into_iter().find(|id| !known.contains(id));
         let id = id.expect("it has an id");
         let from = (start_revision > 0).then_some(start_revision);
         self.heard.insert((stream, id), Heard { from, ..Heard::default() });
-        assert!(seen <= self.revision);
     }
 
     fn ids(&self, stream: StreamId) -> Vec<i64> {
@@ -145,9 +145,9 @@ impl World {
         let mut answer =
             pb::WatchResponse { header: self.header(self.revision), ..Default::default() };
         let next = if at == 0 {
-            let (_, request) = self.watches.request(id).expect("it is open");
+            let (_, request) = self.watches.restart(id).expect("it is open");
             answer.created = true;
-            if request.start_revision == 0 { self.revision + 1 } else { request.start_revision }
+            request.start_revision
         } else {
             let most = 1 + self.rng.below(3) as usize;
             let found = self.events.iter().filter(|event| **event >= at).take(most).copied();
@@ -256,30 +256,24 @@ fn every_watch_hears_every_event_once_and_in_order() {
 }
 
 #[test]
-fn a_refusal_reaches_everybody_who_waits() {
+fn a_refused_source_ends_all_its_watches() {
     let mut watches = Watches::default();
     for stream in [1, 2] {
-        watches.create(StreamId(stream), None, pb::WatchCreateRequest::default());
+        watches.create(StreamId(stream), None, from(0));
     }
-    let Some(Step::Open(source)) = watches.step() else { panic!("one is opened") };
-    let answer = pb::WatchResponse {
-        created: true,
-        canceled: true,
-        watch_id: -1,
-        cancel_reason: "etcdserver: permission denied".to_owned(),
-        ..Default::default()
-    };
-    watches.hear(source, answer);
-    let mut sent = 0;
-    while let Some(step) = watches.step() {
-        let Step::Tell(_, message) = step else { continue };
-        let message = pb::WatchResponse::decode(message.as_slice().expect("it is small"));
-        let message = message.expect("it is a response");
-        assert!(message.created && message.canceled && message.watch_id == -1);
-        assert_eq!(message.cancel_reason, "etcdserver: permission denied");
-        sent += 1;
-    }
-    assert_eq!((sent, watches.counts()), (2, (0, 0)));
+    let source = steps(&mut watches).0[0];
+    let cancel_reason = "etcdserver: permission denied".to_owned();
+    let ended = pb::WatchResponse { canceled: true, cancel_reason, ..at(10) };
+    watches.hear(source, pb::WatchResponse { created: true, watch_id: -1, ..ended.clone() });
+    assert_eq!(steps(&mut watches).1, [(1, ended.clone()), (2, ended)]);
+    assert_eq!(watches.counts(), (0, 0));
+}
+
+/// The watches of a proxy whose members are at `revision`.
+fn knowing(revision: i64) -> Watches {
+    let mut watches = Watches::default();
+    watches.note(&at(revision).header.expect("there is one"));
+    watches
 }
 
 fn from(start_revision: i64) -> pb::WatchCreateRequest {
@@ -310,7 +304,7 @@ fn steps(watches: &mut Watches) -> (Vec<SourceId>, Vec<(u64, pb::WatchResponse)>
 }
 
 #[test]
-fn an_invalid_token_ends_running_calls_and_refuses_new_watches() {
+fn an_invalid_token_ends_the_calls_of_its_watches() {
     let mut watches = Watches::default();
     for (stream, token) in [(1, "old"), (2, "other")] {
         watches.create(StreamId(stream), Some(token.to_owned()), from(0));
@@ -321,16 +315,10 @@ fn an_invalid_token_ends_running_calls_and_refuses_new_watches() {
     let cancel_reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     let cancel_reason = cancel_reason.to_owned();
     let refusal = pb::WatchResponse { created: true, canceled: true, cancel_reason, ..at(10) };
-    watches.hear(sources[0], refusal.clone());
+    watches.hear(sources[0], refusal);
     assert!(matches!(watches.step(), Some(Step::Close(id)) if id == sources[0]));
     assert!(matches!(watches.step(), Some(Step::LogOut(StreamId(1)))));
     assert_eq!(watches.counts(), (1, 1), "the watch with the other token goes on");
-
-    // A client that cannot log in comes back with the same token.
-    watches.create(StreamId(3), Some("old".to_owned()), from(11));
-    let source = steps(&mut watches).0[0];
-    watches.hear(source, refusal.clone());
-    assert_eq!(steps(&mut watches).1, [(3, pb::WatchResponse { watch_id: -1, ..refusal })]);
 }
 
 #[test]
@@ -350,8 +338,12 @@ fn a_compaction_ends_only_watches_that_miss_something() {
     let sent: Vec<_> =
         sent.iter().map(|(stream, answer)| (*stream, answer.compact_revision)).collect();
     assert_eq!(sent, [(1, 400)]);
-    let request = watches.request(opened[0]).expect("it goes on").1;
+    let request = watches.restart(opened[0]).expect("it goes on").1;
     assert_eq!(request.start_revision, 501);
+    for answers in [1, 0] {
+        watches.cancel(StreamId(1), 0);
+        assert_eq!(steps(&mut watches).1.len(), answers, "an ended watch can be cancelled once");
+    }
 }
 
 #[test]
@@ -376,7 +368,7 @@ fn news_do_not_wait_for_history() {
 
 #[test]
 fn a_question_about_progress_is_repeated_until_a_member_is_far_enough() {
-    let mut watches = Watches::default();
+    let mut watches = knowing(10);
     watches.create(StreamId(1), None, from(0));
     let source = steps(&mut watches).0[0];
     watches.hear(source, pb::WatchResponse { created: true, ..at(10) });
@@ -397,8 +389,7 @@ fn a_question_about_progress_is_repeated_until_a_member_is_far_enough() {
 
 #[test]
 fn a_watch_that_is_cancelled_at_once_begins_and_ends() {
-    let mut watches = Watches::default();
-    watches.note(&at(7).header.expect("there is one"));
+    let mut watches = knowing(7);
     watches.create(StreamId(1), None, from(0));
     watches.cancel(StreamId(1), 0);
     let sent = steps(&mut watches).1;
@@ -407,11 +398,20 @@ fn a_watch_that_is_cancelled_at_once_begins_and_ends() {
 }
 
 #[test]
-fn a_negative_revision_is_refused_as_by_a_member() {
-    let mut watches = Watches::default();
-    watches.create(StreamId(1), None, from(-1));
+fn a_new_watch_gets_the_events_of_a_cluster_that_was_restored() {
+    let mut watches = knowing(100);
+    watches.create(StreamId(1), None, from(0));
+    let before = steps(&mut watches).0[0];
+    watches.restart(before);
+    watches.hear(before, pb::WatchResponse { created: true, ..at(20) });
+    watches.note_linearizable(&at(20).header.expect("there is one"), 100);
+    watches.create(StreamId(2), None, from(0));
     let (opened, sent) = steps(&mut watches);
-    let sent = &sent[0].1;
-    assert!(opened.is_empty() && sent.created && sent.canceled && sent.watch_id == -1);
-    assert_eq!(sent.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
+    assert_eq!(sent, [(2, pb::WatchResponse { created: true, ..at(20) })]);
+    let request = watches.restart(opened[0]).expect("it is open").1;
+    assert_eq!(request.start_revision, 20, "a start at 21 would get no progress");
+    watches.hear(opened[0], pb::WatchResponse { events: vec![event(20), event(21)], ..at(21) });
+    let Some(Step::Tell(StreamId(2), message)) = watches.step() else { panic!("it is told") };
+    let bytes: Vec<u8> = message.pieces().flatten().copied().collect();
+    assert_eq!(pb::WatchResponse::decode(&bytes[..]).expect("is one").events, [event(21)]);
 }

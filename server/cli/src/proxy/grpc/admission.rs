@@ -1,0 +1,96 @@
+//! Asks a member whether a client may open a watch.
+//!
+//! The question is a transaction with the client's token, whose unused branch reads the watched range. A
+//! member checks the permissions of both branches, and runs only the empty one. So the question costs the
+//! same for a range of any size. Its answer is linearizable, and has the revision after which a watch of
+//! new events starts.
+//!
+//! Law: a member decides on each new watch, even if an equal watch is open.
+//!
+//! Worked example: a client without a login watches `secret/`. An operator enables authentication. That
+//! watch goes on, as it would at a member. A second client without a login is refused.
+
+use bytes::Bytes;
+use holdfast_client::watches::{COMPACTED, NO_LEADER};
+use holdfast_core::api::rejection::Rejection;
+use holdfast_net::call::{self, Method};
+use holdfast_net::proto::etcdserverpb as pb;
+use prost::Message;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::calls::{Proxy, header_of, metadata};
+use super::watching::{ASK_EVERY, ELECTION_MAX, PAUSE, is_final};
+
+impl Proxy {
+    /// The reason for refusing a watch, in a member's words. `None` if the watch is permitted.
+    ///
+    /// # Errors
+    /// The client's call must end.
+    pub(super) async fn reason_to_refuse(
+        &self,
+        given: &call::Metadata,
+        mut ask: pb::WatchCreateRequest,
+    ) -> Result<Option<String>, Status> {
+        if ask.start_revision < 0 {
+            return Ok(Some(COMPACTED.to_owned()));
+        }
+        self.space.watch(&mut ask);
+        let key = if ask.key.is_empty() { Bytes::from_static(b"\0") } else { ask.key };
+        let is_empty = !matches!(&ask.range_end[..], b"" | b"\0") && ask.range_end <= key;
+        let range = pb::RangeRequest { key, range_end: ask.range_end, ..Default::default() };
+        match self.check_permission(given, range).await {
+            Ok(()) => Ok(is_empty.then(|| "mvcc: watcher range is empty".to_owned())),
+            Err(status) if is_refusal(status.code()) => Ok(Some(format!(
+                "rpc error: code = {:?} desc = {}",
+                status.code(),
+                status.message()
+            ))),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Asks one member after the other, until one decides.
+    async fn check_permission(
+        &self,
+        given: &call::Metadata,
+        range: pb::RangeRequest,
+    ) -> Result<(), Status> {
+        let whole = pb::RangeRequest { count_only: true, ..range.clone() }.encode_to_vec();
+        let unused = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range)) };
+        let txn = pb::TxnRequest { failure: vec![unused], ..Default::default() }.encode_to_vec();
+        let (mut method, mut question) = (Method::Txn, Bytes::from(txn));
+        self.upstream.check(&question)?;
+        let metadata = metadata(&call::Metadata { require_leader: true, ..given.clone() })?;
+        let (began, known) = (Instant::now(), self.watching.header().revision);
+        loop {
+            // A frozen member must not hold up the watch. The limit grows, so that a slow one can answer.
+            let limit = ASK_EVERY + began.elapsed();
+            match self.upstream.ask_within(limit, method, metadata.clone(), question.clone()).await
+            {
+                Ok(answer) => {
+                    self.watching.note_linearizable(&header_of(&answer)?, known);
+                    return Ok(());
+                }
+                // `--max-txn-ops=0`
+                Err(status) if status.message() == Rejection::TooManyOps.text() => {
+                    (method, question) = (Method::Range, whole.clone().into());
+                }
+                // A busy member must not end the client's other watches.
+                Err(status) if status.message() == Rejection::TooManyRequests.text() => {
+                    sleep(PAUSE).await
+                }
+                Err(status) if is_final(&status) => return Err(status),
+                _ if given.require_leader && began.elapsed() > ELECTION_MAX => {
+                    return Err(Status::unavailable(NO_LEADER));
+                }
+                _ => sleep(PAUSE).await,
+            }
+        }
+    }
+}
+
+/// Whether a member has refused the caller: for a missing permission, a bad token, or a missing login.
+pub(super) fn is_refusal(code: Code) -> bool {
+    matches!(code, Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
+}
