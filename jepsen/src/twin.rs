@@ -4,8 +4,8 @@
 //! Requests are generated from a seed ([`generate`]) or read from a [`script`]. A difference that
 //! counts ([`differences`]) is reported with both answers, and makes the command's exit code 1.
 //!
-//! Calls go by gRPC or through the JSON gateway ([`client`]), with TLS or without. Leaves out the
-//! command line, and everything that depends on the speed of a server.
+//! Calls go by gRPC or through the JSON gateway ([`client`]), with TLS or without. Some areas use
+//! the gRPC proxy, `ctl` or `util`. Leaves out everything that depends on the speed of a server.
 //!
 //! Worked example: `twin --area kv --seed 7 --requests 500` finds a difference at step 31. Then
 //! `twin --script target/twin/kv-7.txt --until 31` repeats it, and `--shrink` makes the script
@@ -147,7 +147,14 @@ pub struct Twins<'a> {
 
 impl Twins<'_> {
     async fn areas(&self) -> Result<bool, String> {
-        let areas = if self.options.area.is_empty() { Area::ALL } else { &self.options.area };
+        let Options { area: areas, members, json, tls, restore, .. } = self.options;
+        let is_plain = *members == 1 && !json && !tls && !restore;
+        if !is_plain && areas.iter().any(|area| Area::WITH_PROGRAMS.contains(area)) {
+            let areas = "the areas proxy, namespace, ctl and util";
+            return Err(format!("{areas} take none of --members, --json, --tls and --restore"));
+        }
+        let all = [Area::ALL, if is_plain { Area::WITH_PROGRAMS } else { &[] }].concat();
+        let areas = if areas.is_empty() { &all } else { areas };
         let mut good = true;
         for &area in areas {
             good &= self.area(area).await?;
@@ -157,8 +164,9 @@ impl Twins<'_> {
 
     async fn area(&self, area: Area) -> Result<bool, String> {
         let Options { seed, requests, members, json, tls, .. } = *self.options;
-        let setting = Setting { members: members.into(), json, tls, ..Setting::default() };
+        let setting = Setting { members: members.into(), json, tls, ..area.setting() };
         let mut generator = Generator::new(seed, area, &setting);
+        generator.read_flags(&self.etcd)?;
         let source = Source::Drawn(&mut generator, requests);
         let outcome = self.compare(&setting, source, self.options.differences).await?;
         let ways = [("json", json), ("tls", tls)].into_iter().filter(|(_, is)| *is);
@@ -261,7 +269,9 @@ impl Twins<'_> {
         let folder = Folder::within(&self.options.out, side.name())?;
         let (mut cluster, access) = prepare(binary, folder, setting, &self.certificates)?;
         let addresses = start(side, &mut cluster).await?;
-        Ok((cluster, ClusterClient::connect(side.name(), &addresses, access).await?))
+        let mut client = ClusterClient::connect(side.name(), &addresses, access).await?;
+        client.use_programs(side, &cluster.layout, setting.proxy.as_deref()).await?;
+        Ok((cluster, client))
     }
 }
 
@@ -292,7 +302,9 @@ async fn start(side: Side, cluster: &mut Cluster) -> Result<Vec<SocketAddr>, Str
 
 fn say(what: &str, outcome: &Outcome, path: &Path) {
     let (steps, differences) = (outcome.entries.len(), outcome.differences.len());
+    let answers = outcome.entries.iter().filter(|entry| !entry.lines.is_empty()).count();
     println!("{what}: {steps} steps, {differences} differences");
+    println!("  {answers} steps had answers to compare");
     if let Some(what) = &outcome.died {
         println!("  {what}");
     }

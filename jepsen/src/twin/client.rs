@@ -12,7 +12,9 @@
 //!  2. Lines of calls that go on are in the order of the calls' names. The messages of one call
 //!     keep their order, except as [`rules::order`] says.
 
+pub(super) mod commands;
 pub(super) mod gateway;
+pub(super) mod proxy;
 pub mod schema;
 pub(super) mod wire;
 
@@ -30,8 +32,10 @@ use super::differences::names::Names;
 use super::differences::rules;
 use super::differences::rules::Asked;
 use super::script::step::{Act, Caller, Step};
-use crate::harness::MemberAccess;
+use crate::harness::{Layout, MemberAccess, Side};
+use commands::Tools;
 use gateway::GatewayRequest;
+use proxy::Proxy;
 use schema::{Method, Schema};
 use wire::{CallMetadata, Item, Ongoing};
 
@@ -79,6 +83,8 @@ pub struct ClusterClient {
     going: BTreeMap<String, Going>,
     /// The number of requests that were sent instead of a stream's further messages.
     further: usize,
+    proxy: Option<Proxy>,
+    tools: Option<Tools>,
 }
 
 impl ClusterClient {
@@ -103,9 +109,28 @@ impl ClusterClient {
             members: Vec::new(),
             going: BTreeMap::new(),
             further: 0,
+            proxy: None,
+            tools: None,
         };
         side.meet(members).await?;
         Ok(side)
+    }
+
+    /// Lets steps run the command lines of a cluster's program. With a `namespace`, starts its proxy.
+    pub(super) async fn use_programs(
+        &mut self,
+        side: Side,
+        layout: &Layout,
+        namespace: Option<&str>,
+    ) -> Result<(), String> {
+        self.tools = Some(Tools::of(side, layout).map_err(|cause| cause.to_string())?);
+        if let Some(namespace) = namespace {
+            let proxy = self.proxy.insert(Proxy::start(side, layout, namespace).await?);
+            self.addresses.insert(0, proxy.address);
+            self.members.insert(0, self.members[0]);
+            self.doors.clear();
+        }
+        Ok(())
     }
 
     /// The address of the member that gets a request which names no member.
@@ -205,7 +230,25 @@ impl ClusterClient {
         quiet: Quiet,
         expected: Option<usize>,
     ) -> Result<Vec<String>, String> {
+        let routed = self.proxy.as_ref().map(|proxy| proxy.route(step));
+        let lines = self.perform(routed.as_ref().unwrap_or(step), quiet, expected).await?;
+        Ok(match &self.proxy {
+            Some(proxy) => proxy.comparable(step, lines),
+            None => lines,
+        })
+    }
+
+    async fn perform(
+        &mut self,
+        step: &Step,
+        quiet: Quiet,
+        expected: Option<usize>,
+    ) -> Result<Vec<String>, String> {
         match &step.act {
+            Act::Run(line) => {
+                let tools = self.tools.as_ref().ok_or("this side has no programs")?;
+                tools.run(line, &mut self.names).await.map_err(|cause| format!("{step}: {cause}"))
+            }
             Act::Call { method, message } => self.call(&step.caller, (method, message)).await,
             Act::Open { name, method, message } => {
                 self.open(&step.caller, name, (method, message)).await?;

@@ -5,5 +5,6 @@
 
 pub mod known;
 pub mod names;
+pub(super) mod output;
 pub mod report;
 pub mod rules;

@@ -8,6 +8,7 @@
 //! end exactly at keys.
 
 use std::collections::VecDeque;
+use std::path::Path;
 
 use clap::ValueEnum;
 use holdfast_core::support::rng::Rng;
@@ -15,7 +16,7 @@ use holdfast_core::support::rng::Rng;
 use super::client::schema::Schema;
 use super::differences::rules::number_behind as field;
 use super::script::Setting;
-use super::script::step::{Act, Step};
+use super::script::step::{Act, Step, Tool};
 
 mod auth;
 mod cluster;
@@ -23,8 +24,10 @@ mod health;
 mod json;
 mod kv;
 mod lease;
+mod lines;
 mod lock;
 mod maintenance;
+mod proxy;
 mod txn;
 mod watch;
 
@@ -53,9 +56,18 @@ pub enum Area {
     Json,
     /// Keys, transactions, watches and leases together.
     Mixed,
+    /// Keys, watches and leases through the gRPC proxy, while users and roles change.
+    Proxy,
+    /// The same with --namespace.
+    Namespace,
+    /// Command lines of `ctl`.
+    Ctl,
+    /// Command lines of `util`.
+    Util,
 }
 
 impl Area {
+    /// The areas that need only a member.
     pub const ALL: &[Area] = &[
         Area::Kv,
         Area::Txn,
@@ -69,6 +81,24 @@ impl Area {
         Area::Json,
         Area::Mixed,
     ];
+
+    pub(super) const WITH_PROGRAMS: &[Area] =
+        &[Area::Proxy, Area::Namespace, Area::Ctl, Area::Util];
+
+    /// The cluster that the area's steps need.
+    pub(super) fn setting(self) -> Setting {
+        let proxy =
+            |namespace: &str| Setting { proxy: Some(namespace.into()), ..Setting::default() };
+        // The ids of a member and its cluster depend on this URL, which a lone member never dials.
+        let same_ids = ["--initial-advertise-peer-urls", "--initial-cluster=m1"];
+        let same_ids = same_ids.map(|flag| format!("{flag}=http://127.0.0.1:1")).into();
+        match self {
+            Area::Proxy => proxy(""),
+            Area::Namespace => proxy("app/"),
+            Area::Ctl | Area::Util => Setting { flags: same_ids, ..Setting::default() },
+            _ => Setting::default(),
+        }
+    }
 
     /// The name in files and reports.
     pub fn name(self) -> String {
@@ -97,6 +127,8 @@ pub struct Generator {
     users: auth::Users,
     contest: lock::Contest,
     watching: watch::Watching,
+    proxied: proxy::Clients,
+    lines: lines::Lines,
     /// The methods, with their paths in the gateway.
     schema: Schema,
 }
@@ -113,7 +145,18 @@ impl Generator {
             users: auth::Users::new(setting.tls),
             contest: lock::Contest::default(),
             watching: watch::Watching::default(),
+            proxied: proxy::Clients::new(setting.proxy.clone().unwrap_or_default()),
+            lines: lines::Lines::default(),
             schema: Schema::new(true),
+        }
+    }
+
+    /// Reads the flags of the area's commands from the help pages of the programs beside `etcd`.
+    pub(super) fn read_flags(&mut self, etcd: &Path) -> Result<(), String> {
+        match self.area {
+            Area::Ctl => self.lines.read_flags(Tool::Ctl, &etcd.with_file_name("etcdctl")),
+            Area::Util => self.lines.read_flags(Tool::Util, &etcd.with_file_name("etcdutl")),
+            _ => Ok(()),
         }
     }
 
@@ -141,6 +184,9 @@ impl Generator {
             Area::Lock => self.contest.steps(draw),
             Area::Health => health::steps(draw),
             Area::Json => json::steps(draw, schema),
+            Area::Proxy | Area::Namespace => self.proxied.steps(draw, &self.users),
+            Area::Ctl => self.lines.of_ctl(draw, &self.users),
+            Area::Util => self.lines.of_util(draw),
             Area::Mixed => {
                 let mixed = [Area::Kv, Area::Txn, Area::Lease, Area::Watch];
                 let area = self.draw.pick(&mixed);

@@ -11,14 +11,27 @@ use super::certificates::Certificates;
 use super::client::ClusterClient;
 use super::script::Script;
 use super::{in_file, prepare, run};
-use crate::harness::{Cluster, Folder};
+use crate::harness::{Cluster, Folder, Side};
 
 /// The files with recorded answers, in the order of their names.
 ///
 /// # Errors
 /// Their folder cannot be listed.
 pub fn files() -> Result<Vec<PathBuf>, String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("twin");
+    files_in("twin")
+}
+
+/// The files whose steps need the proxy, `ctl` or `util`.
+///
+/// # Errors
+/// Their folder cannot be listed.
+#[doc(hidden)]
+pub fn files_with_programs() -> Result<Vec<PathBuf>, String> {
+    files_in("twin/programs")
+}
+
+fn files_in(folder: &str) -> Result<Vec<PathBuf>, String> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let entries = fs::read_dir(&folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let entries = entries.map_err(|cause| in_file(&folder, &cause))?;
     let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
@@ -40,6 +53,20 @@ pub async fn differences<Running>(
     parent: &Path,
     start: impl FnOnce(Cluster) -> Running,
 ) -> Result<Vec<String>, String> {
+    differences_of("holdfast".as_ref(), file, parent, start).await
+}
+
+/// Like [`differences`]. `binary` also runs the file's proxy and command lines.
+///
+/// # Errors
+/// As [`differences`].
+#[doc(hidden)]
+pub async fn differences_of<Running>(
+    binary: &Path,
+    file: &Path,
+    parent: &Path,
+    start: impl FnOnce(Cluster) -> Running,
+) -> Result<Vec<String>, String> {
     let name = file.file_stem().unwrap_or_default().to_string_lossy();
     let script = Script::load(file)?;
     if script.entries.iter().all(|entry| entry.lines.is_empty()) {
@@ -47,12 +74,12 @@ pub async fn differences<Running>(
     }
     let folder = Folder::replacing(&parent.join(format!("twin-{name}")))?;
     let certificates = Certificates::make(&folder.path().join("certificates"))?;
-    let (mut cluster, access) =
-        prepare("holdfast".as_ref(), folder, &script.setting, &certificates)?;
+    let (mut cluster, access) = prepare(binary, folder, &script.setting, &certificates)?;
     cluster.layout.flags.push("--unsafe-no-fsync".to_owned());
     let addresses = cluster.client_addresses(0);
-    let _running = start(cluster);
+    let (layout, _running) = (cluster.layout.clone(), start(cluster));
     let mut client = ClusterClient::connect("holdfast", &addresses, access).await?;
+    client.use_programs(Side::Holdfast, &layout, script.setting.proxy.as_deref()).await?;
     let outcome = run::replay(&mut client, &script).await?;
     Ok(outcome.differences.iter().map(|found| format!("{name}: {}", found.text())).collect())
 }

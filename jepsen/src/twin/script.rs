@@ -6,6 +6,7 @@
 //! ! flag --max-txn-ops=8          a flag of every member
 //! ! json                          calls go through the JSON gateway where it has them
 //! ! tls                           members and clients show each other certificates
+//! ! proxy app/                    calls go through a gRPC proxy, with any namespace; `@2` is the member
 //!
 //! > KV.Put key:"a",value:"1"      a step, in the format of step.rs
 //! < ok header{revision:2}         a line of its answer
@@ -40,11 +41,13 @@ pub struct Setting {
     pub json: bool,
     /// Members and clients show each other certificates.
     pub tls: bool,
+    /// The namespace of a gRPC proxy in front of the member; may be empty.
+    pub proxy: Option<String>,
 }
 
 impl Default for Setting {
     fn default() -> Setting {
-        Setting { members: 1, flags: Vec::new(), json: false, tls: false }
+        Setting { members: 1, flags: Vec::new(), json: false, tls: false, proxy: None }
     }
 }
 
@@ -109,6 +112,7 @@ impl Script {
         match text.split_once(' ').unwrap_or((text, "")) {
             ("json", "") => self.setting.json = true,
             ("tls", "") => self.setting.tls = true,
+            ("proxy", namespace) => self.setting.proxy = Some(namespace.to_owned()),
             ("members", count) => self.setting.members = count.parse().ok()?,
             ("flag", flag) => self.setting.flags.push(flag.to_owned()),
             _ => return None,
@@ -127,6 +131,7 @@ impl Script {
             line("!", &format!("members {}", self.setting.members));
         }
         self.setting.flags.iter().for_each(|flag| line("!", &format!("flag {flag}")));
+        self.setting.proxy.iter().for_each(|namespace| line("!", &format!("proxy {namespace}")));
         let ways = [("json", self.setting.json), ("tls", self.setting.tls)];
         ways.iter().filter(|(_, is)| *is).for_each(|(way, _)| line("!", way));
         for entry in &self.entries {
@@ -145,7 +150,7 @@ mod tests {
 
     #[test]
     fn what_is_written_reads_back() {
-        let text = "# About it.\n! members 3\n! flag --a=1\n! json\n! tls\n\n# Why.\n> KV.Put key:\"a\"\n< ok header{revision:2}\n\n> gather\n";
+        let text = "# About it.\n! members 3\n! flag --a=1\n! proxy\n! json\n! tls\n\n# Why.\n> KV.Put key:\"a\"\n< ok header{revision:2}\n\n> gather\n";
         let script = Script::parse(text).expect("a script");
         assert_eq!((script.head.len(), script.setting.members, script.entries.len()), (1, 3, 2));
         assert_eq!(script.entries[0].lines, ["ok header{revision:2}"]);

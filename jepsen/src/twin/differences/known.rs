@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::rules::number_behind as field;
-use crate::twin::script::step::Step;
+use crate::twin::script::step::{Act, Step, Tool};
 
 /// An intended difference.
 pub struct Listed {
@@ -16,19 +16,97 @@ pub struct Listed {
     fits: fn(&Step, &[String], &[String]) -> bool,
 }
 
+/// The only drawn range that ends before its start.
+pub(in crate::twin) const INVERTED: &str = "key:\"b\",range_end:\"a\"";
+
 pub const LISTED: &[Listed] = &[
+    Listed {
+        name: "inverted-range",
+        row: "A range that ends before its start needs a permission only for its start",
+        fits: |step, theirs, ours| {
+            let is_denied =
+                |lines: &[String]| lines.iter().any(|it| it.contains("permission denied"));
+            let shows_keys = ours.iter().any(|line| line.contains("key:"));
+            step.message().contains(INVERTED)
+                && is_denied(theirs)
+                && !is_denied(ours)
+                && !shows_keys
+        },
+    },
+    Listed {
+        name: "mistake-before-call",
+        row: "A wrong operand or output format is reported before any call",
+        fits: |step, theirs, ours| {
+            let Act::Run(line) = &step.act else { return false };
+            let has = |texts: &[&str]| {
+                texts.iter().any(|it| line.words.iter().any(|word| word.contains(it)))
+            };
+            let has_two_mistakes = match (ours[0].as_str(), theirs[0].as_str()) {
+                ("exit 4", "exit 1" | "exit 2" | "exit 3") => has(&["fields", "table", "protobuf"]),
+                ("exit 128", "exit 1") => has(&["--count-only", "--print-value-only"]),
+                ("exit 128", "exit 2") => has(&["--user"]),
+                ("exit 1", "exit 2") => {
+                    line.meant == "user add" && line.words.contains(&String::new())
+                }
+                _ => false,
+            };
+            line.tool == Tool::Ctl && ours.len() == 1 && has_two_mistakes
+        },
+    },
+    Listed {
+        name: "several-mistakes",
+        row: "Of several mistakes in a request or command, another may be reported",
+        fits: |step, theirs, ours| {
+            let ([theirs], [ours], text) = (theirs, ours, step.to_string()) else { return false };
+            let is_malformed =
+                || serde_json::from_str::<serde_json::Value>(step.message()).is_err();
+            let lacks_login = ["user name is empty", "permission denied", "invalid auth token"];
+            text.contains("missing.db") && theirs == "exit 1" && ours == "exit 4"
+                || theirs.contains("malformed JSON")
+                    && ours.contains("invalid value for")
+                    && is_malformed()
+                || text.contains("Downgrade action:3")
+                    && ours.contains("unknown method")
+                    && lacks_login.iter().any(|it| theirs.contains(it))
+        },
+    },
+    Listed {
+        name: "bumped-hash",
+        row: "After a restore with `--bump-revision`, hashes differ",
+        fits: |step, theirs, ours| {
+            // The bump compacts the store at its revision.
+            let revision = |lines: &[String]| {
+                let (_, rest) = lines.get(1)?.strip_suffix("\\n|")?.split_once(", ")?;
+                rest.split_once(", ")
+                    .filter(|(at, compacted)| at == compacted)?
+                    .0
+                    .parse::<i64>()
+                    .ok()
+            };
+            let is_restored = step.to_string().contains("/member/snap/db");
+            is_restored && revision(theirs).is_some() && revision(theirs) == revision(ours)
+        },
+    },
+    Listed {
+        name: "util-reports",
+        row: "print a report on the standard output",
+        fits: |step, theirs, ours| {
+            let reports = matches!(step.method(), Some("snapshot restore" | "defrag" | "migrate"));
+            reports && theirs == ["exit 0"] && ours[0] == "exit 0"
+        },
+    },
     Listed {
         name: "update-bad-urls",
         row: "MemberUpdate with invalid URLs",
         fits: |step, _, ours| {
             let refused = "InvalidArgument \"etcdserver: given member URLs are invalid\"";
-            step.method() == Some("Cluster.MemberUpdate")
-                && matches!(ours, [line] if line.trim_end_matches(" 400 content-type=application/json") == refused)
+            is_call(step, "Cluster.MemberUpdate", "/member/update")
+                && matches!(ours, [line] if line.trim_start_matches("end ").starts_with(refused))
         },
     },
     Listed {
         name: "permission-stored-twice",
-        row: "several permissions that begin at the same key, and one of them is granted again",
+        row: "etcd can store one twice if several begin at the same key",
         fits: |step, theirs, ours| {
             let permissions = |lines: &[String]| {
                 let text = lines.join("");
@@ -61,13 +139,19 @@ pub const LISTED: &[Listed] = &[
         row: "HashKV at revision 0 after a compaction at revision 0",
         fits: |step, theirs, _| {
             let theirs = theirs.join("");
-            step.method() == Some("Maintenance.HashKV")
-                && field(step.message(), "revision:").unwrap_or_default() == 0
+            is_call(step, "Maintenance.HashKV", "/hashkv")
+                && field(&step.message().replace('"', ""), "revision:").unwrap_or_default() == 0
                 && field(&theirs, "compact_revision:") == Some(-1)
                 && field(&theirs, "hash_revision:").is_none()
         },
     },
 ];
+
+/// Whether a step calls a method, by gRPC or by its path in the JSON gateway.
+fn is_call(step: &Step, method: &str, path_end: &str) -> bool {
+    step.method() == Some(method)
+        || matches!(&step.act, Act::Post { path, .. } if path.ends_with(path_end))
+}
 
 /// The listed difference that explains the two answers. `theirs` is etcd's.
 pub fn explain(step: &Step, theirs: &[String], ours: &[String]) -> Option<&'static Listed> {

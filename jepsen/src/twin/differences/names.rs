@@ -11,6 +11,7 @@
 //! $lease1 ..               ids of leases that the server chose, in the order of their grants
 //! $found1 ..               ids of leases that the server chose without telling
 //! $added1 ..               ids of members that were added; $added is the last one's
+//! $granted                 the id of the lease of the last `ctl lease grant`
 //! $token1 ..               tokens of logins
 //! ```
 //!

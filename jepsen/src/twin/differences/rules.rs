@@ -203,9 +203,7 @@ pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Na
             let id = signed_at(answer, "ID");
             let is_random =
                 id > i64::from(u32::MAX) && !names.resolve(request).contains(&id.to_string());
-            let asked =
-                [",ID:", "{ID:"].iter().find_map(|key| number_behind(&format!("{{{request}"), key));
-            if !request.contains("ID:") || is_random && asked.unwrap_or(0) == 0 {
+            if !request.contains("ID:") || is_random {
                 names.bind_next("lease", &id.to_string());
             }
         }

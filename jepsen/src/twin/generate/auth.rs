@@ -39,7 +39,7 @@ impl Users {
             12..60 => vec![manage(draw)],
             60..63 => watch(draw),
             63..75 => vec![kv::step(draw)],
-            75..80 => vec![Step::call("KV.Txn", txn::txn(draw, 1))],
+            75..80 => vec![Step::call("KV.Txn", txn::without_inverted_range(draw))],
             80..92 => lease::steps(draw),
             92..94 => vec![Step::call("Cluster.MemberList", "linearizable:true")],
             94..96 => vec![Step::call("Cluster.MemberRemove", "ID:404")],
@@ -59,11 +59,8 @@ impl Users {
     }
 
     /// The token of a step: mostly root's if only root may make the call, and any user's otherwise.
-    fn caller(&self, draw: &mut Draw, method: &str) -> Option<String> {
-        let of = |name: &str| {
-            let newest = self.tokens.iter().rev().find(|(user, _)| user == name);
-            newest.map(|(_, token)| token.clone())
-        };
+    pub fn caller(&self, draw: &mut Draw, method: &str) -> Option<String> {
+        let of = |name: &str| self.token_of(name);
         match draw.below(100) {
             0..4 => None,
             4..6 => Some("nonsense".to_owned()),
@@ -73,6 +70,12 @@ impl Users {
             _ if self.tokens.is_empty() => None,
             _ => Some(self.tokens[draw.below(self.tokens.len())].1.clone()),
         }
+    }
+
+    /// The newest token of a user.
+    pub fn token_of(&self, name: &str) -> Option<String> {
+        let newest = self.tokens.iter().rev().find(|(user, _)| user == name);
+        newest.map(|(_, token)| token.clone())
     }
 
     /// Remembers tokens.
@@ -90,7 +93,7 @@ impl Users {
     }
 }
 
-fn enable() -> Vec<Step> {
+pub fn enable() -> Vec<Step> {
     vec![
         Step::call("Auth.AuthEnable", ""),
         Step::call("Auth.UserAdd", "name:\"root\",password:\"root\""),
@@ -129,7 +132,7 @@ fn password(draw: &mut Draw, user: &'static str) -> &'static str {
     }
 }
 
-fn login(draw: &mut Draw) -> Step {
+pub fn login(draw: &mut Draw) -> Step {
     let user = user(draw);
     let password = password(draw, user);
     Step::call("Auth.Authenticate", format!("name:\"{user}\",password:\"{password}\""))
@@ -142,7 +145,7 @@ fn watch(draw: &mut Draw) -> Vec<Step> {
 }
 
 /// A call of the Auth service.
-fn manage(draw: &mut Draw) -> Step {
+pub fn manage(draw: &mut Draw) -> Step {
     let (user, role) = (user(draw), role(draw));
     let call = |method: &str, text: String| Step::call(&format!("Auth.{method}"), text);
     match draw.below(100) {
@@ -171,8 +174,8 @@ fn manage(draw: &mut Draw) -> Step {
 fn add(draw: &mut Draw, user: &'static str) -> String {
     let password = password(draw, user);
     let mut text = format!("name:\"{user}\",password:\"{password}\"");
-    text += &draw.maybe(10, |_| "options:{no_password:true}".to_owned());
-    text += &draw.maybe(5, |_| "options:{}".to_owned());
+    let options = ["options:{no_password:true}", "options:{no_password:true}", "options:{}"];
+    text += &draw.maybe(15, |draw| draw.pick(&options).to_owned());
     text
 }
 

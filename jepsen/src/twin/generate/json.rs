@@ -85,7 +85,15 @@ fn changed(draw: &mut Draw, mut json: Value) -> String {
         75..85 => cut(draw, &text).0.to_owned(),
         85..95 => {
             let (before, after) = cut(draw, &text);
-            format!("{before}{}{after}", draw.pick(&CHARACTERS))
+            let letter = draw.pick(&CHARACTERS);
+            // etcd ignores the tail of a number in quotes. The stores would differ after such a request.
+            let digits = before.trim_end_matches(|it: char| it.is_ascii_digit() || it == '-');
+            let is_in_number = digits.len() < before.len() && digits.ends_with('"');
+            if is_in_number && !"0-.en\"".contains(letter) {
+                text
+            } else {
+                format!("{before}{letter}{after}")
+            }
         }
         _ => text + draw.pick(&[" x", "{}", ",", "]", "null"]),
     }

@@ -2,6 +2,7 @@
 //! invalid ones.
 
 use super::{Draw, kv};
+use crate::twin::differences::known::INVERTED;
 use crate::twin::script::step::Step;
 
 pub fn step(draw: &mut Draw) -> Step {
@@ -21,6 +22,12 @@ pub fn txn(draw: &mut Draw, depth: usize) -> String {
     let branch = |draw: &mut Draw| list(draw, &[0, 1, 1, 2, 3, 4], |draw| op(draw, depth));
     let (success, failure) = (branch(draw), branch(draw));
     format!("compare:[{compares}],success:[{success}],failure:[{failure}]")
+}
+
+/// A transaction for callers with few permissions. etcd may deny an inverted range that Holdfast allows, and
+/// the stores would differ after that.
+pub fn without_inverted_range(draw: &mut Draw) -> String {
+    txn(draw, 1).replace(INVERTED, "key:\"b\"")
 }
 
 fn list(draw: &mut Draw, counts: &[usize], mut of: impl FnMut(&mut Draw) -> String) -> String {

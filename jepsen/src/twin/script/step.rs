@@ -8,6 +8,7 @@
 //! NAME .                            the client sends no more messages
 //! NAME !                            the client cancels the call
 //! gather                            collects all messages that have come on calls that go on
+//! ctl COMMAND WORDS INPUT           runs a command line; `util` likewise. The last two are JSON
 //! wait MILLISECONDS                 waits for events that only time brings
 //! ```
 //!
@@ -20,6 +21,8 @@
 //! Law: what is printed reads back as the same step.
 
 use std::fmt;
+
+use serde_json::json;
 
 /// The client of a step, and the member that it asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +72,41 @@ pub enum Act {
     Gather,
     /// Waits for this number of milliseconds.
     Wait(u64),
+    Run(CommandLine),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Tool {
+    Ctl,
+    Util,
+}
+
+impl Tool {
+    pub fn name(self) -> &'static str {
+        if self == Tool::Ctl { "ctl" } else { "util" }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct CommandLine {
+    pub tool: Tool,
+    /// The full name of the command, which the words may abbreviate.
+    pub meant: String,
+    /// The arguments. `$port` is the member's port.
+    pub words: Vec<String>,
+    pub input: String,
+}
+
+impl CommandLine {
+    fn parse(tool: Tool, text: &str) -> Option<CommandLine> {
+        let (meant, rest) = text.split_at(text.find('[')?);
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter();
+        let words = values.next()?.ok()?;
+        let input = serde_json::from_str(&rest[values.byte_offset()..]).ok()?;
+        Some(CommandLine { tool, meant: meant.trim().to_owned(), words, input })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,10 +148,11 @@ impl Step {
         self
     }
 
-    /// The called method. `None` if the step calls none.
+    /// The called method, or the command. `None` if the step calls none.
     pub fn method(&self) -> Option<&str> {
         match &self.act {
             Act::Call { method, .. } | Act::Open { method, .. } => Some(method),
+            Act::Run(line) => Some(&line.meant),
             _ => None,
         }
     }
@@ -166,6 +205,8 @@ fn parse_act(text: &str) -> Option<Act> {
     match word {
         "gather" => return rest.is_empty().then_some(Act::Gather),
         "wait" => return rest.parse().ok().map(Act::Wait),
+        "ctl" => return CommandLine::parse(Tool::Ctl, rest).map(Act::Run),
+        "util" => return CommandLine::parse(Tool::Util, rest).map(Act::Run),
         "POST" => {
             let (path, body) = split_word(rest);
             let (path, body) = (path.to_owned(), body.to_owned());
@@ -224,6 +265,9 @@ impl fmt::Display for Step {
             Act::Cancel(name) => format!("{name} !"),
             Act::Gather => "gather".to_owned(),
             Act::Wait(ms) => format!("wait {ms}"),
+            Act::Run(CommandLine { tool, meant, words, input }) => {
+                format!("{} {meant} {} {}", tool.name(), json!(words), json!(input))
+            }
         };
         f.write_str(text.trim_end())
     }
@@ -245,6 +289,7 @@ mod tests {
             "w1 !",
             "gather",
             "wait 250",
+            r#"ctl lease grant ["le","g","[ \"] "] "a\n""#,
             "Maintenance.Status",
         ];
         for line in lines {

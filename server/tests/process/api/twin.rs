@@ -47,6 +47,19 @@ async fn what_etcd_answered_is_what_holdfast_answers() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
+#[tokio::test]
+async fn the_proxy_and_the_command_lines_answer_as_those_of_etcd() {
+    let parent = scratch("twin-programs");
+    let (files, mut found) =
+        (recorded::files_with_programs().expect("there are scripts"), Vec::new());
+    assert_eq!(files.len(), 4, "one for each area");
+    for path in files {
+        let differences = recorded::differences_of(binary(), &path, parent.path(), start).await;
+        found.extend(differences.unwrap_or_else(|what| panic!("{}: {what}", path.display())));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
 /// Every call is recorded with an answer, and nearly every one with a refusal.
 #[test]
 fn every_call_is_recorded() {

@@ -1,0 +1,105 @@
+//! Puts a gRPC proxy in front of a member, and removes the intended differences between the two proxies.
+//!
+//! etcd's proxy is no reference for streams. It ignores the ids of watches, and opens them with the token of
+//! another client. Its cached reads never get old. So on etcd's side, streams go to the member, and reads
+//! are linearizable.
+//!
+//! Worked example: with the namespace `app/`, Holdfast's proxy gets a watch of `a`. The member of etcd
+//! gets a watch of `app/a`, and its events lose the prefix here.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use super::{Act, Step};
+use crate::harness::{Layout, Process, Side, free_port};
+
+/// The place of the member behind a proxy, `@2` in a script.
+pub const MEMBER: usize = 1;
+
+pub struct Proxy {
+    pub address: SocketAddr,
+    side: Side,
+    namespace: String,
+    _process: Process,
+}
+
+impl Proxy {
+    /// Starts the proxy of a cluster's program, and waits until it listens.
+    pub async fn start(side: Side, layout: &Layout, namespace: &str) -> Result<Proxy, String> {
+        let failed = |cause: std::io::Error| format!("the proxy of {}: {cause}", side.name());
+        let port = free_port().map_err(failed)?;
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let mut command = Command::new(&layout.binary);
+        command.args(["grpc-proxy", "start", "--namespace", namespace]);
+        command.args(["--endpoints", &layout.client_url(0), "--listen-addr", &address.to_string()]);
+        let process =
+            Process::spawn(&mut command, &layout.dir.join("proxy.log")).map_err(failed)?;
+        let began = tokio::time::Instant::now();
+        while let Err(cause) = tokio::net::TcpStream::connect(address).await {
+            if began.elapsed() > super::PATIENCE {
+                return Err(failed(cause));
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        Ok(Proxy { address, side, namespace: namespace.to_owned(), _process: process })
+    }
+
+    /// The step as this side runs it.
+    pub fn route(&self, step: &Step) -> Step {
+        let mut step = step.clone();
+        match &mut step.act {
+            _ if self.side == Side::Holdfast || step.caller.member == MEMBER => {}
+            Act::Call { message, .. } => *message = message.replace(",serializable:true", ""),
+            Act::Open { message, .. } | Act::Send { message, .. } => {
+                *message = below(&self.namespace, message);
+                step.caller.member = MEMBER;
+            }
+            _ => {}
+        }
+        step
+    }
+
+    /// The lines of a step, without the values that may differ.
+    pub fn comparable(&self, step: &Step, mut lines: Vec<String>) -> Vec<String> {
+        for line in &mut lines {
+            match (&step.act, line.split_once(' ')) {
+                _ if step.caller.member == MEMBER => {}
+                // etcd's proxy replaces most codes by Unknown. Holdfast's must keep them.
+                (Act::Call { .. }, Some(("Unknown", text)))
+                    if self.side == Side::Holdfast && text.starts_with("\"etcdserver:") => {}
+                (Act::Call { .. }, Some((code, text))) if code != "ok" => {
+                    *line = format!("error {text}")
+                }
+                // A cached answer has the revision of its time.
+                (Act::Call { message, .. }, _) if message.contains("serializable") => {
+                    drop_header(line)
+                }
+                // A proxy ends and refuses watches with the last revision that it has seen.
+                (Act::Gather, _) if line.contains("canceled:true") => drop_header(line),
+                _ => {}
+            }
+            if step.act == Act::Gather && self.side == Side::Etcd {
+                let plain = line.replace(&format!("key:\"{}", self.namespace), "key:\"");
+                *line = plain.replace("key:\"\",", "");
+            }
+        }
+        lines
+    }
+}
+
+fn drop_header(line: &mut String) {
+    if let Some((before, header)) = line.split_once("header{")
+        && let Some((_, after)) = header.split_once('}')
+    {
+        *line = format!("{before}{}", after.trim_start_matches(',')).trim_end().to_owned();
+    }
+}
+
+/// Moves the range of a message into a namespace, which ends with a slash.
+pub fn below(namespace: &str, message: &str) -> String {
+    let Some(name) = namespace.strip_suffix('/') else { return message.to_owned() };
+    let moved = |field: &str| (format!("{field}:\""), format!("{field}:\"{namespace}"));
+    let ((key, new_key), (end, new_end)) = (moved("key"), moved("range_end"));
+    let message = message.replace(&key, &new_key).replace(&end, &new_end);
+    message.replace(&format!("{new_end}\\000\""), &format!("{end}{name}0\""))
+}
