@@ -238,7 +238,7 @@ fn follow_up(step: &Step, answer: &str) -> Option<Step> {
     // Changed JSON can ask for a lease that would expire while the script runs.
     let is_grant = matches!(&step.act, Act::Post { path, .. } if path.ends_with("/lease/grant"));
     let (id, ttl) = answer.split_once(",ID:")?.1.split_once(",TTL:")?;
-    let is_short = ttl.parse().is_ok_and(|seconds: i64| seconds < 100);
+    let is_short = ttl.parse().is_ok_and(|seconds: i64| seconds < 4_000);
     (is_grant && is_short).then(|| Step::call("Lease.LeaseRevoke", format!("ID:{id}")))
 }
 

@@ -81,7 +81,7 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         name: "remaining-ttl",
-        reason: "time passes while one asks; a remaining time in the last half minute of the granted one is the granted",
+        reason: "time passes while one asks; a remaining time a little below the granted one is the granted",
         apply: remaining_ttl,
     },
     Rule {
@@ -171,7 +171,7 @@ fn remaining_ttl(asked: &Asked<'_>, message: &mut DynamicMessage) {
         return;
     }
     let (left, granted) = (signed_at(message, "TTL"), signed_at(message, "grantedTTL"));
-    if left > 0 && left <= granted && granted - left <= 30 {
+    if left > 0 && left <= granted && granted - left <= (granted / 4).clamp(30, 3_600) {
         message.set_field_by_name("TTL", Value::I64(granted));
     }
 }

@@ -35,6 +35,10 @@ pub fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
     };
     let Some((path, json)) = as_json(draw, schema, &step) else { return vec![step] };
     let path = if draw.chance(3) { draw.pick(&PATHS).to_owned() } else { path };
+    // An unknown action ends etcd, and a raised alarm would refuse most later writes.
+    if path.ends_with("/alarm") {
+        return vec![Step::call("Maintenance.Alarm", "")];
+    }
     let body = if draw.chance(70) { changed(draw, json) } else { json.to_string() };
     // A script's line cannot end with spaces.
     vec![Act::Post { path, body: body.trim().to_owned() }.into()]

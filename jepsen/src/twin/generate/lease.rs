@@ -10,7 +10,7 @@ use crate::twin::script::step::{Act, Step};
 const IDS: [i64; 6] = [1, 2, 3, 7, -5, i64::MAX];
 
 /// TTLs in seconds, all longer than a script runs.
-const TTLS: [i64; 5] = [100, 300, 600, 10_000, 9_000_000_000];
+const TTLS: [i64; 5] = [4_000, 6_000, 8_000, 10_000, 9_000_000_000];
 
 /// At least one step.
 pub fn steps(draw: &mut Draw) -> Vec<Step> {
