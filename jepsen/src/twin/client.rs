@@ -124,6 +124,8 @@ impl ClusterClient {
         namespace: Option<&str>,
     ) -> Result<(), String> {
         self.tools = Some(Tools::of(side, layout).map_err(|cause| cause.to_string())?);
+        // Until a command has granted a lease, no lease has this id.
+        self.names.alias("$granted", "404");
         if let Some(namespace) = namespace {
             let proxy = self.proxy.insert(Proxy::start(side, layout, namespace).await?);
             self.addresses.insert(0, proxy.address);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::client::{ClusterClient, Quiet};
 use super::differences::known;
 use super::differences::report::Difference;
+use super::differences::rules::number_behind;
 use super::generate::Generator;
 use super::script::step::{Act, Step};
 use super::script::{Entry, Script};
@@ -70,13 +71,37 @@ pub async fn compare(
             theirs = add_late(theirs, reference.run(&step, LATE, None).await?);
             answered = add_late(answered, ours.run(&step, LATE, None).await?);
         }
-        judge(&mut outcome, nth + 1, (&step, &theirs, answered));
+        match theirs != answered && is_hash_of_no_key(reference, &theirs, &answered).await? {
+            true => *outcome.listed.entry("hash-of-no-key").or_default() += 1,
+            false => judge(&mut outcome, nth + 1, (&step, &theirs, answered)),
+        }
         outcome.entries.push(Entry { remarks: Vec::new(), step, lines: theirs });
         if outcome.differences.len() >= most {
             break;
         }
     }
     Ok(outcome)
+}
+
+/// Whether two answers differ only in the hash of a compaction that has left no key, which DIFFERENCES.md
+/// lists. etcd is asked, because the answers do not show that.
+async fn is_hash_of_no_key(
+    reference: &mut ClusterClient,
+    theirs: &[String],
+    ours: &[String],
+) -> Result<bool, String> {
+    let (theirs, ours) = (theirs.concat(), ours.concat());
+    let Some(revision) = number_behind(&theirs, "hash_revision:") else { return Ok(false) };
+    let without_hash = |text: &str| {
+        text.replace(&format!("hash:{}", number_behind(text, "hash:").unwrap_or_default()), "")
+    };
+    let mut count_at = async |revision: i64| {
+        let all = format!("key:\"\\000\",range_end:\"\\000\",count_only:true,revision:{revision}");
+        reference.run(&Step::call("KV.Range", all), REFERENCE, None).await.map(|it| it.concat())
+    };
+    let (then, before) = (count_at(revision).await?, count_at(revision - 1).await?);
+    let is_empty = then.starts_with("ok") && !then.contains("count:");
+    Ok(is_empty && before.contains("compacted") && without_hash(&theirs) == without_hash(&ours))
 }
 
 /// Adds late lines to the earlier lines of the same call, as if all had come together.

@@ -34,6 +34,17 @@ pub const LISTED: &[Listed] = &[
         },
     },
     Listed {
+        name: "inverted-watch",
+        row: "A range that ends before its start needs a permission only for its start",
+        fits: |_, theirs, ours| {
+            let denial = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+            let is_alike = |(theirs, ours): (&String, &String)| {
+                theirs == ours || *theirs == ours.replace("mvcc: watcher range is empty", denial)
+            };
+            theirs.len() == ours.len() && theirs.iter().zip(ours).all(is_alike)
+        },
+    },
+    Listed {
         name: "mistake-before-call",
         row: "A wrong operand or output format is reported before any call",
         fits: |step, theirs, ours| {
