@@ -39,7 +39,12 @@ pub fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
     if path.ends_with("/alarm") {
         return vec![Step::call("Maintenance.Alarm", "")];
     }
-    let body = if draw.chance(70) { changed(draw, json) } else { json.to_string() };
+    // A learner could become a voter that never starts, and both clusters would lose their majority.
+    let body = if draw.chance(70) && !path.ends_with("/member/add") {
+        changed(draw, json)
+    } else {
+        json.to_string()
+    };
     // A script's line cannot end with spaces.
     vec![Act::Post { path, body: body.trim().to_owned() }.into()]
 }

@@ -102,7 +102,7 @@ fn is_call(step: &Step) -> bool {
 }
 
 fn disable(users: &Users) -> Vec<Step> {
-    let token = users.token_of("root").unwrap_or_default();
+    let token = users.token_of("root").unwrap_or("none".into());
     vec![Step::call("Auth.AuthDisable", "").with_token(&token)]
 }
 
