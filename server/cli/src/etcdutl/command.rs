@@ -18,7 +18,7 @@ pub struct Line {
     /// The form of the output: fields, json, simple or table
     #[arg(short = 'w', long, global = true, default_value = "simple")]
     pub write_out: String,
-    /// Has no effect: a data directory that another process uses is refused at once
+    /// Has no effect: no command waits for a data directory that is in use
     #[arg(long, global = true, value_name = "DURATION", value_parser = go_notation::parse_duration)]
     timeout: Option<Duration>,
     #[command(subcommand)]
