@@ -63,7 +63,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         args = vec!["--help".into()];
     }
     static DESCRIPTION: LazyLock<clap::Command> = LazyLock::new(Arguments::command);
-    // clap reports a wrong line in its own words, with the usage.
+    // A malformed command line goes to clap unchanged, so that clap prints the error and the usage.
     let arguments = Arguments::parse_from(go_line::for_clap(&DESCRIPTION, &args).unwrap_or(args));
     // It raises the limit of open files. The relay needs two more for each connection.
     start::connections_max();

@@ -99,7 +99,7 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
         Err(error) => return command::refusal(&error).map(String::into_bytes),
     };
     let form = || Form::named(&line.write_out);
-    // Holdfast's own commands have other exit codes.
+    // `check` and `salvage` document the exit code 1 for this failure, and not etcdutl's 4.
     let own_form = || form().map_err(|failure| Failure::from(failure.sentence));
     let text = match line.command {
         None => return Ok(command::help().into_bytes()),

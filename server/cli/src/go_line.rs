@@ -4,7 +4,8 @@
 //! in its own spelling. So each new flag has Go's forms, too.
 //!
 //! Laws: 1. a switch may have a value; 2. a number may have a prefix and underscores; 3. a flag may stand
-//! before its command, and its last value counts; 4. an empty directory counts as not given.
+//! before its command, and its last value counts; 4. an empty `--data-dir` or `--wal-dir` counts as
+//! not given.
 //!
 //! Worked example: `--rev 0x10 hash a.db` becomes `hashkv --rev=16 -- a.db`.
 
@@ -18,8 +19,8 @@ use holdfast_settings::go_notation;
 
 use crate::ctl::flags::{Flag, FlagError, Flags, Kind, first_word};
 
-/// The numbers of etcdutl, in which a leading zero means octal. In Holdfast's own flags it does not, because
-/// the names of an archive's files have such zeros.
+/// The flags of etcdutl in which a leading zero means octal. Holdfast's own flags were released with decimal
+/// numbers, so `--to-revision 010` still means 10.
 const OCTAL: [&str; 2] = ["rev", "bump-revision"];
 
 /// The arguments for clap, without the program's name. Those with an unknown command are returned unchanged.

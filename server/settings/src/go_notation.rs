@@ -26,7 +26,7 @@ pub fn parse_int(text: &str, base: u32) -> Result<i64, String> {
     signed(text, base).map_err(|why| format!("strconv.ParseInt: parsing {}: {why}", quote(text)))
 }
 
-/// Parses a number without a sign. Base 0 is as in [`parse_int`].
+/// Parses a number without a sign. Base 0 allows the prefixes and underscores of [`parse_int`].
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
     unsigned(text, base).map_err(|why| format!("strconv.ParseUint: parsing {}: {why}", quote(text)))
 }

@@ -85,7 +85,7 @@ pub const LISTED: &[Listed] = &[
         name: "bumped-hash",
         row: "After a restore with `--bump-revision`, hashes differ",
         fits: |step, theirs, ours| {
-            // The bump compacts the store at its revision.
+            // `--bump-revision` needs `--mark-compacted`, so both revisions in the output are equal.
             let revision = |lines: &[String]| {
                 let (_, rest) = lines.get(1)?.strip_suffix("\\n|")?.split_once(", ")?;
                 rest.split_once(", ")

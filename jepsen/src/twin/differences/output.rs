@@ -71,7 +71,7 @@ fn unpadded(text: &str) -> String {
     kept.concat()
 }
 
-/// Elections are not counted alike.
+/// Masks the Raft term, which differs between the two servers.
 fn without_term(text: &str) -> String {
     let mut text = text.to_owned();
     for term in 1..10 {

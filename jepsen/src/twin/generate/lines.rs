@@ -92,7 +92,7 @@ fn plain(tool: Tool, meant: &str, rest: &[&str]) -> Step {
     Act::Run(CommandLine { tool, meant: meant.to_owned(), words, input: String::new() }).into()
 }
 
-/// One of the commands, by their weights.
+/// Draws a command, with a probability in proportion to its weight.
 fn weighted(draw: &mut Draw, commands: &[(&'static str, usize)]) -> &'static str {
     let repeated = commands.iter().flat_map(|(name, weight)| std::iter::repeat_n(*name, *weight));
     draw.pick(&Vec::from_iter(repeated))
@@ -103,7 +103,8 @@ fn truth(draw: &mut Draw) -> String {
     draw.chance(70).to_string()
 }
 
-/// The output formats. A command that writes gets only those that it has, because `ctl` then writes nothing.
+/// Draws an output format. A command that writes gets no unsupported one, because etcdctl would write
+/// and `ctl` would not.
 fn format(draw: &mut Draw, has_any: bool) -> String {
     let formats = ["simple", "json", "json", "fields", "protobuf", "table", "", "JSON"];
     draw.pick(if has_any { &formats } else { &formats[..5] }).to_owned()

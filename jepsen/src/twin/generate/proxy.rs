@@ -1,4 +1,5 @@
-//! Generates calls through the gRPC proxy, while users, roles and leases change through it and past it.
+//! Generates calls through the gRPC proxy. Users, roles and leases change meanwhile, by calls to the proxy
+//! and by calls to the member.
 //!
 //! Clients repeat a few watches, renewals and serializable reads, because the proxy shares only equal ones.
 //! Watches stay open during the changes. Each is gathered at once, so that no later step overtakes it.

@@ -25,7 +25,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// Only the commands that print in a form check its name, as in etcdutl.
+    /// Parses `--write-out`. As in etcdutl, commands that ignore this flag do not check its value.
     pub fn named(name: &str) -> Result<Form, Failure> {
         match name {
             "fields" => Ok(Form::Fields),

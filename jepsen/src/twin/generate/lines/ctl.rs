@@ -117,7 +117,7 @@ fn complete(draft: &mut Draft, draw: &mut Draw) {
     }
     let flag = Flag::of_help("  -w, --write-out string").expect("it is a flag");
     let value = format(draw, reads);
-    // Few commands that write have protobuf, and it would hide the remaining time of a lease.
+    // Most commands that write lack the format protobuf. The twin could not mask a TTL in it either.
     let has_format = value != "protobuf" || reads || ["put", "del", "txn"].contains(&meant);
     // etcdctl notices that `user get --detail` has no table only if the user has a role.
     if draw.chance(60) && has_format && (meant, &value[..]) != ("user get", "table") {

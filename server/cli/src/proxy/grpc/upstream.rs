@@ -71,7 +71,7 @@ pub struct Options {
 
 struct Line {
     link: RefCell<Option<Link>>,
-    /// Law 3.
+    /// Whether the member has missed a time limit, and has not answered since (law 3).
     is_silent: Cell<bool>,
     task: Cell<Option<AbortHandle>>,
 }
@@ -216,7 +216,7 @@ impl Upstream {
         if !line.is_silent.replace(true) {
             let line = Rc::downgrade(&line);
             tokio::task::spawn_local(async move {
-                // A refusal shows life, too. After a break, the next connection gets a new chance.
+                // An error ends the silence, too: the member has answered, or a new connection will be made.
                 drop(link.ask(Method::Status.path(), MetadataMap::new(), Bytes::new()).await);
                 line.upgrade().inspect(|line| line.is_silent.set(false));
             });

@@ -10,7 +10,7 @@
 /// A bound on the added indentation, and so on the size of the result. etcd's keys need less than 10.
 const MARGIN_MAX: usize = 64;
 
-/// The text with these spaces. `None` if a quote or a bracket is never closed.
+/// The text with the spaces that YAML 1.2 demands. `None` if a quote or a bracket is never closed.
 pub(super) fn added(text: &str) -> Option<String> {
     let (mut out, mut scan) = (String::new(), Scan::default());
     for line in text.split_inclusive('\n') {
@@ -70,7 +70,7 @@ impl Scan {
                 (Some(b'"'), b'\\') => at += 1,
                 // Two apostrophes close the quote, and open it again.
                 (Some(quote), _) => self.quote = Some(quote).filter(|quote| *quote != byte),
-                // A directive and the marker of a document are no texts.
+                // `%YAML` and `---` begin no value, so the next lines do not continue one.
                 (None, b'%') if at == 0 && !is_flow => return None,
                 (None, b'-') if at == 0 && line.starts_with("---") && is_blank(3) => at += 2,
                 (None, b'#') if at == 0 || is_blank(at - 1) => return None,
