@@ -21,12 +21,15 @@ fn scripts() -> Vec<PathBuf> {
     recorded::files().expect("there are scripts")
 }
 
-/// A new member's id is a hash of its URLs and of the time in whole seconds. One recording adds a member,
-/// removes it, and adds it again within one second. etcd refuses that last call, because the id was removed.
-/// If the clock reaches the next second during a replay, the id is new and the call succeeds.
+/// A new member's id is a hash of its URLs and of the time in whole seconds. Two recordings add the same
+/// URLs twice within one second. etcd refuses the second call, because the id exists or was removed.
+/// If the clock reaches the next second during a replay, the id is new, and only the URLs can be refused.
 fn is_of_next_second(difference: &str) -> bool {
-    difference.contains("> Cluster.MemberAdd ")
-        && difference.contains(r#"NotFound "etcdserver: member not found" | ok"#)
+    let answers = [
+        r#"NotFound "etcdserver: member not found" | ok"#,
+        r#"member ID already exist" | FailedPrecondition "etcdserver: Peer URLs already exists""#,
+    ];
+    difference.contains("> Cluster.MemberAdd ") && answers.iter().any(|it| difference.contains(it))
 }
 
 #[tokio::test]
