@@ -23,6 +23,16 @@ async fn count(mut kv: KvClient) -> i64 {
     kv.range(range("key-", "key.")).await.expect("is read").into_inner().count
 }
 
+/// Puts an existing key again until a checkpoint has all earlier writes. A stop leaves a short log unsaved.
+async fn save_in_checkpoint(server: &Server) {
+    let saved = || server.layout.log_text(0).matches("saved snapshot to disk").count();
+    // One earlier checkpoint may not be logged yet, and another one may be under way.
+    let (enough, mut kv) = (saved() + 3, server.kv().await);
+    while saved() < enough {
+        write(&mut kv, 0..1).await;
+    }
+}
+
 /// Unpacks as `tar` does, or as `cp` does if `is_in_place`.
 fn unpack(backup: &Backup, is_in_place: bool) {
     for (path, bytes) in backup {
@@ -115,6 +125,7 @@ async fn a_backup_starts_among_later_files_and_keeps_them() {
         let backup = files(&member);
         server.restart().await;
         write(&mut server.kv().await, 10..40).await;
+        save_in_checkpoint(&server).await;
         server.stop().await;
         let mut later = files(&member.join("data"));
         later.retain(|path, _| !backup.contains_key(path));
