@@ -23,7 +23,7 @@ async fn count(mut kv: KvClient) -> i64 {
     kv.range(range("key-", "key.")).await.expect("is read").into_inner().count
 }
 
-/// Puts an existing key again until a checkpoint has all earlier writes. A stop leaves a short log unsaved.
+/// Puts an existing key again until a checkpoint has all earlier writes. A stop may write no checkpoint.
 async fn save_in_checkpoint(server: &Server) {
     let saved = || server.layout.log_text(0).matches("saved snapshot to disk").count();
     // One earlier checkpoint may not be logged yet, and another one may be under way.

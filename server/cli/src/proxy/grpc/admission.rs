@@ -72,7 +72,7 @@ impl Proxy {
                     self.watching.note_linearizable(&header_of(&answer)?, known);
                     return Ok(());
                 }
-                // With `--max-txn-ops=0` a member refuses the transaction. Counting the range also checks it.
+                // `--max-txn-ops=0` refuses every transaction. A range checks the permission, too.
                 Err(status) if status.message() == Rejection::TooManyOps.text() => {
                     (method, question) = (Method::Range, whole.clone().into());
                 }
