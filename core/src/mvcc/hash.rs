@@ -11,6 +11,8 @@
 //!  2. So members with the same log have the same hash, regardless of their physical compaction.
 //!  3. A hash is computed from one view. The caller keeps that view, and passes it to each step.
 //!  4. The bump record counts only for [`Audience::Etcd`], and then as a key that lives (`mvcc/bump.rs`).
+//!     The same audience takes the deletion at a compaction's own revision for a key that lives. Members of
+//!     earlier releases do not, so the hash for [`Audience::Holdfast`] cannot follow it.
 //!
 //! Hash is Holdfast's own, since etcd's depends on the layout of its file. It is a CRC-32C over the
 //! HashKV of the newest revision, the leases with their granted TTLs and their keys, and the tables
@@ -46,8 +48,9 @@ pub struct HashKv {
     compacted: Revision,
     stage: Stage,
     crc: u32,
-    /// The checksum including the record that etcd's `--bump-revision` writes, if there is one.
-    crc_with_bump: Option<u32>,
+    is_of_compaction: bool,
+    /// The checksum for etcd, if that may differ (law 4).
+    crc_for_etcd: Option<u32>,
 }
 
 /// The program whose hashes a hash is compared with (law 4).
@@ -83,6 +86,7 @@ impl HashKv {
         }
         let revision = if revision == 0 { mark.revision } else { Revision(revision) };
         let mut hash = HashKv::of_compaction(revision, mark.compacted);
+        hash.is_of_compaction = false;
         if revision == mark.revision {
             hash.read(view, view.count(&everything()) > 0);
         }
@@ -95,7 +99,14 @@ impl HashKv {
     pub fn of_compaction(revision: Revision, before: Revision) -> HashKv {
         let (stage, crc) =
             (Stage::Probing(everything(), VersionSearch::default()), crc32c::crc32c(b"key"));
-        HashKv { revision, compacted: before, stage, crc, crc_with_bump: None }
+        HashKv {
+            revision,
+            compacted: before,
+            stage,
+            crc,
+            is_of_compaction: true,
+            crc_for_etcd: None,
+        }
     }
 
     /// Continues until the budget is spent. Returns true when the hash is complete. `view` must be
@@ -109,7 +120,7 @@ impl HashKv {
                         self.crc = added(self.crc, record);
                     }
                     if is_bump || *has_living_key || record.at.main > self.compacted {
-                        self.crc_with_bump = self.crc_with_bump.map(|crc| added(crc, record));
+                        self.crc_for_etcd = self.crc_for_etcd.map(|crc| added(crc, record));
                     }
                     ControlFlow::Continue(())
                 })?);
@@ -127,7 +138,7 @@ impl HashKv {
     }
 
     pub fn finish_for(&self, audience: Audience) -> KvHash {
-        let hash = self.crc_with_bump.filter(|_| audience == Audience::Etcd).unwrap_or(self.crc);
+        let hash = self.crc_for_etcd.filter(|_| audience == Audience::Etcd).unwrap_or(self.crc);
         KvHash { hash, ..self.finish() }
     }
 
@@ -163,7 +174,8 @@ impl HashKv {
     fn read(&mut self, view: &dyn View, lives: bool) {
         let alive_at = if lives { self.revision } else { self.compacted };
         let kept = Kept::new(self.compacted, alive_at, self.revision).with_bump(view);
-        self.crc_with_bump = bump::record(view).map(|_| self.crc);
+        let may_differ = bump::record(view).is_some() || self.is_of_compaction && !lives;
+        self.crc_for_etcd = may_differ.then_some(self.crc);
         self.stage = Stage::Reading { kept, has_living_key: lives };
     }
 }
@@ -262,3 +274,43 @@ fn granted_ttl(row: &[u8]) -> &[u8] {
 
 const TABLES: [Table; 5] =
     [Table::Leases, Table::LeaseKeys, Table::Auth, Table::Users, Table::Roles];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::request::{DeleteRange, Identity, Op, Put};
+    use crate::entry::command::Command;
+    use crate::id::{LeaseId, Position, RequestId};
+    use crate::limits::Limits;
+    use crate::machine::{Applied, Machine};
+    use crate::mvcc::memory_store::MemoryStore;
+
+    #[test]
+    fn the_hash_of_a_compaction_that_leaves_no_key_is_etcds_for_etcd() {
+        let put = |key: &'static str, value: &'static str| {
+            let (key, value, lease) = (key.into(), value.into(), LeaseId::NONE);
+            Op::Put(Put {
+                key,
+                value,
+                lease,
+                prev_kv: false,
+                ignore_value: false,
+                ignore_lease: false,
+            })
+        };
+        let delete = Op::DeleteRange(DeleteRange { keys: everything(), prev_kv: false });
+        let (mut store, mut out) = (MemoryStore::default(), Applied::default());
+        let mut machine = Machine::load(&Limits::default(), &store);
+        for (index, op) in (1..).zip([put("a", "1"), put("b", "2"), delete]) {
+            let command = Command::new(RequestId::default(), Identity::default(), op);
+            machine
+                .apply(Position::new(index, 1), &command, &mut store, &mut out)
+                .expect("no disk");
+        }
+        let mut hash = HashKv::of_compaction(Revision(4), Revision(3));
+        assert_eq!(hash.step(&store, &mut Budget::unbounded()), Ok(true));
+        // etcd 3.7.1 has answered with this number.
+        assert_eq!(hash.finish_for(Audience::Etcd).hash, 842_926_332);
+        assert_ne!(hash.finish_for(Audience::Holdfast).hash, 842_926_332);
+    }
+}
