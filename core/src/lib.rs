@@ -19,8 +19,10 @@ pub mod store;
 pub mod support;
 #[doc(hidden)]
 pub mod takeover;
-pub mod time;
 pub mod watch;
+
+#[doc(inline)]
+pub use support::time;
 
 mod old_paths;
 #[doc(hidden)]

@@ -9,5 +9,6 @@ pub mod loss_probe;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 pub mod rng;
+pub mod time;
 #[doc(hidden)]
 pub mod varint;
