@@ -6,8 +6,8 @@
 //! An embedded member does not know what its program needs. If the program takes the member's
 //! descriptors, the disk uses its reserve (`storage/src/disk/descriptors.rs`).
 //!
-//! Worked example: with a limit of 256 the disk keeps 16 files open. 16 unidentified connections
-//! at the peer URLs, 8 scrapers and 128 clients may be connected.
+//! Worked example: with a limit of 1,024 the disk keeps 32 files open. 32 unidentified connections
+//! at the peer URLs, 16 scrapers and about 850 clients may be connected.
 
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_settings::config::Config;
@@ -34,7 +34,7 @@ const UPLOADER: usize = 8;
 /// The fewest client connections with which a member starts.
 const CLIENTS_MIN: usize = 3;
 
-/// Connections get at most the limit less this number, or half of a low limit.
+/// A proxy's clients get the limit less this number, or half of a low limit.
 const LEFT_TO_OTHERS: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,13 +58,13 @@ impl Shares {
     fn of(limit: usize) -> Shares {
         Shares {
             limit,
-            files: (limit / 16).clamp(4, 400),
-            strangers: (limit / 16).clamp(4, 64),
-            scrapers: (limit / 32).clamp(2, 256),
+            files: (limit / 32).clamp(4, 400),
+            strangers: (limit / 32).clamp(4, 64),
+            scrapers: (limit / 64).clamp(2, 256),
         }
     }
 
-    /// The most connections of any process, be it a member or a proxy.
+    /// The most client connections of a proxy, which needs further ones to its members.
     pub fn connections(self) -> usize {
         (self.limit - LEFT_TO_OTHERS.min(self.limit / 2)).min(Semaphore::MAX_PERMITS)
     }
@@ -100,9 +100,11 @@ impl Shares {
 
     /// The descriptors left for clients if the flags need `configured`; `None` if too few are.
     fn clients_beside(self, configured: usize) -> Option<usize> {
-        let shares = 2 * self.files + self.strangers + self.scrapers;
+        // Files of `/proc`, certificates and the resolver's sockets are open for a moment.
+        let brief = if self.limit < 128 { 0 } else { (self.limit / 64).min(LEFT_TO_OTHERS) };
+        let shares = 2 * self.files + self.strangers + self.scrapers + brief;
         let left = self.limit.checked_sub(PROCESS + DISK + PEERS + configured + shares)?;
-        (left >= CLIENTS_MIN).then(|| left.min(self.connections()))
+        (left >= CLIENTS_MIN).then(|| left.min(Semaphore::MAX_PERMITS))
     }
 }
 
@@ -121,7 +123,7 @@ mod tests {
     fn clients_get_what_the_other_parts_leave() {
         let clients = |limit| Shares::of(limit).clients_beside(2);
         assert_eq!([0, 54, 55].map(clients), [None, None, Some(3)]);
-        assert_eq!([64, 256, 1024, 65_536].map(clients), [12, 128, 512, 64_378].map(Some));
+        assert_eq!([64, 256, 1024, 65_536].map(clients), [12, 186, 858, 63_354].map(Some));
         assert_eq!(clients(usize::MAX), Some(Semaphore::MAX_PERMITS));
     }
 }
