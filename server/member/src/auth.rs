@@ -8,6 +8,7 @@
 pub mod jwt;
 pub mod tokens;
 pub mod vault;
+pub(crate) mod verified;
 
 use std::fmt;
 use std::rc::Rc;

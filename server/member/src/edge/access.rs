@@ -12,8 +12,6 @@
 //! Worked example: the token `abc….17` arrives at a member that has applied entry 15. Its call
 //! waits. Once entry 17 is applied, the token is bob's, or is invalid.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use holdfast_core::api::auth::{AuthState, Secret, TokenChange};
 use holdfast_core::api::rejection::Rejection;
@@ -27,10 +25,9 @@ use holdfast_core::time::Instant;
 use crate::auth::jwt::{Claims, Signer};
 use crate::auth::tokens::{self, SimpleTokens};
 use crate::auth::vault::Vault;
+use crate::auth::verified::VerifiedTokens;
 use crate::auth::{AuthOptions, Credential, SIMPLE_TTL, TokenOptions};
 
-/// Number of signed tokens that are remembered as verified.
-const VERIFIED_MAX: usize = 1024;
 /// The most tokens of logins at a fenced member.
 const RESCUERS_MAX: usize = 64;
 /// The most bytes of a user's name in reports.
@@ -51,7 +48,7 @@ pub(super) struct Access {
 #[derive(Clone)]
 pub(super) enum Tokens {
     Simple(SimpleTokens),
-    Signed { signer: Signer, verified: BTreeMap<Box<str>, Claims> },
+    Signed { signer: Signer, verified: VerifiedTokens },
     Nothing,
 }
 
@@ -71,7 +68,7 @@ impl Access {
                 Tokens::Simple(SimpleTokens::new(*ttl, options.tokens_max))
             }
             TokenOptions::Jwt(signer) => {
-                Tokens::Signed { signer: signer.clone(), verified: BTreeMap::new() }
+                Tokens::Signed { signer: signer.clone(), verified: VerifiedTokens::default() }
             }
             TokenOptions::Nothing => Tokens::Nothing,
         };
@@ -142,7 +139,7 @@ impl Access {
             (Credential::Certificate(name), _) => Some(name.as_bytes()),
             (Credential::Token(token), Tokens::Simple(simple)) => simple.holder(&token.0),
             (Credential::Token(token), Tokens::Signed { verified, .. }) => {
-                verified.get(&*token.0).map(|claims| &claims.user[..])
+                verified.known(&token.0).map(|claims| &claims.user[..])
             }
             _ => None,
         };
@@ -234,19 +231,8 @@ impl Access {
             }
             Tokens::Signed { signer, verified } => {
                 let now = self.vault.unix_seconds();
-                let known = verified.get(token);
-                let known = known.filter(|claims| claims.expires == 0 || now < claims.expires);
-                let Claims { user, revision, .. } = match known {
-                    Some(claims) => claims.clone(),
-                    None => {
-                        let claims = signer.verify(token, now)?;
-                        if verified.len() >= VERIFIED_MAX {
-                            verified.clear();
-                        }
-                        verified.insert(token.into(), claims.clone());
-                        claims
-                    }
-                };
+                let Claims { user, revision, .. } =
+                    verified.valid(token, now, || signer.verify(token, now))?;
                 Some(Identity { user: Bytes::copy_from_slice(&user), auth_revision: revision })
             }
             Tokens::Nothing => None,
