@@ -3,6 +3,8 @@
 
 pub mod address;
 #[doc(hidden)]
+pub mod aside;
+#[doc(hidden)]
 pub mod dial;
 mod kernel_timer;
 #[doc(hidden)]

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::aside::resolve;
 
 /// The delay that section 5 of the RFC recommends.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -27,7 +29,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// # Errors
 /// The name has no address, or none of them accepts the connection.
 pub async fn tcp(address: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    let places = lookup_host(address).await?.collect();
+    let places = resolve(address).await?;
     race(places, |place| attempt(place, source), tokio::time::sleep).await
 }
 

@@ -9,6 +9,7 @@ use holdfast_core::time::Instant;
 use rustix::net::sockopt;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
+use super::aside;
 use crate::grpc::Timer;
 use crate::runtime::address::preferred_address;
 use crate::runtime::kernel_timer::KernelTimer;
@@ -69,7 +70,7 @@ impl Runtime for TokioRuntime {
         if let Some(file) = file_of(address) {
             return socket::listen(file);
         }
-        let places: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
+        let places = aside::resolve(address).await?;
         let place = preferred_address(&places).ok_or(io::ErrorKind::AddrNotAvailable)?;
         bind(place, self.reuse_port)?.listen(BACKLOG).map(Listener::Tcp)
     }
@@ -97,10 +98,7 @@ impl Runtime for TokioRuntime {
     }
 
     async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        match tokio::task::spawn_blocking(work).await {
-            Ok(done) => done,
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        aside::aside(work).await
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {

@@ -38,6 +38,7 @@ use holdfast_http::activity::{Activity, Busy};
 use holdfast_http::body::Body;
 use holdfast_http::reply::{PLAIN, Reply, error, plain, typed};
 use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::runtime::aside::aside;
 use holdfast_net::wire::SERVER_VERSION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -489,11 +490,11 @@ async fn metrics(probe: &impl Probe, fields: &HeaderMap, surface: Surface) -> Re
         return typed(StatusCode::OK, kind, page);
     }
     // Another thread compresses the page, because this one drives the log.
-    let packed = tokio::task::spawn_blocking(move || {
+    let packed = aside(move || {
         let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
         packer.write_all(page.as_bytes()).and_then(|()| packer.finish())
     });
-    let packed = packed.await.expect("it does not panic").expect("memory takes everything");
+    let packed = packed.await.expect("memory takes everything");
     let mut reply = typed(StatusCode::OK, kind, String::new());
     *reply.body_mut() = Body::whole(packed.into());
     reply.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));

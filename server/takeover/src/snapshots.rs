@@ -37,12 +37,13 @@ use holdfast_member::driver::DriverInput;
 use holdfast_member::identity::{self, Hex};
 use holdfast_member::takeover::{Imported, Shipment};
 use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::aside::start_aside;
 use holdfast_storage::disk::{FileDisk, FileOptions};
 use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};
 use http::Method;
 use hyper::body::Incoming;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{spawn_blocking, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -95,9 +96,13 @@ pub(super) async fn send(takeover: Rc<Takeover>, shipment: Shipment) {
     // The end of the snapshot that is under way also counts for this one.
     let Ok(_only) = link.shipping.try_lock() else { return };
     let (maker, mut pieces) = mpsc::channel(32);
-    spawn_blocking(move || {
+    let making = start_aside(move || {
         make(shipment, &maker).map_err(|why| maker.blocking_send(Err(io::Error::other(why))))
     });
+    if let Err(error) = making {
+        takeover.warn(to, &format!("a snapshot was not sent, because no thread starts: {error}"));
+        return takeover.shipped.borrow_mut().push((to, false));
+    }
     let body = iter(pieces.recv().await).chain(poll_fn(move |context| pieces.poll_recv(context)));
     let call = link.client.call(&takeover, Method::POST, "/raft/snapshot", streamed(body));
     let sent = within(SENDING, call).await.and_then(client::success);

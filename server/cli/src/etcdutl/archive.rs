@@ -104,7 +104,8 @@ impl WorkDir {
             format!("cannot make {}: {error}; choose another --work-dir", folder.display())
         })?;
         let interrupted = folder.clone();
-        std::thread::spawn(move || remove_when_interrupted(&interrupted));
+        // Without this thread, only an interrupted run leaves the folder behind.
+        drop(std::thread::Builder::new().spawn(move || remove_when_interrupted(&interrupted)));
         Ok(WorkDir(folder))
     }
 

@@ -28,13 +28,13 @@ use holdfast_host::start::supervisor::{Ended, Signals};
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::{address_and_path, resolvable};
+use holdfast_net::runtime::aside::resolve;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_pages::http::member_pages::bind;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::copy_bidirectional_with_sizes;
-use tokio::net::lookup_host;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -150,9 +150,9 @@ async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
 /// end.
 async fn refuse_itself(address: &str, members: &[Member]) -> Result<(), Fault> {
     let hosts = async |address: &str, flag: &str| {
-        let found = lookup_host(address).await;
+        let found = resolve(address).await;
         let found = found.map_err(|error| fault("cannot resolve an address", flag, error))?;
-        Ok::<_, Fault>(found.map(|place| place.ip()).collect::<BTreeSet<IpAddr>>())
+        Ok::<_, Fault>(found.iter().map(|place| place.ip()).collect::<BTreeSet<IpAddr>>())
     };
     let port = |address: &str| address.rsplit_once(':').map(|(_, port)| port.to_owned());
     let own = hosts(address, &format!("--listen-addr {address}")).await?;

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use holdfast_net::runtime::address::preferred_address;
+use holdfast_net::runtime::aside::resolve;
 use holdfast_settings::config::MemberUrl;
 use tracing::{info, warn};
 
@@ -92,8 +93,8 @@ pub async fn listed(
 
 /// The address of a URL's host. `None` if it cannot be resolved; the log reports this.
 async fn address(url: &MemberUrl) -> Option<SocketAddr> {
-    match tokio::net::lookup_host(url.address()).await {
-        Ok(found) => preferred_address(&found.collect::<Vec<_>>()),
+    match resolve(url.address()).await {
+        Ok(found) => preferred_address(&found),
         Err(error) => {
             warn!(url = url.as_str(), %error, "the address of a member's host is not known");
             None

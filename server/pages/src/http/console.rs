@@ -27,6 +27,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_member::member::Member;
 use holdfast_member::reception::Readiness;
 use holdfast_member::services::EdgeServices;
+use holdfast_net::runtime::aside::aside;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::Config;
 use http::{Request, StatusCode, header};
@@ -317,8 +318,7 @@ impl Console {
     /// Makes an answer on another thread, because this one drives the log (law 4).
     async fn apart(&self, work: impl FnOnce() -> Value + Send + 'static) -> Result<Reply, Status> {
         let turn = turn(&self.worker).await?;
-        let done = tokio::task::spawn_blocking(move || (work().to_string(), turn)).await;
-        let (json, _turn) = done.map_err(|_| Status::unavailable("the member stops"))?;
+        let (json, _turn) = aside(move || (work().to_string(), turn)).await;
         let _room = self.gateway.room.take(json.len()).await?;
         Ok(reply(Bytes::from_owner(Budgeted { json, _room })))
     }

@@ -20,6 +20,7 @@ use holdfast_member::services::EdgeServices;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::grpc::pages::PageRequest;
 use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::aside::aside;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::tls::MaybeTls;
@@ -100,13 +101,12 @@ impl MemberProbe {
         }
         let snapshot = due.then(|| self.services.borrow().view().snapshot().clone());
         let rest = self.metrics.rest();
-        let work = tokio::task::spawn_blocking(move || {
+        let work = aside(move || {
             let mut page = String::new();
             rest.render(&mut page);
             (page, snapshot.map(|snapshot| largest(&snapshot)))
         });
-        // The work is cancelled if the process ends. Then nobody reads the page.
-        let (page, parts) = work.await.unwrap_or_default();
+        let (page, parts) = work.await;
         if let Some(parts) = parts {
             self.metrics.set_parts(parts);
         }

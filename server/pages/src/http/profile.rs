@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_net::runtime::aside::aside;
 use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pprof::{ProfilerGuard, ProfilerGuardBuilder};
@@ -129,7 +130,7 @@ async fn profile(duration: Duration, line: HangUp, sleep: &dyn Fn(Duration) -> S
         return error(StatusCode::INTERNAL_SERVER_ERROR, text);
     };
     // Both steps read the debugging information of the binary, which can take a second.
-    let begun = tokio::task::spawn_blocking(begin).await.expect("it does not panic");
+    let begun = aside(begin).await;
     let guard = match begun {
         Ok(guard) => guard,
         Err(why) => {
@@ -142,8 +143,8 @@ async fn profile(duration: Duration, line: HangUp, sleep: &dyn Fn(Duration) -> S
         () = sleep(duration) => {}
         () = line.wait() => {}
     }
-    let report = tokio::task::spawn_blocking(move || guard.report().build().map(encoding::encode));
-    match report.await.expect("it does not panic") {
+    let report = aside(move || guard.report().build().map(encoding::encode));
+    match report.await {
         Ok(bytes) => file(bytes),
         Err(why) => {
             let text = format!("The profile could not be written: {why}");
@@ -189,8 +190,8 @@ async fn symbols(request: Request<RequestBody>) -> Reply {
             return error(StatusCode::PAYLOAD_TOO_LARGE, &text);
         }
     };
-    let page = tokio::task::spawn_blocking(move || named(&query, &body)).await;
-    typed(StatusCode::OK, PLAIN, page.expect("it does not panic"))
+    let page = aside(move || named(&query, &body)).await;
+    typed(StatusCode::OK, PLAIN, page)
 }
 
 fn named(query: &str, body: &Bytes) -> String {

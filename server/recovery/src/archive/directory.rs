@@ -1,7 +1,7 @@
 //! An archive in a directory of this machine.
 //!
 //! An object is written to `NAME#NUMBER`, flushed, and then renamed. Listings leave such files out.
-//! The crate `object_store` reads and deletes the objects.
+//! The crate `object_store` has such a store, too, but panics at the limit of threads.
 //!
 //! Laws:
 //!  1. Only the member's user can read new files and enter new folders. Users outside the group
@@ -15,6 +15,7 @@
 //! writes to the archive finds the file unlocked, and removes it.
 
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
+use std::io::Read;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,15 +23,16 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fmt, io};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use holdfast_net::runtime::aside::aside;
 use holdfast_storage::disk::OpenFolder;
-use object_store::local::LocalFileSystem;
 use object_store::path::{Path as ObjectPath, PathPart};
 use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
-    UploadPart,
+    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult,
+    Result, UploadPart,
 };
 use tracing::{info, warn};
 
@@ -47,10 +49,12 @@ const DIGITS: usize = 20;
 /// More levels of folders than an archive has. The limit ends a circle of symbolic links.
 const DEPTH_MAX: usize = 5;
 
+/// The bytes that are read at a time.
+const READ_BYTES: usize = 256 << 10;
+
 #[derive(Debug)]
 pub struct Directory {
     root: PathBuf,
-    files: LocalFileSystem,
     cleaned: Mutex<Option<Instant>>,
     _lock: Option<OpenFolder>,
 }
@@ -60,9 +64,8 @@ impl Directory {
     /// There is no such directory.
     pub fn open(path: &Path) -> io::Result<Directory> {
         let root = path.canonicalize()?;
-        let files = LocalFileSystem::new_with_prefix(&root)?;
         let _lock = OpenFolder::open(&root).ok().inspect(OpenFolder::keep_cleaners_out);
-        Ok(Directory { root, files, cleaned: Mutex::new(None), _lock })
+        Ok(Directory { root, cleaned: Mutex::new(None), _lock })
     }
 
     async fn begin(&self, object: &ObjectPath, is_large: bool) -> Result<Upload> {
@@ -154,14 +157,37 @@ impl ObjectStore for Directory {
     }
 
     async fn get_opts(&self, path: &ObjectPath, options: GetOptions) -> Result<GetResult> {
-        self.files.get_opts(path, options).await
+        if options.range.is_some() {
+            return Err(Error::NotSupported { source: "a read of a part".into() });
+        }
+        let (target, location) = (self.root.join(path.as_ref()), path.clone());
+        let open = |target: &Path| {
+            let file = File::open(target)?;
+            Ok((described(location, &file.metadata()?)?, file))
+        };
+        let (meta, file) = blocking(target.clone(), open).await?;
+        let pieces = stream::try_unfold(file, move |file| blocking(target.clone(), |_| read(file)));
+        Ok(GetResult {
+            payload: GetResultPayload::Stream(pieces.boxed()),
+            range: 0..meta.size,
+            meta,
+            attributes: Default::default(),
+            extensions: Default::default(),
+        })
     }
 
     fn delete_stream(
         &self,
         paths: BoxStream<'static, Result<ObjectPath>>,
     ) -> BoxStream<'static, Result<ObjectPath>> {
-        self.files.delete_stream(paths)
+        let root = self.root.clone();
+        let remove = move |path: ObjectPath| {
+            blocking(root.join(path.as_ref()), |file| match fs::remove_file(file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => Ok(path),
+            })
+        };
+        paths.and_then(remove).boxed()
     }
 
     fn list(&self, folder: Option<&ObjectPath>) -> BoxStream<'static, Result<ObjectMeta>> {
@@ -180,8 +206,8 @@ impl ObjectStore for Directory {
         self.listed(folder, None, 1).await
     }
 
-    async fn copy_opts(&self, from: &ObjectPath, to: &ObjectPath, how: CopyOptions) -> Result<()> {
-        self.files.copy_opts(from, to, how).await
+    async fn copy_opts(&self, _: &ObjectPath, _: &ObjectPath, _: CopyOptions) -> Result<()> {
+        Err(Error::NotSupported { source: "a copy".into() })
     }
 }
 
@@ -341,6 +367,13 @@ fn walk(
     Ok(())
 }
 
+/// The next bytes of a file, and the file. `None` at its end.
+fn read(file: File) -> io::Result<Option<(Bytes, File)>> {
+    let mut bytes = Vec::with_capacity(READ_BYTES);
+    (&file).take(READ_BYTES as u64).read_to_end(&mut bytes)?;
+    Ok((!bytes.is_empty()).then(|| (bytes.into(), file)))
+}
+
 fn described(location: ObjectPath, file: &Metadata) -> io::Result<ObjectMeta> {
     // The conversion panics for a date that is some 100,000 years away.
     let latest = UNIX_EPOCH + Duration::from_secs(1 << 40);
@@ -361,7 +394,7 @@ async fn blocking<T: Send + 'static>(
         let why = |error| format!("{}: {error}", path.display()).into();
         work(&path).map_err(|error| Error::Generic { store: "directory", source: why(error) })
     };
-    tokio::task::spawn_blocking(work).await?
+    aside(work).await
 }
 
 #[cfg(test)]
@@ -370,7 +403,6 @@ mod tests {
     use std::os::unix::ffi::OsStrExt;
     use std::time::SystemTime;
 
-    use futures_util::TryStreamExt;
     use object_store::ObjectStoreExt;
 
     use super::*;

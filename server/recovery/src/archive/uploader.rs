@@ -100,7 +100,8 @@ impl Uploader {
                 let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
                 Arc::new(work).run(early, taken).await;
             });
-            runtime.shutdown_timeout(SHUTDOWN);
+            drop(runtime);
+            holdfast_net::runtime::aside::finish(SHUTDOWN);
         };
         Ok(Uploader { orders, done, _thread: OwnedThread::spawn("archive", run)? })
     }

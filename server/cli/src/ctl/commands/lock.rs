@@ -26,6 +26,7 @@ use holdfast_client::watches::Watches;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::KeyValue;
 use holdfast_net::proto::mvccpb::event::EventType;
+use holdfast_net::runtime::aside::start_aside;
 use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
@@ -296,7 +297,12 @@ async fn supervise(child: &mut Child, lease: &mut Lease) -> Result<(ExitStatus, 
     let pid = Pid::from_child(child);
     // NOWAIT leaves the child to the later `wait`. Until then, no other process can get its id.
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    let mut ended = tokio::task::spawn_blocking(move || waitid(WaitId::Pid(pid), options));
+    let ended = start_aside(move || waitid(WaitId::Pid(pid), options)).map_err(|cause| {
+        // Nobody could renew the lease while the command runs.
+        let _ = kill_process(pid, rustix::process::Signal::TERM);
+        Exit::new(Exit::ERROR, cause)
+    })?;
+    let mut ended = std::pin::pin!(ended);
     let (mut is_lost, mut is_warned) = (false, false);
     loop {
         tokio::select! {

@@ -23,6 +23,7 @@ use holdfast_client::client::{Answers, DEADLINE, Failure, error_text, text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::runtime::aside::start_aside;
 use holdfast_pages::logging::report_step;
 use holdfast_settings::go_notation;
 use holdfast_settings::log_options::Format;
@@ -257,7 +258,8 @@ async fn receive(
     let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
     let (mut version, mut progress) = (String::new(), Progress::start());
     let (to_writer, pieces) = mpsc::channel(WAITING_PIECES);
-    let writer = tokio::task::spawn_blocking(move || write(pieces));
+    let writer =
+        start_aside(move || write(pieces)).map_err(|cause| Exit::new(Exit::ERROR, cause))?;
     while let Some(piece) = stream.next(client).await.map_err(|failure| {
         failure.exit(Exit::INTERRUPTED, |why| format!("could not write snapshot: {why}"))
     })? {
@@ -275,7 +277,7 @@ async fn receive(
         }
     }
     drop(to_writer);
-    writer.await.map_err(|cause| Exit::new(Exit::INTERRUPTED, cause))??;
+    writer.await?;
     if bytes % 512 != HASH_BYTES as u64 {
         let text = format!("sha256 checksum not found [bytes: {bytes}]");
         return Err(Exit::new(Exit::INTERRUPTED, text));

@@ -18,6 +18,7 @@ use holdfast_client::exit::Exit;
 use holdfast_client::watches::{WatchMessage, Watches};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::Event;
+use holdfast_net::runtime::aside::aside;
 use holdfast_settings::go_notation;
 use tokio::sync::mpsc;
 
@@ -188,8 +189,7 @@ async fn execute(words: &[Vec<u8>], event: &Event, revision: i64) -> Result<(), 
     command.stdin(Stdio::null());
     // Another thread waits for the program, so that the connection stays alive however long this
     // takes.
-    let ended = tokio::task::spawn_blocking(move || command.status()).await;
-    let failure = match ended.map_err(std::io::Error::other).and_then(|status| status) {
+    let failure = match aside(move || command.status()).await {
         Ok(status) => exec::failure(status),
         Err(cause) => Some(exec::not_started(&words[0], &cause)),
     };
@@ -210,7 +210,8 @@ enum Line {
 /// process.
 fn read_lines(preset: Preset) -> mpsc::Receiver<Line> {
     let (send, lines) = mpsc::channel(1);
-    std::thread::spawn(move || {
+    let failure = send.clone();
+    let started = std::thread::Builder::new().spawn(move || {
         let mut input = std::io::stdin().lock();
         loop {
             let line = read_line(&mut input, &preset);
@@ -220,6 +221,9 @@ fn read_lines(preset: Preset) -> mpsc::Receiver<Line> {
             }
         }
     });
+    if let Err(cause) = started {
+        drop(failure.try_send(Line::End(end_of_input(&cause.to_string()))));
+    }
     lines
 }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use holdfast_net::gateway::Route;
 use holdfast_net::json::{to_json, to_message};
+use holdfast_net::runtime;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
@@ -55,7 +56,7 @@ async fn aside<T: Send + 'static>(size: usize, work: impl FnOnce() -> T + Send +
     if size <= SMALL_BYTES {
         return work();
     }
-    tokio::task::spawn_blocking(work).await.expect("conversions do not panic")
+    runtime::aside::aside(work).await
 }
 
 /// An error in the form of etcd's gateway. Fields with default values are left out.

@@ -6,6 +6,7 @@
 
 use std::io::{Read, stdin};
 
+use holdfast_net::runtime::aside::start_aside;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
 use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
@@ -38,12 +39,13 @@ async fn read_keys() -> Option<()> {
     // After a failure, the key needs Enter.
     let _ = tcsetattr(stdin(), OptionalActions::Now, &unbuffered);
     let quit = || stdin().lock().bytes().map_while(Result::ok).any(|key| b"qQ".contains(&key));
+    let has_quit = async { start_aside(quit).ok()?.await.then_some(()) };
     let number = tokio::select! {
         biased;
         _ = interrupt.recv() => SIGINT,
         _ = abort.recv() => SIGQUIT,
         _ = terminate.recv() => SIGTERM,
-        Ok(true) = tokio::task::spawn_blocking(quit) => return Some(()),
+        Some(()) = has_quit => return Some(()),
     };
     drop(saved);
     emulate_default_handler(number).ok()
