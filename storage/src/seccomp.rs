@@ -47,6 +47,8 @@ pub fn survivable() -> Survivable {
 }
 
 /// Gives the current thread this nice value. If the system forbids that, the priority stays.
+///
+/// The thread then gives way to every program on the machine. So no client may wait for its work.
 pub fn lower_priority(nice: i32) {
     if survivable().priorities {
         let _ = rustix::process::setpriority_process(None, nice);

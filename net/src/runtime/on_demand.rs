@@ -23,7 +23,6 @@ type Work<T> = Box<dyn FnMut(T, &Receiver<T>) + Send>;
 
 pub struct OnDemandThread<T> {
     name: &'static str,
-    prepare: fn(),
     linger: Duration,
     orders: Sender<T>,
     shared: Arc<Shared<T>>,
@@ -41,25 +40,15 @@ struct Shared<T> {
 }
 
 impl<T: Send + 'static> OnDemandThread<T> {
-    /// Each new thread first calls `prepare`. `work` gets one order, and may take further ones that
-    /// have arrived. It must not wait for orders.
+    /// `work` gets one order, and may take further ones that have arrived. It must not wait for orders.
     pub fn new(
         name: &'static str,
-        prepare: fn(),
         work: impl FnMut(T, &Receiver<T>) + Send + 'static,
     ) -> OnDemandThread<T> {
         let (orders, taken) = channel();
         let worker = Mutex::new((taken, Box::new(work) as Work<T>));
         let shared = Arc::new(Shared { worker, is_running: Mutex::new(false) });
-        OnDemandThread {
-            name,
-            prepare,
-            linger: LINGER,
-            orders,
-            shared,
-            was_refused: false,
-            thread: None,
-        }
+        OnDemandThread { name, linger: LINGER, orders, shared, was_refused: false, thread: None }
     }
 
     /// # Errors
@@ -84,11 +73,8 @@ impl<T: Send + 'static> OnDemandThread<T> {
     fn start(&mut self) -> io::Result<()> {
         let mut is_running = lock(&self.shared.is_running);
         if !*is_running {
-            let (shared, prepare, linger) = (self.shared.clone(), self.prepare, self.linger);
-            let thread = OwnedThread::spawn(self.name, move || {
-                prepare();
-                shared.run(linger);
-            })?;
+            let (shared, linger) = (self.shared.clone(), self.linger);
+            let thread = OwnedThread::spawn(self.name, move || shared.run(linger))?;
             (self.thread, *is_running) = (Some(thread), true);
         }
         Ok(())
@@ -122,7 +108,7 @@ mod tests {
     fn no_order_is_lost_while_threads_end_and_start() {
         let (done, results) = channel();
         let work = move |order: u32, _: &Receiver<u32>| done.send(order).expect("the test waits");
-        let mut thread = OnDemandThread::new("test", || {}, work);
+        let mut thread = OnDemandThread::new("test", work);
         thread.linger = Duration::ZERO;
         assert!(thread.thread.is_none());
         for order in 0..500 {

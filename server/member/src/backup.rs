@@ -51,9 +51,6 @@ const PIECES_MAX: usize = 32;
 /// Records and bytes between two checks whether the client is still there.
 const STEP: (usize, usize) = (4096, 1 << 20);
 
-/// The nice value of the thread: below the threads that serve clients.
-const PRIORITY: i32 = 5;
-
 /// A message, and whether it is the last.
 type Message = (Bytes, bool);
 
@@ -150,7 +147,7 @@ impl Backup {
 
 thread_local! {
     /// The threads that this edge has started. They are joined when the edge's thread ends. A join
-    /// at the end of each call would make all other calls wait for a thread of low priority.
+    /// at the end of each call would make all other calls wait for that thread.
     static THREADS: RefCell<Vec<OwnedThread>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -165,7 +162,6 @@ impl Beside {
         let (told, begin) = (shared.clone(), making.clone());
         let started = OwnedThread::spawn("snapshot", move || {
             let _permit = permit;
-            holdfast_storage::seccomp::lower_priority(PRIORITY);
             make(begin(), &give, &told, &wake);
         });
         match started {

@@ -1,7 +1,7 @@
 //! Random bytes, the wall clock, password hashes and signatures, behind a trait that the simulator
 //! can replace.
 //!
-//! A hash takes tens of milliseconds by design, so a thread with low priority computes it
+//! A hash takes tens of milliseconds by design, so a single separate thread computes it
 //! ([`ThreadVault`]). The simulator uses an [`InlineVault`], whose results can be repeated.
 //!
 //! Laws:
@@ -24,7 +24,6 @@ use holdfast_core::api::auth::Secret;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_net::runtime::on_demand::OnDemandThread;
-use holdfast_storage::seccomp::lower_priority;
 use tracing::warn;
 
 use super::jwt::{Claims, Signer};
@@ -140,7 +139,7 @@ impl ThreadVault {
                 wake();
             }
         };
-        let thread = OnDemandThread::new("holdfast-vault", || lower_priority(PRIORITY), work);
+        let thread = OnDemandThread::new("holdfast-vault", work);
         Ok(ThreadVault { random: SystemRandom::new(), forgotten, done, thread })
     }
 }
@@ -148,9 +147,6 @@ impl ThreadVault {
 fn lock(numbers: &Mutex<BTreeSet<u64>>) -> MutexGuard<'_, BTreeSet<u64>> {
     numbers.lock().expect("nobody panics with a set of numbers in hand")
 }
-
-/// The nice value of the thread, which lets all other threads of the process run first.
-const PRIORITY: i32 = 10;
 
 impl Vault for ThreadVault {
     fn draw(&mut self, bytes: &mut [u8]) {

@@ -12,7 +12,7 @@
 //!  2. The reads take turns, some bounded pieces each, so that a short one need not wait for the end of
 //!     a long one ([`turns`]).
 //!  3. The caller of `submit` bounds the number of reads under way.
-//!  4. The pieces of RangeStreams are read one after the other, on a thread with a low priority, and
+//!  4. The pieces of RangeStreams are read one after the other, on a thread of their own, and
 //!     more slowly while the edge is busy ([`super::pace`]). So are the slices of a compaction's hash.
 //!
 //! The price: a read is handed over twice, and each handover takes up to a scheduler's tick if all
@@ -39,7 +39,6 @@ use holdfast_core::time::Instant;
 use holdfast_core::watch::HistoryLoad;
 use holdfast_net::call::StreamId;
 use holdfast_net::runtime::on_demand::OnDemandThread;
-use holdfast_storage::seccomp::lower_priority;
 use tracing::warn;
 
 use super::maintenance::hashes::HashSlice;
@@ -168,11 +167,6 @@ const PIECE_KEYS: usize = 4096;
 /// this much.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// The nice values of the threads for reads and for RangeStreams. Puts and short reads go first. A
-/// busy core still gives the first a quarter of its time, and the second a tenth.
-const PRIORITY: i32 = 5;
-const BULK_PRIORITY: i32 = 10;
-
 /// The two threads for the long reads of an edge.
 pub struct ThreadReaders {
     reads: OnDemandThread<Box<Reading>>,
@@ -195,9 +189,9 @@ impl ThreadReaders {
         let (pace, give_bulk) = (Pace::default(), give.clone());
         let rest = pace.rest.clone();
         let read = move |first, orders: &_| take_turns(first, orders, &give);
-        let reads = OnDemandThread::new("holdfast-reader", || lower_priority(PRIORITY), read);
+        let reads = OnDemandThread::new("holdfast-reader", read);
         let read = move |reading, _: &_| read_and_rest(reading, &give_bulk, &rest);
-        let bulk = OnDemandThread::new("holdfast-bulk", || lower_priority(BULK_PRIORITY), read);
+        let bulk = OnDemandThread::new("holdfast-bulk", read);
         Ok(ThreadReaders { reads, bulk, pace, back })
     }
 }

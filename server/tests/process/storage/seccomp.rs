@@ -7,7 +7,7 @@ use holdfast_storage::disk::skipped;
 
 use crate::rig::{Server, ctl, util};
 
-/// Uses all threads with a lower priority, and both tools. Returns whether a thread has a lower
+/// Uses the threads that start on demand, and both tools. Returns whether a thread has a lower
 /// priority, and whether the log uses io_uring.
 async fn serves(name: &str, fatal: &[i64]) -> Option<(bool, bool)> {
     let mut server = Server::prepare(name, &[]);
