@@ -105,7 +105,7 @@ impl VersionSearch {
                 self.next = Some(at);
                 return Ok(None);
             }
-            let record = view.record(at)?;
+            let record = view.passed_record(at)?;
             budget.spend(1, record.kv.len());
             let Some(prev) = record.prev else { return Ok(Some(None)) };
             if prev < below {

@@ -170,6 +170,18 @@ pub trait View {
     /// compaction has not reached it.
     fn record(&self, at: RevSub) -> Result<Record, Fault>;
 
+    /// Like [`View::record`], for a version that a search only passes. A large one is not cached.
+    #[doc(hidden)]
+    fn passed_record(&self, at: RevSub) -> Result<Record, Fault> {
+        self.record(at)
+    }
+
+    /// About the memory of the records from [`View::resident`] on.
+    #[doc(hidden)]
+    fn resident_bytes(&self) -> u64 {
+        0
+    }
+
     /// All records from here on are in memory.
     fn resident(&self) -> RevSub {
         RevSub { main: Revision(i64::MAX), sub: u32::MAX }

@@ -19,7 +19,7 @@ use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitPair, Vis
 use crate::disk::FileName;
 use crate::tree::Root;
 use crate::tree::row::{self, KEYS, TreeKey};
-use crate::values::{Reach, Values};
+use crate::values::{Reach, Use, Values};
 
 /// An immutable state of the store. Clones share it. The pages and files that it reads stay as long
 /// as a clone exists.
@@ -112,6 +112,14 @@ impl View for Snapshot {
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         self.0.values.find(at)
+    }
+
+    fn passed_record(&self, at: RevSub) -> Result<Record, Fault> {
+        self.0.values.find_for(at, Use::Passed)
+    }
+
+    fn resident_bytes(&self) -> u64 {
+        self.unsaved_bytes()
     }
 
     fn resident(&self) -> RevSub {

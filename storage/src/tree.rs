@@ -191,6 +191,11 @@ impl Tree {
         Root(self.frames.publish(self.top))
     }
 
+    /// Returns the memory of pages that were not needed lately. Call it about twice a second.
+    pub(crate) fn tend(&mut self) {
+        self.frames.tend();
+    }
+
     /// Loads the pages that [`Root::write_pages`] has emitted. `next_page` fills its buffer with
     /// page 0, 1, … and returns false if there is none. Faults name `place`.
     pub fn load(

@@ -52,6 +52,14 @@ pub(crate) enum Reach {
     Disk,
 }
 
+/// Why a record is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Use {
+    Wanted,
+    /// A search passes it on its way to an older version. The hash of a compaction passes all recent ones.
+    Passed,
+}
+
 impl Values {
     /// The values of a state whose records are all in files.
     pub(crate) fn sealed(source: Source, sealed: Vec<Arc<Sealed>>) -> Values {
@@ -60,11 +68,15 @@ impl Values {
 
     /// The record at a revision. A missing record is damage.
     pub(crate) fn find(&self, at: RevSub) -> Result<Record, Fault> {
+        self.find_for(at, Use::Wanted)
+    }
+
+    pub(crate) fn find_for(&self, at: RevSub, how: Use) -> Result<Record, Fault> {
         self.source.cache.note_reader();
         if self.active.first().is_some_and(|first| first <= at) {
             return self.active.find(at).cloned().ok_or_else(|| missing(at, "the active segment"));
         }
-        match self.load(at, &mut None)? {
+        match self.load(at, &mut None, how)? {
             Item::Record(record) => Ok(record),
             Item::Block(block) => {
                 let value_file = self.value_file(at)?;
@@ -97,7 +109,7 @@ impl Values {
                     if reach == Reach::Memory {
                         return Ok(());
                     }
-                    item = Some(self.load(*at, &mut loaded)?);
+                    item = Some(self.load(*at, &mut loaded, Use::Wanted)?);
                 }
                 let pair = match &item {
                     Some(Item::Block(block)) => {
@@ -176,7 +188,7 @@ impl Values {
     }
 
     /// Reads the block that has a revision, unless it is the block `near`, or was cached meanwhile.
-    fn load(&self, at: RevSub, near: &mut Option<Block>) -> Result<Item, Fault> {
+    fn load(&self, at: RevSub, near: &mut Option<Block>, how: Use) -> Result<Item, Fault> {
         if let Some(block) = near.as_ref().filter(|block| block.may_have(at)) {
             self.source.cache.insert_neighbour(self.source.history, block, at);
         }
@@ -187,7 +199,7 @@ impl Values {
         let id = value_file
             .block_of(at)
             .ok_or_else(|| missing(at, &value_file.file.name.to_string()))?;
-        match value_file.load(&self.source, id, at) {
+        match value_file.load(&self.source, id, (how == Use::Wanted).then_some(at)) {
             Ok(block) => Ok(Item::Block(near.insert(block).clone())),
             Err(gap) => gap.record(at).map(Item::Record),
         }

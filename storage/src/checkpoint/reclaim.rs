@@ -195,6 +195,7 @@ impl ReclaimSearch {
                 Some(next) => Stage::Keep(next),
                 None => {
                     self.keep_past();
+                    self.note_replaced();
                     self.kept.sort_unstable();
                     self.active.sort_unstable();
                     Stage::Over
@@ -203,6 +204,19 @@ impl ReclaimSearch {
             Stage::Over => Stage::Over,
         };
         Ok(matches!(self.stage, Stage::Over))
+    }
+
+    /// Tells the cache which records the compacted ones in memory have replaced. It learns that from written
+    /// blocks otherwise, but these records may never be written.
+    fn note_replaced(&self) {
+        let Values { source, .. } = &self.values;
+        self.values.scan_active(RevSub::default(), &mut |record| {
+            if record.at >= self.bound {
+                return ControlFlow::Break(());
+            }
+            record.prev.into_iter().for_each(|prev| source.cache.replaced(source.history, prev));
+            ControlFlow::Continue(())
+        });
     }
 
     /// The result. `writer` writes the rewritten value file. This runs on the driver's thread, and

@@ -100,7 +100,7 @@ impl Engine {
         out: &mut Vec<(MemberId, Transfer)>,
         ops: &mut Vec<(Token, DiskOp)>,
     ) -> Vec<EngineEvent> {
-        self.state.free_stale(STALE_CHUNKS);
+        self.state.tend(STALE_CHUNKS);
         self.try_again();
         self.repairs.tend();
         if self.warming.is_due(&self.published, self.sizes) && !self.lacks_state() {

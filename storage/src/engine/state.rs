@@ -81,7 +81,7 @@ impl State {
     /// Frees at most this many chunks of records that are in files. If a reader still holds a
     /// chunk, it goes back into the queue. Otherwise the reader would free all its chunks at once
     /// when it ends.
-    pub(super) fn free_stale(&mut self, chunks: usize) {
+    fn free_stale(&mut self, chunks: usize) {
         for _ in 0..chunks {
             let held = |chunk: &Arc<Chunk>| Arc::strong_count(chunk) > 1;
             match self.stale.pop_front() {
@@ -90,6 +90,12 @@ impl State {
                 None => return,
             }
         }
+    }
+
+    /// Frees memory while nothing is written: this many stale chunks, and unused pages of the tree.
+    pub(super) fn tend(&mut self, chunks: usize) {
+        self.free_stale(chunks);
+        self.tree.tend();
     }
 
     /// Frees all chunks of records that are in files, except those that a reader holds.

@@ -9,7 +9,8 @@
 //!  1. A pass pushes nothing out of the cache.
 //!  2. The first pass needs misses of 1/64 of all blocks. Each later one needs new misses of 1/4,
 //!     which cost about as much as the pass.
-//!  3. The system's cache drops what the pass has read, so that no value takes memory twice.
+//!  3. The system's cache drops what the pass has read, so that no value takes memory twice. It keeps
+//!     small records, because their blocks soon leave the cache of values if nobody reads them.
 //!
 //! Worked example: the files have 160,000 blocks. A list of all keys misses 2,500 of them, and a
 //! pass begins beside it. The list finds more and more values in the cache.
@@ -103,7 +104,10 @@ fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
-    source.disk.expect_no_read(&value_file.file.name, value_file.footer.blocks[first].offset..end);
+    if 2 * blocks.iter().filter(|block| block.has_large_records()).count() > blocks.len() {
+        let start = value_file.footer.blocks[first].offset;
+        source.disk.expect_no_read(&value_file.file.name, start..end);
+    }
     Some(next.map_or(behind, |block| block.first))
 }
 

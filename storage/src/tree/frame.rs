@@ -16,7 +16,8 @@
 //!     (its `check` counts every frame). The other laws are enforced here.
 //!  4. Maps are never moved, and never unmapped while a pin or the writer exists.
 //!  5. The memory of free frames returns to the system while they outnumber the writer's frames by
-//!     more than [`SPARE_FRAMES`]. A checkpoint frees fewer, and the next one needs them again.
+//!     more than [`SPARE_FRAMES`]. A checkpoint frees fewer, and the next one needs them again. Frames
+//!     that nobody has needed for [`IDLE_CALLS`] calls of [`Frames::tend`] return, too.
 //!
 //! Readers on other threads rely on a consequence of these laws: while a pin of epoch `p` exists,
 //! no byte of a frame reachable from its root is written. Such a frame was handed out at or before
@@ -118,6 +119,10 @@ pub(super) struct Frames {
     free: Vec<Frame>,
     /// The number of frames at the beginning of `free` whose memory was returned to the system.
     returned: usize,
+    /// The least length of `free` in the present and in the last period, and the calls of `tend` in the
+    /// present one. Frames are taken from the end, so those before both lengths were not needed.
+    least_free: [usize; 2],
+    tended: usize,
     epoch: u64,
     sealed: u64,
     pins: VecDeque<Pin>,
@@ -132,6 +137,8 @@ impl Frames {
             births: Vec::new(),
             free: Vec::new(),
             returned: 0,
+            least_free: [0; 2],
+            tended: 0,
             epoch: 1,
             sealed: 0,
             pins: VecDeque::new(),
@@ -164,6 +171,7 @@ impl Frames {
     pub(super) fn take(&mut self) -> Frame {
         if let Some(frame) = self.free.pop() {
             self.returned = self.returned.min(self.free.len());
+            self.least_free[0] = self.least_free[0].min(self.free.len());
             self.births[frame.0 as usize] = self.epoch;
             return frame;
         }
@@ -229,7 +237,8 @@ impl Frames {
     /// Pins the current version of the writer.
     pub(super) fn publish(&mut self, top: Top) -> Arc<Pinned> {
         self.sweep();
-        self.return_memory();
+        let surplus = self.free.len().saturating_sub(self.current() + SPARE_FRAMES);
+        self.return_memory(surplus);
         let root = Arc::new(Pinned { epoch: self.epoch, chunks: self.chunks.clone(), top });
         self.pins.push_back(Pin { root: root.clone(), dead: Vec::new() });
         self.sealed = self.epoch;
@@ -237,10 +246,21 @@ impl Frames {
         root
     }
 
-    /// Returns the memory of some free frames (law 5). It takes less than a millisecond.
-    fn return_memory(&mut self) {
-        let surplus =
-            (self.free.len() - self.returned).saturating_sub(self.current() + SPARE_FRAMES);
+    /// Follows law 5 while nothing is published. Call it about twice a second.
+    pub(super) fn tend(&mut self) {
+        self.sweep();
+        self.tended += 1;
+        if self.tended == IDLE_CALLS {
+            (self.tended, self.least_free) = (0, [self.free.len(), self.least_free[0]]);
+        }
+        let unneeded = self.least_free[0].min(self.least_free[1]);
+        (0..RETURNS_PER_CALL).for_each(|_| self.return_memory(unneeded));
+    }
+
+    /// Returns the memory of some of the first `unneeded` free frames (law 5). It takes less than a
+    /// millisecond.
+    fn return_memory(&mut self, unneeded: usize) {
+        let surplus = unneeded.saturating_sub(self.returned);
         // A larger page of the system would include frames that are in use.
         if surplus < RETURNED_FRAMES || rustix::param::page_size() != SIZE {
             return;
@@ -355,6 +375,10 @@ const TOUCH_FRAMES: usize = 16;
 
 /// Free frames that always keep their memory: 16 MiB.
 const SPARE_FRAMES: usize = 4096;
+
+/// The calls of [`Frames::tend`] in a period of law 5, and how many times each returns frames.
+const IDLE_CALLS: usize = 20;
+const RETURNS_PER_CALL: usize = 8;
 
 /// Frames whose memory one publication returns.
 const RETURNED_FRAMES: usize = 128;

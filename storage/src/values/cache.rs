@@ -21,9 +21,12 @@
 //!  3. Each state that was opened or installed has a [`History`] of its own, and finds no item of
 //!     another one. A snapshot may repair this member, and then has other values at the same
 //!     revisions.
+//!  4. Most replaced values soon become unreadable. So an item stays unused for two calls of
+//!     [`ValueCache::age`] at most, unless it is known to be the *newest* version of a key. Such a
+//!     record stays for an hour without a use, or until a checkpoint has written its successor.
 //!
 //! Worked example: `a` was put at `r5`, and a checkpoint has cached that record. `a` is put again
-//! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare.
+//! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare. Half a minute later it is gone.
 
 use std::hint::black_box;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,6 +39,7 @@ use holdfast_core::store::Record;
 use super::active::TOGETHER;
 use super::block::{BLOCK_BYTES_MAX, Block, RawRecord};
 
+mod ageing;
 mod shard;
 
 use shard::{Admission, Key, Shard};
@@ -56,6 +60,10 @@ pub(crate) struct BlockId {
 pub(crate) struct History(u32);
 
 impl History {
+    fn has(self, key: Key) -> bool {
+        key.2 >> 1 == self.0
+    }
+
     fn block(self, id: BlockId) -> Key {
         Key(id.file_id, id.number, self.0 << 1)
     }
@@ -203,16 +211,22 @@ impl ValueCache {
         }
     }
 
-    /// Caches a block that was read from the disk for the record at `wanted`. Large records beside
+    /// Caches a block that was read from the disk for the record at `wanted`, if any. Large records beside
     /// that one are left out, because they may have been replaced long ago.
-    pub(crate) fn insert_read(&self, history: History, id: BlockId, block: &Block, wanted: RevSub) {
+    pub(crate) fn insert_read(
+        &self,
+        history: History,
+        id: BlockId,
+        block: &Block,
+        wanted: Option<RevSub>,
+    ) {
         self.disk_reads.fetch_add(1, Relaxed);
         if !block.has_large_records() {
             let make = || Item::Block(block.clone());
             return self.insert(history.block(id), block.len(), Admission::Missed, make);
         }
-        if let Some(raw) = block.raw_records().find(|raw| raw.at == wanted) {
-            self.insert_record(history.record(wanted), raw.kv.len(), Admission::Missed, || {
+        if let Some(raw) = block.raw_records().find(|raw| Some(raw.at) == wanted) {
+            self.insert_record(history.record(raw.at), raw.kv.len(), Admission::Missed, || {
                 raw.copy()
             });
         }
@@ -266,10 +280,17 @@ impl ValueCache {
         self.admit_written(history, id, block);
         // Blocks of small records count, too: a tombstone is small, and may delete a large cached value.
         if is_new && self.has_records.load(Relaxed) {
-            for prev in block.raw_records().filter_map(|raw| Some(history.record(raw.prev?))) {
-                self.shard(prev).replaced(prev, self.shard_limit());
-            }
+            block
+                .raw_records()
+                .filter_map(|raw| raw.prev)
+                .for_each(|prev| self.replaced(history, prev));
         }
+    }
+
+    /// The key of the record at this revision has changed.
+    pub(crate) fn replaced(&self, history: History, at: RevSub) {
+        let key = history.record(at);
+        self.shard(key).replaced(key, self.shard_limit());
     }
 
     fn admit_written(&self, history: History, id: BlockId, block: &Block) {
@@ -285,7 +306,7 @@ impl ValueCache {
         for raw in block.raw_records() {
             let admission = match (is_wanted, raw.tombstone) {
                 (true, true) => Admission::Spare,
-                (true, false) => Admission::Likely,
+                (true, false) => Admission::Written,
                 (false, false) if raw.kv.len() < BLOCK_BYTES_MAX => Admission::IfRoom,
                 (false, _) => continue,
             };
@@ -338,7 +359,7 @@ mod tests {
     use crate::values::block::BlockBuilder;
 
     /// A block with a record of `len` bytes for each revision and its previous one.
-    fn block(changes: &[(i64, Option<i64>)], len: usize) -> Block {
+    pub(super) fn block(changes: &[(i64, Option<i64>)], len: usize) -> Block {
         let mut builder = BlockBuilder::new(16 << 10);
         for (main, prev) in changes {
             let (at, prev) = (RevSub::new(*main, 0), prev.map(|prev| RevSub::new(prev, 0)));
@@ -347,11 +368,11 @@ mod tests {
         builder.finish(1, 0)
     }
 
-    fn id(number: i64) -> BlockId {
+    pub(super) fn id(number: i64) -> BlockId {
         BlockId { file_id: 1, number: number as u32 }
     }
 
-    fn has(cache: &ValueCache, history: History, main: i64) -> bool {
+    pub(super) fn has(cache: &ValueCache, history: History, main: i64) -> bool {
         cache.record(history, RevSub::new(main, 0)).is_some()
     }
 
@@ -401,11 +422,11 @@ mod tests {
         let cache = ValueCache::new(10_000);
         let history = cache.new_history();
         let large = |main| block(&[(main, None), (main + 1, None)], 4000);
-        cache.insert_read(history, id(0), &large(10), RevSub::new(10, 0));
+        cache.insert_read(history, id(0), &large(10), Some(RevSub::new(10, 0)));
         assert!(!has(&cache, history, 11));
-        cache.insert_read(history, id(1), &large(20), RevSub::new(21, 0));
+        cache.insert_read(history, id(1), &large(20), Some(RevSub::new(21, 0)));
         assert!(has(&cache, history, 21) && has(&cache, history, 10) && !has(&cache, history, 20));
-        cache.insert_read(history, id(2), &block(&[(30, None)], 100), RevSub::new(30, 0));
+        cache.insert_read(history, id(2), &block(&[(30, None)], 100), Some(RevSub::new(30, 0)));
         assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
         assert_eq!(cache.counts().disk_reads, 3);
         cache.set_limit(0);
@@ -419,7 +440,7 @@ mod tests {
             let history = cache.new_history();
             for main in (0..20_000).map(|nth| nth % records) {
                 let block = block(&[(main, None)], 1000);
-                cache.insert_read(history, id(main), &block, RevSub::new(main, 0));
+                cache.insert_read(history, id(main), &block, Some(RevSub::new(main, 0)));
             }
             cache.counts().avoidable_reads
         };

@@ -100,7 +100,7 @@ impl Sealed {
         self: &Arc<Self>,
         source: &Source,
         id: BlockId,
-        wanted: RevSub,
+        wanted: Option<RevSub>,
     ) -> Result<Block, Gap> {
         let number = id.number as usize;
         self.gaps.get(number).map_or(Ok(()), Err)?;

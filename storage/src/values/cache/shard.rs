@@ -11,6 +11,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
+use bytes::Bytes;
 use holdfast_core::store::Record;
 
 use crate::values::block::Block;
@@ -81,9 +82,12 @@ pub(super) enum Admission {
     Missed,
     /// It will probably be read, and has cost no read of its own.
     Likely,
+    /// The same for a record that was just written.
+    Written,
     /// It was written, and probably nobody reads it.
     Spare,
-    /// No reader has asked for the item, so it must not evict another one.
+    /// No reader has asked for the item, so it must not evict another one. If it is a record, it is the
+    /// newest version of its key.
     IfRoom,
 }
 
@@ -92,6 +96,21 @@ struct Slot {
     item: Item,
     is_used: bool,
     is_spare: bool,
+    /// Whether it is a record that is known to be the newest version of its key.
+    is_newest: bool,
+    /// The calls of [`Shard::age`] since its last use.
+    idle_periods: u16,
+}
+
+/// The calls of [`Shard::age`] that an unused item survives: any item, and a newest record. The notice that a
+/// record was replaced can be missed, so these do not stay forever either.
+const IDLE_PERIODS_MAX: u16 = 2;
+const NEWEST_IDLE_PERIODS_MAX: u16 = 360;
+
+impl Admission {
+    fn is_of_newest(self) -> bool {
+        matches!(self, Admission::Written | Admission::IfRoom)
+    }
 }
 
 #[derive(Default)]
@@ -107,6 +126,8 @@ pub(super) struct Shard {
     /// an earlier one at the same place.
     dropped: Vec<u32>,
     pub bytes: usize,
+    /// The most bytes since the records were last copied (`ageing.rs`).
+    pub peak_bytes: usize,
     pub hits: u64,
     /// Missed items that were found in `dropped`.
     pub avoidable_reads: u64,
@@ -126,7 +147,7 @@ impl Shard {
     /// The item in a slot, which then counts as used.
     pub(super) fn use_place(&mut self, place: u32) -> &Item {
         let slot = self.slots[place as usize].as_mut().expect("law 1");
-        slot.is_used = true;
+        (slot.is_used, slot.idle_periods) = (true, 0);
         self.hits += 1;
         &slot.item
     }
@@ -135,14 +156,26 @@ impl Shard {
         &self.slots[place as usize].as_ref().expect("law 1").item
     }
 
-    /// Whether the shard takes an item with content of `len` bytes.
-    pub(super) fn admits(&self, key: Key, len: usize, admission: Admission, limit: usize) -> bool {
+    /// Whether the shard takes an item with content of `len` bytes. If it has the item, it only notes what
+    /// the admission says about it.
+    pub(super) fn admits(
+        &mut self,
+        key: Key,
+        len: usize,
+        admission: Admission,
+        limit: usize,
+    ) -> bool {
+        if let Some(place) = self.place(key) {
+            let slot = self.slots[place as usize].as_mut().expect("law 1");
+            slot.is_newest |= admission.is_of_newest() && matches!(slot.item, Item::Record(_));
+            return false;
+        }
         let room = match admission {
-            Admission::Missed | Admission::Likely => limit,
+            Admission::Missed | Admission::Likely | Admission::Written => limit,
             Admission::Spare => limit / 8,
             Admission::IfRoom => limit.saturating_sub(self.bytes),
         };
-        ITEM_OVERHEAD + len <= room && !self.places.contains_key(&key)
+        ITEM_OVERHEAD + len <= room
     }
 
     /// Adds an item, unless another thread has just done so.
@@ -157,11 +190,14 @@ impl Shard {
         // Make room first, so that the new item is not the one that is dropped.
         self.bytes += item.size();
         self.trim(limit);
+        self.peak_bytes = self.peak_bytes.max(self.bytes);
         let place = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() as u32 - 1
         });
-        self.slots[place as usize] = Some(Slot { key, item, is_used: false, is_spare: false });
+        let is_newest = admission.is_of_newest() && matches!(item, Item::Record(_));
+        self.slots[place as usize] =
+            Some(Slot { key, item, is_used: false, is_spare: false, is_newest, idle_periods: 0 });
         self.places.insert(key, place);
         if admission == Admission::Spare {
             self.make_spare(key, limit);
@@ -180,6 +216,10 @@ impl Shard {
     fn make_spare(&mut self, key: Key, limit: usize) {
         let Some(&place) = self.places.get(&key) else { return };
         let slot = self.slots[place as usize].as_mut().expect("law 1");
+        if std::mem::take(&mut slot.is_newest) {
+            // Watchers may still want it as a previous pair.
+            slot.idle_periods = 0;
+        }
         if !slot.is_spare {
             (slot.is_spare, slot.is_used) = (true, false);
             self.spare_bytes += slot.item.size();
@@ -208,18 +248,68 @@ impl Shard {
             self.hand = (self.hand + 1) % self.slots.len();
             let Some(slot) = &mut self.slots[self.hand] else { continue };
             if !std::mem::take(&mut slot.is_used) {
-                let key = self.remove(self.hand);
+                let key = self.remove(self.hand).key;
                 self.remember_dropped(key);
             }
         }
     }
 
-    fn remove(&mut self, place: usize) -> Key {
+    fn remove(&mut self, place: usize) -> Slot {
         let slot = self.slots[place].take().expect("the caller has looked at it");
         self.places.remove(&slot.key);
         self.free.push(place as u32);
         self.bytes -= slot.item.size();
-        slot.key
+        slot
+    }
+
+    /// Removes the items that are unused for too long, and returns them. Only items for which `is_present`
+    /// is true belong to the present state.
+    pub(super) fn age(&mut self, is_present: impl Fn(Key) -> bool) -> Vec<Item> {
+        let mut dropped = Vec::new();
+        for place in 0..self.slots.len() {
+            let Some(slot) = &mut self.slots[place] else { continue };
+            slot.idle_periods += 1;
+            let is_newest = slot.is_newest && is_present(slot.key);
+            if slot.idle_periods
+                > if is_newest { NEWEST_IDLE_PERIODS_MAX } else { IDLE_PERIODS_MAX }
+            {
+                let slot = self.remove(place);
+                self.spare_bytes -= if slot.is_spare { slot.item.size() } else { 0 };
+                dropped.push(slot.item);
+            }
+        }
+        self.spares.retain(|place| self.slots[*place as usize].is_some());
+        if self.places.len() < self.slots.len() / 4 {
+            self.shrink();
+        }
+        dropped
+    }
+
+    pub(super) fn record_addresses(&self) -> impl Iterator<Item = (usize, Key)> {
+        self.slots.iter().flatten().filter_map(|slot| match &slot.item {
+            Item::Record(record) => Some((record.kv.as_ptr().addr(), slot.key)),
+            Item::Block(_) => None,
+        })
+    }
+
+    /// The pair of a record, which does not count as used.
+    pub(super) fn pair_mut(&mut self, key: Key) -> Option<&mut Bytes> {
+        let place = self.place(key)?;
+        match &mut self.slots[place as usize].as_mut().expect("law 1").item {
+            Item::Record(record) => Some(&mut record.kv),
+            Item::Block(_) => None,
+        }
+    }
+
+    /// Frees the memory of the empty slots.
+    fn shrink(&mut self) {
+        let spares = self.spares.iter().filter_map(|place| self.slots[*place as usize].as_ref());
+        let spares: Vec<Key> = spares.map(|slot| slot.key).collect();
+        self.slots.retain(Option::is_some);
+        self.slots.shrink_to_fit();
+        self.places = self.slots.iter().flatten().map(|slot| slot.key).zip(0..).collect();
+        self.spares = spares.iter().map(|key| self.places[key]).collect();
+        (self.free, self.dropped, self.hand) = (Vec::new(), Vec::new(), 0);
     }
 
     fn remember_dropped(&mut self, key: Key) {
@@ -247,7 +337,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_laws_hold_and_a_key_finds_its_own_item(
-            steps in vec((0..7usize, 0..40u64, 0..20_000usize), 1..400),
+            steps in vec((0..8usize, 0..40u64, 0..20_000usize), 1..400),
         ) {
             let (mut shard, mut limit) = (Shard::default(), 10_000);
             let ways = [Admission::Missed, Admission::Likely, Admission::Spare, Admission::IfRoom];
@@ -260,6 +350,7 @@ mod tests {
                         shard.insert(key, item, ways[step], limit);
                     }
                     4 => shard.replaced(key, limit),
+                    6 => drop(shard.age(|_| bytes % 2 == 0)),
                     5 => {
                         limit = bytes;
                         shard.trim(limit);
