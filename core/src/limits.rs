@@ -53,6 +53,13 @@ pub struct Limits {
     /// Bytes of records that are in no checkpoint yet, from which on a member applies no further
     /// entry until a checkpoint has freed them. Writers wait from three quarters of this on.
     pub unsaved_bytes_max: u64,
+    /// Values that are unsaved for this period cause a checkpoint. Log entries and events leave memory within
+    /// half of it, and unused pieces of lists within a fifth.
+    #[doc(hidden)]
+    pub ageing_period: Duration,
+    /// The fewest unsaved bytes that do so. Fewer are not worth a checkpoint.
+    #[doc(hidden)]
+    pub aged_unsaved_bytes: u64,
     /// Most bytes of unreadable records that stay on disk, or a third of the stored bytes if that
     /// is more. A checkpoint frees them when they exceed this.
     pub garbage_bytes: u64,
@@ -148,6 +155,8 @@ impl Default for Limits {
             checkpoint_entries: 10_000,
             checkpoint_bytes: 64 << 20,
             unsaved_bytes_max: 1 << 30,
+            ageing_period: Duration::from_secs(10),
+            aged_unsaved_bytes: 2 << 20,
             garbage_bytes: 256 << 20,
             snapshot_garbage_bytes: None,
             catchup_entries: 5_000,

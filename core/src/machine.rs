@@ -168,6 +168,11 @@ impl Machine {
         self.ledger.stored()
     }
 
+    /// Bytes of all values that were ever replaced or deleted.
+    pub(crate) fn replaced_bytes(&self) -> u64 {
+        self.ledger.garbage
+    }
+
     /// Bytes that commands have stored since the last call, as the quota counts them.
     pub(crate) fn take_written_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.written_bytes)

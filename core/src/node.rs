@@ -63,6 +63,7 @@ use crate::message::{
 use crate::raft::reads::Reads;
 use crate::raft::{Boot, Raft};
 use crate::store::{Fault, Mark, Store};
+use crate::support::ageing::Ageing;
 use crate::support::rng::Rng;
 use crate::time::Instant;
 use fact::Fact;
@@ -205,6 +206,8 @@ pub struct Node {
     appends: Appends,
     checkpoints: Checkpoints,
     unsaved: Unsaved,
+    /// Tells which log entries are too old to stay in memory.
+    log_ageing: Ageing<Index>,
     leadership: Leadership,
     space: Space,
     health: Health,
@@ -268,6 +271,7 @@ impl Node {
             appends,
             checkpoints,
             unsaved: Unsaved::new(&config.limits),
+            log_ageing: Ageing::new(config.limits.ageing_period / 4),
             leadership: Leadership::new(now),
             space: Space::new(&config),
             health: Health::default(),
@@ -519,7 +523,7 @@ impl Node {
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            yielding: _, routes: _,
+            yielding: _, routes: _, log_ageing: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();

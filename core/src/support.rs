@@ -1,5 +1,7 @@
 //! Small tools that know nothing of keys or consensus.
 
+#[doc(hidden)]
+pub mod ageing;
 pub mod arena;
 pub mod ascending;
 #[doc(hidden)]

@@ -109,7 +109,7 @@ impl Delta {
 pub(super) struct Ledger {
     written: u64,
     freed: u64,
-    garbage: u64,
+    pub(super) garbage: u64,
     /// The value of `garbage` at the newest sample.
     sampled: u64,
     digest: Option<u64>,

@@ -7,7 +7,8 @@
 //!  1. One checkpoint is made at a time.
 //!  2. A checkpoint is due when the log has grown by the configured entries or bytes, or by about
 //!     the bytes of the index that every checkpoint writes, if these are more. The same number of
-//!     unsaved bytes makes it due, and half of their limit always does (`checkpoints/unsaved.rs`).
+//!     unsaved bytes makes it due, and half of their limit always does. Fewer do so after a while
+//!     (`checkpoints/unsaved.rs`).
 //!  3. A checkpoint to reclaim unreadable records is made once for each compaction, and again as
 //!     long as the last one has freed more than an eighth of them, or of `garbage_bytes`.
 //!  4. If a checkpoint that reclaims sparse files fails, the next one only removes dead files. If

@@ -23,6 +23,7 @@ use crate::api::auth::TokenChange;
 use crate::api::duties::{Condition, Duty};
 use crate::api::response::{Body, Event};
 use crate::api::status::Role;
+use crate::id::Index;
 use crate::limits::Limits;
 use crate::machine;
 use crate::node::fact::Fact;
@@ -235,6 +236,7 @@ impl Node {
         self.health.is_report_due = true;
         let state = self.checkpoint_context(now, &self.config.limits, store);
         self.checkpoints.tick(&state, &mut self.raft, out);
+        self.release_aged(now, store);
         self.expire_requests(now, out);
         self.revisit_renewals();
         self.leases.pace.tick(now, self.config.limits.election_timeout);
@@ -267,6 +269,23 @@ impl Node {
         self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
     }
 
+    /// Frees the memory of old log entries, and lets a checkpoint save old values.
+    fn release_aged(&mut self, now: Instant, store: &impl Store) {
+        let replaced = self.machine.replaced_bytes();
+        if self.unsaved.is_aged(now, replaced, store.index_bytes(), &self.config.limits) {
+            self.checkpoints.want();
+        }
+        let passed = self.passed();
+        if let Some(old) = self.log_ageing.old(now, passed) {
+            self.raft.log_mut().evict_old(old.min(passed));
+        }
+    }
+
+    /// The last entry that this member no longer needs in memory.
+    fn passed(&self) -> Index {
+        self.stall.map_or(self.applier.published().applied.index, |stall| stall.passed)
+    }
+
     /// Publishes, answers, and orders checkpoints and other housekeeping.
     fn finish(&mut self, now: Instant, store: &impl Store, out: &mut Output) {
         self.publication.publish(out);
@@ -279,15 +298,13 @@ impl Node {
         if self.space.take_retry(now, self.checkpoints.is_under_way()) {
             self.checkpoints.retry();
         }
-        let (applied, limits) = (self.applier.published().applied, &self.config.limits);
+        let (passed, limits) = (self.passed(), &self.config.limits);
         let state = self.checkpoint_context(now, limits, store);
         if self.may(Duty::SaveState) && self.checkpoints.order(&state, &self.raft, out) {
             self.unsaved.ordered();
         }
         let cache_bytes = if self.raft.is_alone() { 0 } else { limits.log_cache_bytes };
-        self.raft
-            .log_mut()
-            .evict(self.stall.map_or(applied.index, |stall| stall.passed), cache_bytes);
+        self.raft.log_mut().evict(passed, cache_bytes);
         for WantedEntries { number, from, below, bytes_max } in self.raft.log_mut().take_wanted() {
             out.effects.push(Effect::Fetch { number, from, below, bytes_max });
         }

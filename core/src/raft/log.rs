@@ -201,6 +201,12 @@ impl Log {
         }
     }
 
+    /// Drops the entries up to an applied one from memory.
+    pub(crate) fn evict_old(&mut self, upto: Index) {
+        self.evict_below(upto.min(self.last().index).0 + 1);
+        self.entries.shrink_to(2 * self.entries.len());
+    }
+
     /// A snapshot has replaced the state. The log is empty, and starts after it.
     pub fn restart(&mut self, meta: &SnapshotMeta) {
         let hard_state = std::mem::take(&mut self.hard_state);

@@ -43,6 +43,7 @@ use crate::limits::Limits;
 use crate::mvcc::Budget;
 use crate::mvcc::preload::Preload;
 use crate::store::{Fault, Mark, View};
+use crate::support::ageing::Ageing;
 use crate::support::rng::Rng;
 use crate::time::Instant;
 
@@ -73,6 +74,9 @@ pub struct HubOptions {
     /// Most separate runs of events in the log that an up-to-date watcher can have queued. With
     /// more it reads history instead.
     pub queue_runs_max: usize,
+    /// Events leave the log within half of this period, unless a watcher has queued them.
+    #[doc(hidden)]
+    pub ageing_period: Duration,
     /// Seeds the random part of the progress interval.
     pub seed: u64,
 }
@@ -88,6 +92,7 @@ impl Default for HubOptions {
             log_bytes: 16 << 20,
             stream_responses_max: 128,
             queue_runs_max: 1024,
+            ageing_period: Limits::default().ageing_period,
             seed: 0,
         }
     }
@@ -136,6 +141,7 @@ pub struct Hub {
     /// Changes published since the last call of [`Hub::announce`].
     arrived: usize,
     log: EventLog,
+    log_ageing: Ageing<Revision>,
     /// States with compacted changes that watchers may still read.
     history: History,
     streams: BTreeMap<WatchStreamId, Stream>,
@@ -174,6 +180,7 @@ impl Hub {
         };
         Hub {
             log: EventLog::new(at.revision.next(), options.log_bytes),
+            log_ageing: Ageing::new(options.ageing_period / 4),
             history: History::new(),
             announced: at,
             published: at,
@@ -504,12 +511,19 @@ impl Hub {
         if !self.ready.is_empty() || self.announcing.is_some() {
             return Instant(0);
         }
-        self.ticks.first().map_or(Instant::NEVER, |(at, _)| *at).min(self.history.deadline())
+        let ageing = if self.log.bytes() > 0 { self.log_ageing.deadline() } else { Instant::NEVER };
+        let progress = self.ticks.first().map_or(Instant::NEVER, |(at, _)| *at);
+        progress.min(self.history.deadline()).min(ageing)
     }
 
-    /// Reports progress on the streams whose period has passed, and drops kept states that nobody
-    /// needs.
+    /// Reports progress on the streams whose period has passed, and drops kept states and old events
+    /// that nobody needs.
     pub fn tick(&mut self, now: Instant) {
+        if let Some(old) = self.log_ageing.old(now, self.announced.revision) {
+            let (floor, at) = (self.log.floor(), self.announced.revision);
+            let queued = self.streams.values().filter_map(|stream| stream.oldest_queued(floor, at));
+            self.log.drop_before(queued.fold(old.next(), Revision::min));
+        }
         if self.history.deadline() <= now {
             self.release_history(now);
         }

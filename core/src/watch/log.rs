@@ -2,7 +2,8 @@
 //!
 //! Events have sequence numbers, counted from the hub's start. Watchers keep ranges of these
 //! numbers instead of events. When the log is too large, its oldest revisions are dropped, and
-//! watchers that still need them read the store. After the first watcher has asked for the pair
+//! watchers that still need them read the store. The hub also drops old revisions that no watcher has
+//! queued. After the first watcher has asked for the pair
 //! that an event has replaced, the log keeps that pair for the others.
 //!
 //! Laws:
@@ -59,7 +60,24 @@ impl EventLog {
 
     /// Drops the oldest revisions until law 2 holds. Call this only between two revisions.
     pub fn trim(&mut self) {
-        while self.bytes > self.bytes_max || self.previous_bytes.get() > self.bytes_max {
+        self.drop_while(|log| {
+            log.bytes > log.bytes_max || log.previous_bytes.get() > log.bytes_max
+        });
+    }
+
+    /// Drops the revisions before this one. Call this only between two revisions.
+    pub fn drop_before(&mut self, revision: Revision) {
+        self.drop_while(|log| log.floor < revision);
+        self.events.shrink_to(2 * self.events.len());
+    }
+
+    /// The memory of the events and of the replaced pairs.
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.previous_bytes.get()
+    }
+
+    fn drop_while(&mut self, is_due: impl Fn(&EventLog) -> bool) {
+        while is_due(self) {
             let Some(oldest) = self.events.front().map(|logged| logged.event.at.main) else {
                 return;
             };

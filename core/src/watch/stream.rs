@@ -340,6 +340,12 @@ impl Stream {
         self.unsynced.oldest_needed().into_iter().chain(synced).min().filter(|next| *next <= at)
     }
 
+    /// The oldest revision from `floor` on that a synced watcher has queued, if the hub is at `at`.
+    pub fn oldest_queued(&self, floor: Revision, at: Revision) -> Option<Revision> {
+        let queued = self.synced.with_events(&self.watchers).map(|id| self.watchers[id].next(at));
+        queued.filter(|next| *next >= floor).min()
+    }
+
     /// Sends what there is to send, up to the turn's bounds (law 3).
     pub fn poll(&mut self, turn: &mut PollContext<'_>) -> Result<(), Fault> {
         // Under steady writes some load is always under way, and progress would never be reported.

@@ -370,8 +370,13 @@ impl Script {
 fn cluster(words: &[&str]) -> Result<World, String> {
     let (members, options) = words.split_first().ok_or("how many?")?;
     let spacing = Duration::ZERO;
-    let mut limits =
-        Limits { batches_in_flight_max: 2, batch_spacing: spacing, ..Limits::default() };
+    let mut limits = Limits {
+        batches_in_flight_max: 2,
+        batch_spacing: spacing,
+        // Reads of aged entries from the disk would fill the scripts that wait.
+        ageing_period: Duration::MAX,
+        ..Limits::default()
+    };
     let (mut tells, mut etcds) = (false, 0);
     for option in options {
         let (name, value) = option.split_once('=').ok_or("an option is name=value")?;

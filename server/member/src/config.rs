@@ -95,6 +95,7 @@ pub(crate) fn edge_config(
         hub: HubOptions {
             progress_interval: config.progress_interval,
             fragment_bytes: limits.message_bytes_max(),
+            ageing_period: limits.ageing_period,
             seed: config.boot.seed ^ number as u64,
             ..HubOptions::default()
         },

@@ -206,6 +206,7 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
             fragment_bytes: 400,
             stream_responses_max: 4,
             queue_runs_max: 8,
+            ageing_period: config.limits.ageing_period,
             seed: config.seed ^ 1 ^ own,
         },
         seed: config.seed ^ 2 ^ own,

@@ -21,6 +21,10 @@
 //! and of a majority. Requests that wait for their answers do not count: they have limits of their
 //! own.
 //!
+//! A member with few writes would keep megabytes for a long time. So a checkpoint also follows when
+//! [`Limits::aged_unsaved_bytes`] have waited for [`Limits::ageing_period`]. The same number of replaced or
+//! deleted bytes is enough, because the cache drops such values only after a checkpoint.
+//!
 //! Laws:
 //!  1. Nothing waits for a checkpoint that cannot be written. The member then applies its log beyond
 //!     the limit, and counts its disk as full (`node/space.rs`). So no further puts reach it,
@@ -53,6 +57,10 @@ pub(in crate::node) struct Unsaved {
     bytes: u64,
     /// The part of `bytes` that the checkpoint under way saves.
     saving: u64,
+    /// The bytes of all values that were ever replaced: at the last heartbeat, and at the last checkpoint.
+    replaced: Option<(u64, u64)>,
+    /// Since when the bytes that no checkpoint is saving are worth one.
+    waiting_since: Option<Instant>,
     /// After a failed checkpoint, the time from which the bytes make the next one due.
     retry_from: Option<Instant>,
     /// Writes that wait until [`Unsaved::release`].
@@ -106,6 +114,8 @@ impl Unsaved {
             bytes_max: limits.unsaved_bytes_max,
             bytes: 0,
             saving: 0,
+            replaced: None,
+            waiting_since: None,
             retry_from: None,
             held: HeldWrites::default(),
             held_until: None,
@@ -116,6 +126,24 @@ impl Unsaved {
     /// checkpoint would fail in the same way.
     pub fn due_bytes(&self, now: Instant) -> u64 {
         if self.retry_from.is_some_and(|from| now < from) { 0 } else { self.bytes }
+    }
+
+    /// Whether the bytes have waited long enough for a checkpoint, which also writes `index_bytes`. Call
+    /// it once in each heartbeat. `replaced` counts the bytes of all values that were ever replaced.
+    pub fn is_aged(
+        &mut self,
+        now: Instant,
+        replaced: u64,
+        index_bytes: u64,
+        limits: &Limits,
+    ) -> bool {
+        let saved = self.replaced.map_or(replaced, |(_, saved)| saved);
+        self.replaced = Some((replaced, saved));
+        let waiting = self.bytes_to_save().saturating_sub(self.saving);
+        waiting > 0
+            && waiting.max(replaced.saturating_sub(saved))
+                >= limits.aged_unsaved_bytes.max(index_bytes)
+            && now.since(*self.waiting_since.get_or_insert(now)) >= limits.ageing_period
     }
 
     /// The bytes that a member should save before it stops. It does not wait for a checkpoint if
@@ -131,7 +159,8 @@ impl Unsaved {
 
     /// A checkpoint of all applied entries begins.
     pub fn ordered(&mut self) {
-        self.saving = self.bytes;
+        (self.saving, self.waiting_since) = (self.bytes, None);
+        self.replaced = self.replaced.map(|(seen, _)| (seen, seen));
     }
 
     /// That checkpoint is durable.

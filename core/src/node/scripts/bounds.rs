@@ -85,6 +85,22 @@ fn a_checkpoint_frees_only_the_bytes_from_before_its_start() {
 }
 
 #[test]
+fn a_small_delete_of_large_values_causes_one_checkpoint_after_a_while() {
+    let limits = Limits::default();
+    let mut unsaved = Unsaved::new(&limits);
+    let is_aged = |unsaved: &mut Unsaved, seconds, replaced| {
+        unsaved.is_aged(Instant(0) + Duration::from_secs(seconds), replaced, 0, &limits)
+    };
+    unsaved.grow(1000);
+    assert!(!is_aged(&mut unsaved, 0, 1 << 30) && !is_aged(&mut unsaved, 60, 1 << 30));
+    assert!(!is_aged(&mut unsaved, 61, 2 << 30) && is_aged(&mut unsaved, 71, 2 << 30));
+    unsaved.ordered();
+    unsaved.saved();
+    unsaved.grow(1000);
+    assert!(!is_aged(&mut unsaved, 72, 2 << 30) && !is_aged(&mut unsaved, 200, 2 << 30));
+}
+
+#[test]
 fn four_batches_of_reads_wait_until_this_run_gets_an_answer() {
     let run = |member, run| Reads::new(member, Incarnation(run), Duration::from_secs(1));
     let ask = |reads: &mut Reads<()>| {

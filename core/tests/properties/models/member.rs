@@ -163,6 +163,7 @@ impl Member {
             election_timeout: HEARTBEAT * ELECTION_TICKS,
             batch_spacing: Duration::ZERO,
             catchup_entries: 0,
+            ageing_period: Duration::MAX,
             audit_trail: 64,
             strict_reconfig_check: false,
             auto_replace: replaces_members,

@@ -1,0 +1,48 @@
+//! Tells which part of a growing sequence is old, without a time for each of its items.
+//!
+//! Worked example, with a period of 10 s: a log ends with entry 50 at second 10, and with entry 80 at
+//! second 20. At second 20 the entries up to 50 are old.
+
+use std::time::Duration;
+
+use crate::time::Instant;
+
+/// The end of a sequence at the beginning of the present period.
+#[derive(Debug)]
+pub struct Ageing<T> {
+    period: Duration,
+    deadline: Instant,
+    end: Option<T>,
+}
+
+impl<T> Ageing<T> {
+    pub fn new(period: Duration) -> Ageing<T> {
+        Ageing { period, deadline: Instant(0) + period, end: None }
+    }
+
+    /// When the present period ends.
+    pub fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Takes the present end of the sequence. Once in a period it returns the end of a period ago.
+    pub fn old(&mut self, now: Instant, end: T) -> Option<T> {
+        if now < self.deadline {
+            return None;
+        }
+        self.deadline = now + self.period;
+        self.end.replace(end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_end_is_old_after_a_whole_period() {
+        let mut ageing = Ageing::new(Duration::from_nanos(10));
+        let old = [0, 10, 19, 20, 35].map(|time| ageing.old(Instant(time), time));
+        assert_eq!(old, [None, None, None, Some(10), Some(20)]);
+    }
+}
