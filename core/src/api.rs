@@ -22,4 +22,6 @@ pub mod request;
 pub mod response;
 pub mod status;
 #[doc(hidden)]
+pub mod unread;
+#[doc(hidden)]
 pub mod withdrawal;

@@ -14,6 +14,8 @@ pub mod machine;
 pub mod message;
 pub mod mvcc;
 pub mod node;
+#[doc(hidden)]
+pub mod pieces;
 pub mod raft;
 pub mod store;
 pub mod support;

@@ -114,9 +114,11 @@ pub struct Limits {
     /// The same in bytes. Both together are about a millisecond. More would delay heartbeats.
     pub edge_slice_bytes: usize,
     /// Bytes that all answers of a member may hold in memory, from reading their values to writing
-    /// them to the socket (`--answer-memory-bytes`). A single larger answer is served
-    /// while no other is in progress.
+    /// them to the socket (`--answer-memory-bytes`).
     pub answer_bytes_max: usize,
+    /// A longer answer is sent in pieces of half this size, which are read while its client takes them.
+    #[doc(hidden)]
+    pub whole_answer_bytes_max: usize,
     /// Bytes of lists that each edge keeps for clients that ask for the same list again.
     pub list_cache_bytes: usize,
     /// Average bytes of a piece of such a list. Changing a key invalidates one piece.
@@ -178,6 +180,7 @@ impl Default for Limits {
             edge_slice_keys: 2048,
             edge_slice_bytes: 1 << 20,
             answer_bytes_max: 256 << 20,
+            whole_answer_bytes_max: 4 << 20,
             list_cache_bytes: 64 << 20,
             list_piece_bytes: 16 << 10,
             strict_reconfig_check: true,

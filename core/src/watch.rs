@@ -19,6 +19,7 @@ mod inline_queue;
 mod interval;
 mod load;
 mod log;
+pub(crate) mod long_revision;
 mod ready;
 mod send;
 mod stream;
@@ -30,7 +31,10 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::api::key_range::KeyRange;
+use crate::api::unread::Unread;
 use crate::id::Revision;
+#[doc(hidden)]
+pub use history::SharedView;
 pub use hub::{Hub, HubCounts, HubOptions};
 #[doc(hidden)]
 pub use load::HistoryLoad;
@@ -93,6 +97,9 @@ pub struct WatchResponse {
     pub fragment: bool,
     /// In revision order.
     pub events: Vec<WatchEvent>,
+    /// Stands for the events of one long revision. Only a stream of [`Hub::send_in_pieces`] gets this.
+    #[doc(hidden)]
+    pub unread: Option<Box<Unread>>,
 }
 
 impl WatchResponse {
@@ -111,6 +118,7 @@ impl WatchResponse {
         };
         (self.revision, self.id, flags(self)) == (other.revision, other.id, flags(other))
             && self.cancel_reason == other.cancel_reason
+            && self.unread == other.unread
             && self.events.len() == other.events.len()
             && self.events.iter().zip(&other.events).all(shared)
     }

@@ -240,6 +240,16 @@ pub enum Reply {
         /// Whether the call ends after this message.
         last: bool,
     },
+    /// The next bytes of a long message. No other message of the call comes between its parts.
+    #[doc(hidden)]
+    Part {
+        stream: StreamId,
+        part: Payload,
+        /// The bytes that further parts have together.
+        rest: usize,
+        /// Whether the call ends after this part. Then `rest` is 0.
+        last: bool,
+    },
     /// The call ends with this status.
     End { stream: StreamId, status: GrpcStatus },
 }

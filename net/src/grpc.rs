@@ -16,6 +16,7 @@
 //! 16 replies to [`Streams::reply`]. The first wakes the connection's task, which writes all 16 at
 //! once.
 
+mod ceiling;
 mod connection;
 mod loop_timer;
 #[doc(hidden)]
@@ -44,6 +45,8 @@ use connection::Task;
 use pages::{PageRequest, PageServer, Pages};
 
 pub use crate::http2::{Http2Options, KeepaliveOptions, Taken};
+#[doc(hidden)]
+pub use ceiling::Ceiling;
 pub use loop_timer::LoopTimer;
 #[doc(hidden)]
 pub use pools::TransportDelays;
@@ -158,5 +161,7 @@ pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     task.certified_user = certified_user;
     task.pages = pages;
     task.receive(&first);
+    // This buffer would be half of an idle connection's memory.
+    drop(first);
     poll_fn(|cx| task.poll(cx)).await
 }

@@ -54,7 +54,7 @@ pub mod tap;
 #[doc(hidden)]
 pub use connection::FirstRequest;
 pub use connection::{Broken, Connection, End, Names, Taken};
-pub(crate) use connection::{LargeRequest, MemoryUse, PageId, PagePart};
+pub(crate) use connection::{LargeRequest, MemoryUse, PageId, PagePart, Pressure};
 pub use field::timeout;
 pub use frame::Reason;
 #[cfg(feature = "test-aids")]

@@ -17,11 +17,14 @@
 
 #[cfg(feature = "test-aids")]
 mod fuzz;
+mod pieces;
 mod read;
 mod write;
 
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_json;
+#[doc(hidden)]
+pub use pieces::JsonPieces;
 pub use read::to_message;
 pub use write::to_json;
 

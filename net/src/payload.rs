@@ -16,6 +16,7 @@
 use std::ops::{Deref, DerefMut};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use holdfast_core::api::unread::Unread;
 
 /// Smaller parts are copied, because each piece costs a buffer in a write and a reference count.
 /// Measured with events and pairs of 1 to 4 KiB: 8 % less CPU than with a limit of 4 KiB, 12 % less
@@ -94,6 +95,14 @@ impl<B: Into<Bytes>> From<B> for Payload {
     }
 }
 
+impl FromIterator<Bytes> for Payload {
+    /// Shares all pieces.
+    fn from_iter<I: IntoIterator<Item = Bytes>>(pieces: I) -> Payload {
+        let shared = pieces.into_iter().filter(|piece| !piece.is_empty()).map(|piece| (0, piece));
+        PayloadBuilder::payload(Bytes::new(), shared.collect())
+    }
+}
+
 /// A payload that is being written. It can be used like the [`BytesMut`] that takes the copied
 /// bytes.
 #[derive(Debug)]
@@ -102,18 +111,37 @@ pub struct PayloadBuilder {
     /// Shared pieces, each with the position in `bytes` before which it belongs.
     shared: Vec<(usize, Bytes)>,
     shares: bool,
+    /// The parts of a long message up to its last unread field.
+    earlier: Vec<Part>,
+}
+
+/// A part of a long message.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum Part {
+    Bytes(Payload),
+    Unread(Unread),
+}
+
+impl Part {
+    pub fn bytes(&self) -> usize {
+        match self {
+            Part::Bytes(payload) => payload.len(),
+            Part::Unread(unread) => unread.bytes,
+        }
+    }
 }
 
 impl PayloadBuilder {
     /// Creates an assembly that shares large parts. `chunk` must be empty; its spare capacity is
     /// used.
     pub fn sharing(chunk: BytesMut) -> PayloadBuilder {
-        PayloadBuilder { bytes: chunk, shared: Vec::new(), shares: true }
+        PayloadBuilder { bytes: chunk, shared: Vec::new(), shares: true, earlier: Vec::new() }
     }
 
     /// A builder that shares nothing: it appends copies to `bytes`.
     pub fn copying(bytes: BytesMut) -> PayloadBuilder {
-        PayloadBuilder { bytes, shared: Vec::new(), shares: false }
+        PayloadBuilder { bytes, shared: Vec::new(), shares: false, earlier: Vec::new() }
     }
 
     /// Appends bytes. Large ones are not copied if this assembly shares.
@@ -132,6 +160,25 @@ impl PayloadBuilder {
         if self.shares && piece.len() >= SHARED_BYTES { piece.len() } else { 0 }
     }
 
+    /// Appends a field that is read later. The message must then end with
+    /// [`PayloadBuilder::into_parts`].
+    pub(crate) fn leave_unread(&mut self, unread: &Unread) {
+        self.close_part();
+        self.earlier.push(Part::Unread(unread.clone()));
+    }
+
+    /// The parts of a long message. None of them is empty.
+    pub(crate) fn into_parts(mut self) -> Vec<Part> {
+        self.close_part();
+        self.earlier
+    }
+
+    fn close_part(&mut self) {
+        let (bytes, shared) = (self.bytes.split().freeze(), std::mem::take(&mut self.shared));
+        let payload = PayloadBuilder::payload(bytes, shared);
+        self.earlier.extend((!payload.is_empty()).then_some(Part::Bytes(payload)));
+    }
+
     /// Makes room for `copied` more bytes.
     #[inline]
     pub fn reserve(&mut self, copied: usize) {
@@ -145,12 +192,14 @@ impl PayloadBuilder {
     /// The payload as one buffer. The builder must not have shared anything.
     pub fn into_copied(self) -> BytesMut {
         assert!(self.shared.is_empty(), "a copying one shares nothing");
+        assert!(self.earlier.is_empty(), "a long message is sent in parts");
         self.bytes
     }
 
     /// The written payload, and the rest of the chunk for the next one. After a large message the
     /// rest is empty.
     pub fn finish(mut self) -> (Payload, BytesMut) {
+        assert!(self.earlier.is_empty(), "a long message is sent in parts");
         let bytes = self.bytes.split().freeze();
         let chunk = if bytes.len() < SMALL_BYTES { self.bytes } else { BytesMut::new() };
         (PayloadBuilder::payload(bytes, self.shared), chunk)

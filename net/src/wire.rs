@@ -29,7 +29,7 @@ use holdfast_core::api::rejection::Rejection;
 use prost::{Message, Name};
 
 use crate::call::{Code, GrpcStatus, Method};
-use crate::payload::{Payload, PayloadBuilder};
+use crate::payload::{Part, Payload, PayloadBuilder};
 use crate::proto::etcdserverpb as pb;
 
 mod auth;
@@ -143,6 +143,14 @@ pub fn answer_payload(origin: Origin, answer: &Answer, chunk: &mut BytesMut) -> 
     let (payload, left) = out.finish();
     *chunk = left;
     payload
+}
+
+/// Encodes the response message of an answer with unread pairs.
+#[doc(hidden)]
+pub fn answer_parts(origin: Origin, answer: &Answer) -> Vec<Part> {
+    let mut out = PayloadBuilder::sharing(BytesMut::new());
+    assemble_answer(origin, answer, &mut out);
+    out.into_parts()
 }
 
 pub fn encode_answer(origin: Origin, answer: &Answer, out: &mut BytesMut) {

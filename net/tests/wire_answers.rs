@@ -85,6 +85,7 @@ fn txn(header: Option<pb::ResponseHeader>, answer: &TxnAnswer) -> pb::TxnRespons
         OpAnswer::Range(revision, answer) => {
             Response::ResponseRange(range(inner(*revision), answer))
         }
+        OpAnswer::UnreadPut(..) => unreachable!("only the services send in pieces"),
         OpAnswer::Put(revision, prev) => Response::ResponsePut(put(inner(*revision), prev)),
         OpAnswer::DeleteRange(revision, answer) => {
             Response::ResponseDeleteRange(delete(inner(*revision), answer))
@@ -181,6 +182,7 @@ fn any_watch() -> impl Strategy<Value = WatchResponse> {
                 cancel_reason,
                 fragment,
                 events,
+                unread: None,
             }
         },
     )

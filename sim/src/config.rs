@@ -265,13 +265,7 @@ impl SeedConfig {
             members,
             spares,
             chaos,
-            limits: Limits {
-                strict_reconfig_check,
-                answer_bytes_max: draw_memory(&mut memory),
-                list_cache_bytes: *pick(&mut memory, &[64 << 20, 4 << 10, 1 << 10]),
-                list_piece_bytes: *pick(&mut memory, &[16 << 10, 400, 200, 80]),
-                ..limits
-            },
+            limits: draw_memory(&mut memory, Limits { strict_reconfig_check, ..limits }),
             storage,
             peers: draw_quality(&mut quality, true),
             clients: draw_quality(&mut quality, false),
@@ -497,9 +491,20 @@ fn draw_readers(rng: &mut Rng) -> ReadersMix {
     ReadersMix { piece_keys, piece_us_max: longest.min(50 * piece_keys as u64) }
 }
 
-/// In half of the seeds the memory is so small that large answers wait for each other.
-fn draw_memory(rng: &mut Rng) -> usize {
-    *pick(rng, &[256 << 20, 256 << 20, 256 << 20, 16 << 10, 4 << 10, 1 << 10])
+/// In half of the seeds the memory for answers is so small that large answers wait for each other.
+fn draw_memory(rng: &mut Rng, limits: Limits) -> Limits {
+    Limits {
+        answer_bytes_max: *pick(
+            rng,
+            &[256 << 20, 256 << 20, 256 << 20, 16 << 10, 4 << 10, 1 << 10],
+        ),
+        list_cache_bytes: *pick(rng, &[64 << 20, 4 << 10, 1 << 10]),
+        list_piece_bytes: *pick(rng, &[16 << 10, 400, 200, 80]),
+        whole_answer_bytes_max: *pick(rng, &[4 << 20, 4 << 10, 600, 100]),
+        ageing_period: Duration::from_millis(*pick(rng, &[10_000, 2_000, 300])),
+        aged_unsaved_bytes: *pick(rng, &[2 << 20, 2 << 20, 4 << 10]),
+        ..limits
+    }
 }
 
 fn draw_quality(rng: &mut Rng, peers: bool) -> Quality {

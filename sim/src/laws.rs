@@ -103,6 +103,7 @@
 //! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. | `laws/http2/h1_one_answer.rs` |
 //! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. | `laws/http2/h2_protocol.rs` |
 //! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. | `laws/http2/h3_nothing_stuck.rs` |
+//! | H4 | The incomplete requests of all connections stay near the ceiling, and a quiet client is served beside them. | `world/flood/hoarders.rs` |
 //! | V1 | After the faults have ended, all members soon know the same leader. | `world/liveness.rs` |
 //! | V2 | After the faults have ended, a write soon succeeds. | `world/liveness.rs` |
 //! | V3 | At the end of a run, all members have applied the whole log. | `world/liveness.rs` |
@@ -515,11 +516,11 @@ pub(crate) fn statement(id: &str) -> Option<&'static str> {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 49] = [
+const LAWS_WITHOUT_CHECKER: [&str; 50] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
     "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "O8", "O9", "N1", "N2", "N3", "C1", "C2", "C3",
-    "C4", "C5",
+    "C4", "C5", "H4",
 ];
 
 pub struct Checkers {

@@ -87,7 +87,12 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
                 .chain(&takeover::LAWS)
                 .chain([&slow_link::LAW])
                 .chain(&troubled::LAWS)
-                .chain([&flood::LAW, &archive::rollback::LAW, &full_disk::LAW]);
+                .chain([
+                    &flood::LAW,
+                    &flood::hoarders::LAW,
+                    &archive::rollback::LAW,
+                    &full_disk::LAW,
+                ]);
             let is_skipped = scripted.any(|law| options.only == Some(law));
             let mut report = if is_skipped { world.finish() } else { world.run() };
             two_histories::follow(&options, &mut report);
@@ -95,6 +100,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
             replacement::follow(&options, &mut report);
             clumsy::follow(&options, &mut report);
             flood::follow(&options, &mut report);
+            flood::hoarders::follow(&options, &mut report);
             slow_link::follow(&options, &mut report);
             archive::rollback::follow(&options, &mut report);
             full_disk::follow(&options, &mut report);

@@ -12,9 +12,11 @@
 //!     if there is no complete answer. So answers that wait for memory cannot block each other: the
 //!     oldest waits only for clients.
 //!  3. So all holds together have at most max, or max/2 and one larger answer. Such an answer is
-//!     served while no other is in progress.
+//!     served while no other is in progress. Most long answers need no large hold, because they are
+//!     sent in pieces ([`super::unread`]).
 //!  4. Dropping a hold or a part of it returns its memory.
-//!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it.
+//!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it. No hold grows beyond
+//!     the limit of [`AnswerMemory::with_hold_limit`].
 //!  6. Answers that are [expected](Hold::expect) to exceed [`LARGE_BYTES`] have a *lane* of their own.
 //!     Laws 1 to 3 hold for each lane, in this one with max/4 in the place of max/2. So a page of a
 //!     list never waits for a huge answer. The other lane stays near max/2, because its answers are small.
@@ -25,12 +27,9 @@
 //! large list takes thousands of buffers. The sending thread would free them while the reading
 //! thread allocates, and both would wait for the allocator's locks. Puts would wait, too.
 //!
-//! Price: the allowance of each answer in progress is not counted. The number of calls in progress
-//! is limited elsewhere.
-//!
-//! The allowance is 64 KiB. What watches hold, and parts below 4 KiB of a complete answer, are not
-//! counted either. A client that does not read its answer keeps its share until its connection
-//! ends.
+//! This budget does not count an answer's allowance of 64 KiB, its parts below 4 KiB, or what watches
+//! hold. The connections' ceiling counts these once they wait for their client, and ends the calls of a
+//! client that does not read (`net/src/grpc/ceiling.rs`).
 //!
 //! Worked example with max = 8 MiB: A and B take 2 MiB each, and by law 1 neither may grow. A is
 //! older and grows to 4 MiB by law 2. It is complete, and half of it is sent. Now B may have 2 MiB,
@@ -50,6 +49,7 @@ pub struct AnswerMemory(Arc<Account>);
 #[derive(Debug)]
 struct Account {
     max: usize,
+    hold_bytes_max: usize,
     /// The books of the lane for small answers, and of that for large ones.
     books: [Mutex<Books>; 2],
     /// Empty buffers for reuse, each of [`BUFFER_BYTES`].
@@ -86,8 +86,15 @@ impl AnswerMemory {
     /// A budget of `max` bytes
     /// ([`Limits::answer_bytes_max`](crate::limits::Limits::answer_bytes_max)).
     pub fn new(max: usize) -> AnswerMemory {
+        AnswerMemory::with_hold_limit(max, ANSWER_BYTES_MAX)
+    }
+
+    /// The same, but an answer is refused if it needs more than `hold_bytes_max` at a time.
+    #[doc(hidden)]
+    pub fn with_hold_limit(max: usize, hold_bytes_max: usize) -> AnswerMemory {
         AnswerMemory(Arc::new(Account {
             max,
+            hold_bytes_max: hold_bytes_max.min(ANSWER_BYTES_MAX),
             books: Default::default(),
             buffers: Mutex::default(),
         }))
@@ -102,6 +109,8 @@ impl AnswerMemory {
             expected: None,
             taken: 0,
             kept: 0,
+            unread: 0,
+            whole_bytes_max: usize::MAX,
             starved: false,
             is_too_long: false,
         }
@@ -118,6 +127,13 @@ impl AnswerMemory {
     /// An empty buffer that another answer no longer needs.
     pub fn used_buffer(&self) -> Option<Vec<u8>> {
         self.buffers().pop()
+    }
+
+    /// Frees the buffers that are kept for reuse.
+    #[doc(hidden)]
+    pub fn free_buffers(&self) {
+        let buffers = std::mem::take(&mut *self.buffers());
+        drop(buffers);
     }
 
     /// Keeps a buffer for reuse, if nobody else uses it, it has the right size, and there is room.
@@ -165,16 +181,44 @@ pub struct Hold {
     taken: usize,
     /// Bytes of the answer's parts that are complete.
     kept: usize,
+    /// The length of the complete parts that were only counted.
+    unread: usize,
+    /// An answer keeps its pairs up to this size, and only counts further ones.
+    whole_bytes_max: usize,
     starved: bool,
     is_too_long: bool,
 }
 
 impl Hold {
+    /// The hold of an answer that can be sent in pieces, if it has more than `whole_bytes_max`.
+    #[doc(hidden)]
+    pub fn in_pieces_above(mut self, whole_bytes_max: usize) -> Hold {
+        self.whole_bytes_max = whole_bytes_max;
+        self
+    }
+
+    /// The bytes of pairs that the answer may still keep.
+    pub(crate) fn whole_bytes_left(&self) -> usize {
+        self.whole_bytes_max.saturating_sub(self.kept)
+    }
+
+    /// As [`Hold::check`], while pairs of this length are added to the answer.
+    pub(crate) fn check_length(&self, pairs_len: usize) -> Result<(), Rejection> {
+        let is_too_long = self.unread.saturating_add(pairs_len) > ANSWER_BYTES_MAX;
+        if is_too_long { Err(Rejection::NoAnswerMemory) } else { self.check() }
+    }
+
+    /// As [`Hold::keep`], for a part of this length that holds `held` bytes of memory.
+    pub(crate) fn keep_part(&mut self, len: usize, held: usize) {
+        self.keep(held);
+        self.unread = self.unread.saturating_add(len.saturating_sub(held));
+    }
+
     /// Takes as much memory as the answer needs: `used` bytes, and those of its complete parts.
     /// Returns false if the budget has too little now.
     pub fn cover(&mut self, used: usize) -> bool {
         let used = self.kept.saturating_add(used);
-        self.is_too_long = used > ANSWER_BYTES_MAX;
+        self.is_too_long = used > self.memory.0.hold_bytes_max;
         self.starved = used > self.taken
             && used > self.memory.allowance()
             && !{
@@ -191,7 +235,8 @@ impl Hold {
     pub(crate) fn expect(&mut self, used: usize, estimate: impl FnOnce() -> usize) {
         let is_new = self.ticket.is_none() && self.expected.is_none();
         if is_new && self.kept.saturating_add(used) > self.memory.allowance() {
-            self.expected = Some(self.kept.saturating_add(estimate()).min(ANSWER_BYTES_MAX));
+            let bytes = self.kept.saturating_add(estimate());
+            self.expected = Some(bytes.min(self.memory.0.hold_bytes_max));
         }
     }
 
@@ -202,7 +247,7 @@ impl Hold {
     /// Whether waiting for memory can help.
     ///
     /// # Errors
-    /// The answer is too long for any client (law 5).
+    /// The answer is too long for any client, or needs too much memory (law 5).
     pub fn check(&self) -> Result<(), Rejection> {
         if self.is_too_long { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
     }

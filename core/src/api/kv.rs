@@ -59,11 +59,16 @@ impl<'a> KeyValue<'a> {
     }
 
     pub fn encoded_len(&self) -> usize {
-        bytes_len(self.key)
+        self.encoded_len_with(self.value.len())
+    }
+
+    /// The encoded length if the value had this many bytes.
+    pub(crate) fn encoded_len_with(&self, value_len: usize) -> usize {
+        bytes_len(self.key.len())
             + int_len(self.create_revision.0)
             + int_len(self.mod_revision.0)
             + int_len(self.version)
-            + bytes_len(self.value)
+            + bytes_len(value_len)
             + int_len(self.lease.0)
     }
 
@@ -118,8 +123,8 @@ fn int_len(value: i64) -> usize {
     if value == 0 { 0 } else { 1 + varint_len(value as u64) }
 }
 
-fn bytes_len(value: &[u8]) -> usize {
-    if value.is_empty() { 0 } else { 1 + varint_len(value.len() as u64) + value.len() }
+fn bytes_len(len: usize) -> usize {
+    if len == 0 { 0 } else { 1 + varint_len(len as u64) + len }
 }
 
 /// The key of an encoded pair, as a slice of it: `len` is the key's length.

@@ -9,7 +9,8 @@
 //!  chunk   12 len pair | … | 12 len pair                 a piece of earlier answers, shared
 //! ```
 //!
-//! The pairs before a removal are field 3 of their message, and begin with 1A.
+//! The pairs before a removal are field 3 of their message, and begin with 1A. The pairs of a long answer
+//! are only counted. They have no chunks, and an [`Unread`] says where they are.
 //!
 //! Laws: (1) all chunks in order are the field, once for each pair; (2) a pair is in the chunk of
 //! its length, unless that chunk ends with the length: then the pair is the whole next chunk.
@@ -23,6 +24,7 @@ use std::ops::Deref;
 use bytes::Bytes;
 
 use crate::api::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
+use crate::api::unread::{Content, Unread};
 use crate::support::varint::{put_varint, take_varint, varint_len};
 
 /// A chunk is closed before it grows beyond this.
@@ -82,6 +84,9 @@ pub struct Pairs<const FIELD: u8 = 2> {
     ahead: usize,
     /// Has buffers for reuse.
     memory: Option<AnswerMemory>,
+    /// Whether pairs are counted instead of kept.
+    is_counting: bool,
+    unread: Option<Box<Unread>>,
 }
 
 impl<const FIELD: u8> Pairs<FIELD> {
@@ -95,6 +100,14 @@ impl<const FIELD: u8> Pairs<FIELD> {
     }
 
     pub fn push(&mut self, pair: Pair<'_>) {
+        self.push_as(FIELD, pair);
+    }
+
+    /// Adds a pair as another field. Then only the chunks can be used, not [`Pairs::iter`].
+    pub(crate) fn push_as(&mut self, field: u8, pair: Pair<'_>) {
+        if self.is_counting {
+            return self.count(pair.len());
+        }
         let shared = pair.len() >= SHARED_BYTES;
         let here = 1 + varint_len(pair.len() as u64) + if shared { 0 } else { pair.len() };
         if !self.last.is_empty() && self.last.len() + here > CHUNK_BYTES {
@@ -104,7 +117,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
             // The length of a shared pair ends its chunk, so the chunk needs no more room.
             self.last = self.buffer(if shared { here } else { here.max(self.ahead) });
         }
-        self.last.push(Self::TAG);
+        self.last.push(field << 3 | 2);
         put_varint(&mut self.last, pair.len() as u64);
         if shared {
             self.close();
@@ -116,6 +129,45 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.bytes += here;
         self.ahead = self.ahead.saturating_sub(here);
         self.count += 1;
+    }
+
+    /// Drops the pairs. These and later ones are only counted.
+    pub(crate) fn count_only(&mut self) {
+        (self.chunks, self.last, self.is_counting) = (Vec::new(), Vec::new(), true);
+    }
+
+    pub(crate) fn is_counting(&self) -> bool {
+        self.is_counting
+    }
+
+    /// Counts a pair of this length, after [`Pairs::count_only`].
+    pub(crate) fn count(&mut self, len: usize) {
+        self.bytes = self.bytes.saturating_add(1 + varint_len(len as u64) + len);
+        self.count += 1;
+    }
+
+    /// Says where the counted pairs are, if there are any.
+    pub(crate) fn leave_unread(&mut self, content: Content) {
+        self.unread = (self.count > 0).then(|| Box::new(Unread { bytes: self.bytes, content }));
+    }
+
+    /// What stands in the place of the chunks, if the pairs were only counted.
+    #[doc(hidden)]
+    pub fn unread(&self) -> Option<&Unread> {
+        self.unread.as_deref()
+    }
+
+    /// The memory that the pairs take.
+    pub(crate) fn held_bytes(&self) -> usize {
+        if self.is_counting { self.unread().map_or(0, Unread::held_bytes) } else { self.bytes }
+    }
+
+    /// All bytes of the field.
+    pub(crate) fn into_chunks(mut self) -> Vec<Bytes> {
+        if !self.last.is_empty() {
+            self.close();
+        }
+        self.chunks
     }
 
     /// Adds a known piece with `count` pairs, without copying it.
@@ -149,6 +201,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
     /// Gives each chunk its part of the answer's memory ([`attach`]).
     pub fn attach(&mut self, held: &mut Sealed) {
         self.chunks.iter_mut().for_each(|chunk| attach(chunk, held));
+        self.unread.iter().for_each(|unread| unread.attach(held));
     }
 
     /// An empty buffer for about `wanted` bytes.
@@ -288,7 +341,7 @@ impl<B: Into<Bytes>, const FIELD: u8> FromIterator<B> for Pairs<FIELD> {
 
 impl<const FIELD: u8> PartialEq for Pairs<FIELD> {
     fn eq(&self, other: &Pairs<FIELD>) -> bool {
-        self.count == other.count && self.iter().eq(other.iter())
+        self.count == other.count && self.unread == other.unread && self.iter().eq(other.iter())
     }
 }
 

@@ -229,6 +229,34 @@ pub enum OpAnswer {
     DeleteRange(Revision, DeleteAnswer),
     /// A nested transaction; its header is empty.
     Txn(TxnAnswer),
+    /// A put in a long answer. Its previous pair is unread.
+    #[doc(hidden)]
+    UnreadPut(Revision, Pairs),
+}
+
+impl AnswerBody {
+    /// Whether the answer is long, so that some of its pairs must still be read.
+    #[doc(hidden)]
+    pub fn has_unread(&self) -> bool {
+        match self {
+            AnswerBody::Range(range) => range.kvs.unread().is_some(),
+            AnswerBody::DeleteRange(delete) => delete.prev_kvs.unread().is_some(),
+            AnswerBody::Txn(txn) => txn.has_unread(),
+            _ => false,
+        }
+    }
+}
+
+impl TxnAnswer {
+    fn has_unread(&self) -> bool {
+        self.ops.iter().any(|op| match op {
+            OpAnswer::Range(_, range) => range.kvs.unread().is_some(),
+            OpAnswer::Put(..) => false,
+            OpAnswer::DeleteRange(_, delete) => delete.prev_kvs.unread().is_some(),
+            OpAnswer::Txn(inner) => inner.has_unread(),
+            OpAnswer::UnreadPut(..) => true,
+        })
+    }
 }
 
 /// An encoded etcdserverpb.LeaseStatus.

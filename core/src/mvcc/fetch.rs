@@ -35,6 +35,8 @@ pub(super) struct Fetch {
     done: usize,
     /// How many of them the disk was asked for.
     asked: usize,
+    /// How many pairs were read before [`Fetch::begin`].
+    earlier: usize,
     /// Changes whose pairs are read together. The memory is reused.
     together: Vec<RevSub>,
     arena: Arena,
@@ -42,6 +44,8 @@ pub(super) struct Fetch {
     owner: usize,
     shared: usize,
     kept: usize,
+    /// Bytes of the pairs that were read since [`Fetch::begin`].
+    read: usize,
 }
 
 impl Fetch {
@@ -51,15 +55,31 @@ impl Fetch {
     }
 
     /// Begins to read the found keys in `batch` for which `wanted` is true.
-    pub fn begin(&mut self, found: &[Found], batch: Range<usize>, wanted: impl Fn(&Found) -> bool) {
+    pub fn begin(
+        &mut self,
+        found: &[Found],
+        batch: Range<usize>,
+        mut wanted: impl FnMut(&Found) -> bool,
+    ) {
         self.turns.clear();
         self.turns.extend(batch.filter(|place| wanted(&found[*place])));
         self.turns.sort_unstable_by_key(|place| found[*place].at);
-        (self.done, self.asked, self.owner, self.shared) = (0, 0, 0, 0);
+        self.earlier += self.done;
+        (self.done, self.asked, self.owner, self.shared, self.read) = (0, 0, 0, 0, 0);
     }
 
     pub fn is_done(&self) -> bool {
         self.done == self.turns.len()
+    }
+
+    /// Bytes of the pairs that were read since [`Fetch::begin`].
+    pub fn has_read(&self) -> usize {
+        self.read
+    }
+
+    /// The mean length of these pairs.
+    pub fn mean_len(&self) -> usize {
+        self.read / self.done.max(1)
     }
 
     /// Bytes that are kept for the batch.
@@ -96,6 +116,7 @@ impl Fetch {
                 }
             }
             self.done += 1;
+            self.read += found[place].kv.as_ref().map_or(0, Bytes::len);
             if budget.is_spent() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         self.together = together;
@@ -104,7 +125,7 @@ impl Fetch {
 
     /// Asks the disk for the next pairs. Returns whether it has to read any.
     fn prefetch(&mut self, view: &dyn View, found: &[Found]) -> bool {
-        let count = (2 * self.done).clamp(PREFETCHED_PAIRS_MIN, PREFETCHED_PAIRS);
+        let count = (2 * (self.earlier + self.done)).clamp(PREFETCHED_PAIRS_MIN, PREFETCHED_PAIRS);
         let next = self.turns[self.done..].iter().take(count);
         self.together.clear();
         self.together.extend(next.map(|place| found[*place].at));

@@ -13,10 +13,10 @@
 //!  1. A piece is identified by all changes whose pairs it contains. The pair of a change is always
 //!     the same, so no piece is ever stale. Nevertheless, an edge whose state was replaced by a
 //!     snapshot begins with an empty cache.
-//!  2. A piece is kept when it is answered for the second time. So a list that nobody requests
-//!     again costs nothing.
+//!  2. A piece is kept when it is answered for the second time between two calls of [`ListCache::age`].
+//!     So a list that is rarely requested costs no memory.
 //!  3. All pieces together have at most `bytes_max`. The oldest ones are dropped, but a piece that
-//!     was used since it was last the oldest gets another round.
+//!     was used since it was last the oldest gets another round. `age` drops unused ones.
 //!  4. Nobody waits for another user of the cache, since the thread that applies commands answers
 //!     lists, too. If the cache is in use, nothing is found and nothing is kept.
 //!
@@ -63,7 +63,9 @@ struct Pieces {
 struct Known {
     changes: Box<[RevSub]>,
     pairs: Bytes,
+    /// Whether it was used since it was last the oldest, and since the last [`ListCache::age`].
     used: bool,
+    is_recent: bool,
 }
 
 /// A piece of a list that is being answered.
@@ -83,6 +85,18 @@ impl ListCache {
     /// An empty cache with the same bounds. Users of this one go on with it.
     pub fn anew(&self) -> ListCache {
         ListCache::new(self.0.bytes_max, self.0.piece_bytes)
+    }
+
+    /// Forgets the pieces that were not answered since the last call. Returns whether any may be left.
+    #[doc(hidden)]
+    pub fn age(&self) -> bool {
+        let Some(mut pieces) = self.pieces() else { return true };
+        let Pieces { known, line, bytes, seen_once } = &mut *pieces;
+        seen_once.fill(0);
+        known.retain(|_, piece| std::mem::take(&mut piece.is_recent));
+        line.retain(|first| known.contains_key(first));
+        *bytes = known.values().map(Known::bytes).sum();
+        !known.is_empty()
     }
 
     /// Appends the pieces of a list that are known, or are to be kept, in order. `pairs` are the
@@ -115,7 +129,8 @@ impl ListCache {
     }
 
     pub(super) fn keep(&self, changes: Box<[RevSub]>, pairs: &[u8]) {
-        let piece = Known { changes, pairs: Bytes::copy_from_slice(pairs), used: false };
+        let piece =
+            Known { changes, pairs: Bytes::copy_from_slice(pairs), used: false, is_recent: true };
         if let Some(mut pieces) = self.pieces() {
             pieces.keep(piece, self.0.bytes_max);
         }
@@ -140,7 +155,7 @@ impl Pieces {
     fn find(&mut self, changes: &[RevSub]) -> Option<Option<Bytes>> {
         let known = self.known.get_mut(changes.first()?);
         if let Some(known) = known.filter(|known| *known.changes == *changes) {
-            known.used = true;
+            (known.used, known.is_recent) = (true, true);
             return Some(Some(known.pairs.clone()));
         }
         if self.seen_once.is_empty() {

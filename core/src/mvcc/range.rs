@@ -15,8 +15,8 @@
 //!
 //! Values are read last, and only those of the answer, so a small page costs little. Pairs in
 //! memory are copied in the answer's order. At the first one that is not in memory, all pairs in
-//! files of the next thousands of keys are read by revision, and kept until the answer takes them
-//! (`fetch.rs`).
+//! files of the next megabytes of the answer are read by revision, and kept until the answer takes
+//! them (`fetch.rs`). A long answer is only measured (`range/long.rs`).
 //!
 //! An answer in key order also takes some thousands of keys at a time. A list of all found keys
 //! would have 64 MB for a million of them, and grow again and again. The allocator copies such a
@@ -27,6 +27,7 @@
 //! and count = 3. In ascending order it answers b as well, but has considered c.
 
 mod estimate;
+mod long;
 mod sorted;
 
 use std::collections::VecDeque;
@@ -46,6 +47,7 @@ use crate::api::request::{Range, SortOrder, SortTarget};
 use crate::id::{LeaseId, RevSub, Revision};
 use crate::mvcc::{Budget, Pairs, ReadError, VersionSearch, decode, decode_pair};
 use crate::store::{Fault, Mark, Pair, Row, View};
+use crate::support::arena::Arena;
 use sorted::Sorted;
 
 /// Answers `range` on `view`. `below` is the bound of a range inside a transaction, whose revision
@@ -84,8 +86,10 @@ pub struct RangeScan {
     /// The keys whose rows were not read. It has no meaning when `exhausted`.
     rest: KeyRange,
     exhausted: bool,
-    /// Rows that were read and not examined yet, with their keys if those are needed.
-    rows: VecDeque<(Option<Bytes>, Row)>,
+    /// Rows that were read and not examined yet, with their keys.
+    rows: VecDeque<(Bytes, Row)>,
+    /// The memory of these keys.
+    keys: Arena,
     /// Whether the disk was asked for the changes that these rows name.
     is_prefetched: bool,
     /// The search for the visible version of the first of these keys.
@@ -120,6 +124,8 @@ pub struct RangeScan {
     loose: usize,
     /// The memory of the answer, if it is counted.
     hold: Option<Hold>,
+    /// The scan ends early when its pairs have this many bytes.
+    bytes_max: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,7 +155,7 @@ pub(super) struct Found {
     pub at: RevSub,
     created: Revision,
     version: i64,
-    /// About how many bytes its pair has, if its row tells.
+    /// The length of its pair, if its row tells. Otherwise a small guess.
     len: u32,
     /// Whether a known piece contains the pair.
     known: bool,
@@ -158,9 +164,9 @@ pub(super) struct Found {
 
 impl Found {
     /// The newest version of a key.
-    fn newest(row: &Row, kv: Option<Bytes>) -> Found {
+    fn newest(key: &[u8], row: &Row, kv: Option<Bytes>) -> Found {
         let (created, version) = (row.created, row.version);
-        let len = row.value_len.saturating_add(PAIR_OVERHEAD);
+        let len = row_kv(key, row).encoded_len_with(row.value_len as usize) as u32;
         Found { at: row.modified, created, version, len, known: false, kv }
     }
 
@@ -177,8 +183,8 @@ impl Found {
 
 /// A version of a key that the scan has reached.
 struct Version {
-    /// The key, if it is needed.
-    key: Option<Bytes>,
+    /// The key. It is empty if the scan only counts.
+    key: Bytes,
     /// The row of the key's newest version.
     row: Row,
     at: RevSub,
@@ -215,6 +221,7 @@ impl RangeScan {
             rest: range.keys.clone(),
             exhausted: false,
             rows: VecDeque::new(),
+            keys: Arena::default(),
             is_prefetched: false,
             look: VersionSearch::default(),
             counting: !newest,
@@ -235,6 +242,7 @@ impl RangeScan {
             phase,
             loose: 0,
             hold: None,
+            bytes_max: usize::MAX,
             range: range.clone(),
         }
     }
@@ -265,12 +273,10 @@ impl RangeScan {
 
     /// Whether there is memory for what the answer uses.
     fn cover(&mut self, view: &dyn View) -> bool {
-        let Some(hold) = &mut self.hold else { return true };
         let found = self.found.capacity() * size_of::<Found>();
-        let used =
-            found + self.sorted.kept() + self.loose + self.fetch.kept() + self.pairs.encoded_len();
-        hold.expect(used, || estimate::answer_bytes(view, &self.range));
-        hold.cover(used)
+        let beside = found + self.sorted.kept() + self.loose + self.fetch.kept();
+        self.plan_memory(view, beside + self.pairs.held_bytes());
+        self.hold.as_mut().is_none_or(|hold| hold.cover(beside + self.pairs.held_bytes()))
     }
 
     /// Continues until the budget is spent or memory is missing. Returns true when the answer is
@@ -293,12 +299,15 @@ impl RangeScan {
                 Phase::CopyPairs(next, end) => self.copy_pairs(view, next, end, budget)?,
                 Phase::Done => {}
             }
+            if self.pairs.encoded_len() >= self.bytes_max {
+                self.phase = Phase::Done;
+            }
             if budget.is_spent() {
                 break;
             }
         }
         let done = self.phase == Phase::Done && self.cover(view);
-        self.hold.as_ref().map_or(Ok(()), Hold::check)?;
+        self.hold.as_ref().map_or(Ok(()), |hold| hold.check_length(self.pairs.encoded_len()))?;
         Ok(done)
     }
 
@@ -315,6 +324,7 @@ impl RangeScan {
     pub(super) fn into_parts(mut self) -> (RangeAnswer, Option<Hold>) {
         assert!(self.phase == Phase::Done, "step said that the scan is complete");
         self.pairs.finish();
+        self.describe_counted();
         (RangeAnswer { kvs: self.pairs, more: self.more, count: self.count }, self.hold)
     }
 
@@ -354,7 +364,7 @@ impl RangeScan {
         budget.spend(1, 0);
         if let Some(row) = row.filter(|row| !row.is_tombstone()) {
             self.count = 1;
-            self.found.push(Found::newest(&row, None));
+            self.found.push(Found::newest(&self.range.keys.start, &row, None));
         }
         (self.scanned, self.phase) = (true, Phase::NextBatch(0));
     }
@@ -403,18 +413,17 @@ impl RangeScan {
             let left = (self.count as usize).saturating_sub(self.answered + self.found.len());
             self.found.reserve(batch.min(left));
         }
-        let (mut seen, mut bytes, below) = (0, 0, self.below);
-        let (found, rows, count, mut last) =
-            (&mut self.found, &mut self.rows, &mut self.count, None);
-        view.scan(&self.rest, &mut |key, row| {
+        let (mut seen, mut bytes, below, rest) = (0, 0, self.below, self.rest.clone());
+        let (RangeScan { found, rows, keys, count, .. }, mut last) = (&mut *self, None);
+        view.scan(&rest, &mut |key, row| {
             (seen, bytes) = (seen + 1, bytes + key.len());
             if plain && rows.is_empty() && row.modified < below {
-                found.extend((!row.is_tombstone()).then(|| Found::newest(row, None)));
+                found.extend((!row.is_tombstone()).then(|| Found::newest(key, row, None)));
             } else if only_counts && !row.is_tombstone() && row.created.after() <= below {
                 // The key was created before the bound and still exists, so no record is needed.
                 *count += 1;
             } else {
-                rows.push_back((with_keys.then(|| Bytes::copy_from_slice(key)), *row));
+                rows.push_back((if only_counts { Bytes::new() } else { keys.copy(key) }, *row));
             }
             if seen < batch {
                 return ControlFlow::Continue(());
@@ -441,7 +450,11 @@ impl RangeScan {
             return Ok(());
         }
         let found = if at == row.modified {
-            Found::newest(&row, key.map(|key| index_kv(&key, &row)))
+            Found::newest(
+                &key,
+                &row,
+                self.index_only().then(|| index_only_pair(&row_kv(&key, &row))),
+            )
         } else if self.filters() || self.range.target != SortTarget::Key {
             // The row goes back, so that the step can be repeated on another thread, or after a repair.
             if !budget.reaches(view, at) {
@@ -558,8 +571,17 @@ impl RangeScan {
     /// Begins to read the pairs that may not be in memory, from `next` up to the batch's end.
     fn begin_sealed(&mut self, view: &dyn View, next: usize, end: usize) {
         let (resident, index_only) = (view.resident(), self.index_only());
+        let (is_counting, guess) = (self.pairs.is_counting(), self.fetch.mean_len());
+        self.fetch.turn_to(self.found[next..end].iter().map(Found::weight).sum());
+        // The bytes of the answer from `next` on that will be in memory.
+        let mut bytes = 0;
         self.fetch.begin(&self.found, next..end, |found| {
-            found.kv.is_none() && !found.known && (index_only || found.at < resident)
+            let is_needed = !(found.known || is_counting && found.has_indexed_len());
+            let is_wanted = is_needed && found.kv.is_none() && (index_only || found.at < resident);
+            let len = (found.len as usize).max(if found.has_indexed_len() { 0 } else { guess });
+            let has_room = bytes < FETCHED_BYTES;
+            bytes += if is_wanted { len } else { found.weight() };
+            is_wanted && has_room
         });
         self.phase = Phase::ReadSealed(next, end);
     }
@@ -579,7 +601,8 @@ impl RangeScan {
             false => Ok(None),
         };
         self.fetch.read(view, &mut self.found, &make, budget)?;
-        if self.fetch.is_done() {
+        // Older versions may be much longer than their guesses.
+        if self.fetch.is_done() || self.fetch.has_read() > 2 * FETCHED_BYTES {
             self.phase = Phase::CopyPairs(start, end);
         }
         Ok(())
@@ -594,7 +617,10 @@ impl RangeScan {
         end: usize,
         budget: &mut Budget,
     ) -> Result<(), Fault> {
-        let (mut next, until) = self.take_known(next, end, budget);
+        let (mut next, until) = match self.pairs.is_counting() {
+            true => self.count_indexed(next, end, budget),
+            false => self.take_known(next, end, budget),
+        };
         if next == end {
             self.phase = Phase::NextBatch(end);
             return Ok(());
@@ -644,7 +670,8 @@ impl RangeScan {
 
     /// Prepares chunks for the pairs of these places. With `more` also for those of a next batch.
     fn expect_pairs(&mut self, places: std::ops::Range<usize>, more: bool, without_values: bool) {
-        let each = |found: &Found| if without_values { PAIR_OVERHEAD } else { found.len };
+        let each =
+            |found: &Found| if without_values { PAIR_OVERHEAD } else { found.len + FIELD_OVERHEAD };
         let count = places.len();
         let bytes: usize = self.found[places].iter().map(|found| each(found) as usize).sum();
         let follow = if more && !self.scanned { self.batch_keys } else { 0 };
@@ -705,6 +732,9 @@ impl RangeScan {
 /// About the bytes of a pair beside its value.
 const PAIR_OVERHEAD: u32 = 48;
 
+/// The most bytes of the tag and the length before a pair of less than 2 MiB.
+const FIELD_OVERHEAD: u32 = 4;
+
 /// Most rows read in one scan of the index.
 const SLICE_KEYS: usize = 1024;
 
@@ -714,6 +744,9 @@ pub(super) const TOGETHER: usize = 512;
 /// Pairs that are read by revision together: enough to have neighbours among them, and sorted in
 /// less than half a millisecond.
 const BATCH_KEYS: usize = 8192;
+
+/// The most bytes of pairs that are read by revision together.
+const FETCHED_BYTES: usize = 4 << 20;
 
 /// The pair without value and lease, as a read shows it that answers from the index.
 fn index_only_pair(kv: &KeyValue<'_>) -> Bytes {
@@ -725,16 +758,16 @@ fn checked(at: RevSub, pair: &[u8]) -> Result<Option<Bytes>, Fault> {
     decode_pair(at, pair).map(|_| None)
 }
 
-fn index_kv(key: &[u8], row: &Row) -> Bytes {
+/// The newest version of a key, without its value.
+fn row_kv<'a>(key: &'a [u8], row: &Row) -> KeyValue<'a> {
     KeyValue {
         key,
         create_revision: row.created,
         mod_revision: row.modified.main,
         version: row.version,
         value: b"",
-        lease: LeaseId::NONE,
+        lease: row.lease,
     }
-    .encode()
 }
 
 /// etcd's four filters. 0 switches one off, and a negative bound does filter.

@@ -14,6 +14,7 @@
 //!     transaction of plain ranges, which never reaches the state machine, can be refused here,
 //!     once its branch is known.
 //!  3. A step reads what its budget allows: one operation at a time, a long one in parts.
+//!  4. Once an answer has kept as many pairs as its hold allows, further ones are only measured.
 //!
 //! Worked example: `TxnDone { ops: [Range { below: r5.1, .. }] }` reads the published state as it
 //! was strictly below r5.1, after the first change of that transaction.
@@ -21,11 +22,14 @@
 use std::ops::ControlFlow;
 use std::vec::IntoIter;
 
+use bytes::Bytes;
+
 use crate::api::answer_memory::{Hold, Sealed};
 use crate::api::pairs::{self, Pairs};
 use crate::api::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
 use crate::api::request::{Compare, Txn, TxnOp};
 use crate::api::response::{Body, DeleteDone, OpDone, TxnDone};
+use crate::api::unread::Content;
 use crate::id::{RevSub, Revision};
 use crate::mvcc::comparison::Comparison;
 use crate::mvcc::range::RangeScan;
@@ -137,8 +141,8 @@ enum Stage {
     Put(Revision, RevSub),
     /// Read the pairs before a removal. `kvs` contains those that were read.
     Delete { revision: Revision, done: DeleteDone, kvs: Pairs<3> },
-    /// Take memory for previous pairs of this many bytes, before anything else is read.
-    Counting(OpAnswer, usize),
+    /// Take memory for previous pairs, before anything else is read.
+    Counting { answer: OpAnswer, len: usize, held: usize },
     /// Give this answer to the transaction around it.
     Done(OpAnswer),
     /// Nothing: the answer is complete.
@@ -185,7 +189,7 @@ impl Resolution {
             if let Stage::Complete(_) = self.stage {
                 return Ok(true);
             }
-            self.hold.as_ref().map_or(Ok(()), Hold::check)?;
+            self.hold.as_ref().map_or(Ok(()), |hold| hold.check_length(0))?;
             if budget.is_spent() || self.starved().is_some() {
                 return Ok(false);
             }
@@ -244,35 +248,68 @@ impl Resolution {
             Stage::Put(revision, prev) => {
                 let kv =
                     view.record(prev).inspect_err(|_| self.stage = Stage::Put(revision, prev))?.kv;
-                let bytes = kv.len();
-                budget.spend(1, bytes);
-                Stage::Counting(OpAnswer::Put(revision, Some(kv)), bytes)
+                budget.spend(1, kv.len());
+                self.previous_of_put(revision, prev, kv)
             }
-            Stage::Delete { revision, done, mut kvs } => {
-                if self.cover(size_of_val(&done.prev[..]) + kvs.encoded_len())
-                    && let Err(fault) =
-                        read_previous(view, &done.prev[kvs.len()..], &mut kvs, budget)
-                {
-                    return self.fail(Stage::Delete { revision, done, kvs }, fault);
-                }
-                if kvs.len() < done.prev.len() {
-                    return Ok(Stage::Delete { revision, done, kvs });
-                }
-                kvs.finish();
-                let bytes = kvs.encoded_len();
-                let answer = OpAnswer::DeleteRange(revision, deleted(done.deleted, kvs));
-                Stage::Counting(answer, bytes)
+            Stage::Delete { revision, done, kvs } => {
+                self.previous_of_delete((revision, done, kvs), view, budget)?
             }
-            Stage::Counting(answer, bytes) => match self.cover(bytes) {
+            Stage::Counting { answer, len, held } => match self.cover(held) {
                 true => {
-                    self.hold.iter_mut().for_each(|hold| hold.keep(bytes));
+                    self.hold.iter_mut().for_each(|hold| hold.keep_part(len, held));
                     Stage::Done(answer)
                 }
-                false => Stage::Counting(answer, bytes),
+                false => Stage::Counting { answer, len, held },
             },
             Stage::Done(answer) => self.put_in(answer),
             Stage::Complete(body) => Stage::Complete(body),
         })
+    }
+
+    /// The stage after a put's previous pair was read (law 4).
+    fn previous_of_put(&self, revision: Revision, at: RevSub, kv: Bytes) -> Stage {
+        let len = kv.len();
+        if self.around.is_empty() || len <= self.whole_bytes_left() {
+            return Stage::Counting { answer: OpAnswer::Put(revision, Some(kv)), len, held: len };
+        }
+        let mut prev = Pairs::default();
+        prev.count_only();
+        prev.count(len);
+        prev.leave_unread(Content::changes(vec![at], PUT_PREVIOUS_FIELD, None));
+        let held = prev.held_bytes();
+        Stage::Counting { answer: OpAnswer::UnreadPut(revision, prev), len, held }
+    }
+
+    /// Continues to read the pairs before a removal (law 4).
+    fn previous_of_delete(
+        &mut self,
+        (revision, done, mut kvs): (Revision, DeleteDone, Pairs<DELETE_PREVIOUS_FIELD>),
+        view: &dyn View,
+        budget: &mut Budget,
+    ) -> Result<Stage, ReadError> {
+        if self.cover(size_of_val(&done.prev[..]) + kvs.held_bytes())
+            && let Err(fault) = read_previous(view, &done.prev[kvs.len()..], &mut kvs, budget)
+        {
+            return self.fail(Stage::Delete { revision, done, kvs }, fault);
+        }
+        self.hold.as_ref().map_or(Ok(()), |hold| hold.check_length(kvs.encoded_len()))?;
+        if kvs.encoded_len() > self.whole_bytes_left() {
+            kvs.count_only();
+        }
+        if kvs.len() < done.prev.len() {
+            return Ok(Stage::Delete { revision, done, kvs });
+        }
+        kvs.finish();
+        if kvs.is_counting() {
+            kvs.leave_unread(Content::changes(done.prev, DELETE_PREVIOUS_FIELD, None));
+        }
+        let (len, held) = (kvs.encoded_len(), kvs.held_bytes());
+        let answer = OpAnswer::DeleteRange(revision, deleted(done.deleted, kvs));
+        Ok(Stage::Counting { answer, len, held })
+    }
+
+    fn whole_bytes_left(&self) -> usize {
+        self.hold.as_ref().map_or(usize::MAX, Hold::whole_bytes_left)
     }
 
     /// Keeps the stage whose step has failed, so that the step can be repeated after a repair.
@@ -290,7 +327,7 @@ impl Resolution {
     fn keep(&mut self, scan: RangeScan) -> RangeAnswer {
         let (answer, mut hold) = scan.into_parts();
         if let Some(hold) = &mut hold {
-            hold.keep(answer.kvs.encoded_len());
+            hold.keep_part(answer.kvs.encoded_len(), answer.kvs.held_bytes());
         }
         self.hold = hold;
         answer
@@ -327,6 +364,7 @@ impl Resolution {
             None => Stage::Complete(match answer {
                 OpAnswer::Range(_, answer) => AnswerBody::Range(answer),
                 OpAnswer::Put(_, prev) => AnswerBody::Put(prev),
+                OpAnswer::UnreadPut(..) => unreachable!("a single put keeps its previous pair"),
                 OpAnswer::DeleteRange(_, answer) => AnswerBody::DeleteRange(answer),
                 OpAnswer::Txn(answer) => AnswerBody::Txn(answer),
             }),
@@ -381,6 +419,7 @@ fn attach(answer: &mut TxnAnswer, held: &mut Sealed) {
         match op {
             OpAnswer::Range(_, range) => range.kvs.attach(held),
             OpAnswer::Txn(inner) => attach(inner, held),
+            OpAnswer::UnreadPut(_, prev) => prev.attach(held),
             OpAnswer::Put(_, prev) => prev.iter_mut().for_each(|prev| pairs::attach(prev, held)),
             OpAnswer::DeleteRange(_, delete) => delete.prev_kvs.attach(held),
         }
@@ -390,6 +429,10 @@ fn attach(answer: &mut TxnAnswer, held: &mut Sealed) {
 fn deleted(count: u64, prev_kvs: Pairs<3>) -> DeleteAnswer {
     DeleteAnswer { deleted: count as i64, prev_kvs }
 }
+
+/// The numbers of the fields `prev_kv` in a PutResponse, and `prev_kvs` in a DeleteRangeResponse.
+const PUT_PREVIOUS_FIELD: u8 = 2;
+const DELETE_PREVIOUS_FIELD: u8 = 3;
 
 /// The most pairs before a removal that are read from the disk at the same time.
 const PREVIOUS_TOGETHER: usize = 128;

@@ -192,6 +192,7 @@ pub enum Bug {
     LeftoversRemoved = 471,
     CopiesKeepTails = 472,
     StopSkipsCheck = 473,
+    CeilingIgnored = 480,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -187,7 +187,7 @@ impl Pass {
 
 /// The event of a record. A key's first version has no previous pair, even if the record names a
 /// tombstone before it.
-fn event_of(record: &Record, kv: &KeyValue<'_>) -> Event {
+pub(super) fn event_of(record: &Record, kv: &KeyValue<'_>) -> Event {
     let key = record.kv.slice_ref(kv.key);
     if record.tombstone {
         let sent = KeyValue { key: kv.key, mod_revision: record.at.main, ..KeyValue::default() };

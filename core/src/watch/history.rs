@@ -18,6 +18,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::Revision;
@@ -33,6 +34,9 @@ const CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// Most kept states.
 const STATES_MAX: usize = 8;
 
+/// A state that several readers keep.
+pub type SharedView = Arc<dyn View + Send + Sync>;
+
 /// The kept states, oldest first.
 #[derive(Debug)]
 pub(super) struct History {
@@ -41,7 +45,7 @@ pub(super) struct History {
 }
 
 struct Kept {
-    view: Box<dyn View + Send + Sync>,
+    view: SharedView,
     /// The first and the last revision whose changes it has.
     first: Revision,
     last: Revision,
@@ -69,7 +73,7 @@ impl History {
     }
 
     /// Keeps a state that has all changes from `first` on, if there is room (law 2).
-    pub fn keep(&mut self, view: Box<dyn View + Send + Sync>, first: Revision, now: Instant) {
+    pub fn keep(&mut self, view: SharedView, first: Revision, now: Instant) {
         if self.states.len() < STATES_MAX {
             let (last, was_read, until) = (view.mark().revision, false, now + IDLE_MAX);
             self.states.push_back(Kept { view, first, last, was_read, until });
@@ -87,6 +91,11 @@ impl History {
         let kept = self.states.iter_mut().find(|kept| kept.has(revision))?;
         kept.was_read = true;
         Some(&*kept.view)
+    }
+
+    /// The state that [`History::read`] gives, for a reader that keeps it.
+    pub fn share(&self, revision: Revision) -> Option<SharedView> {
+        self.states.iter().find(|kept| kept.has(revision)).map(|kept| kept.view.clone())
     }
 
     pub fn deadline(&self) -> Instant {

@@ -27,15 +27,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::history::History;
+use super::history::{History, SharedView};
 use super::index::KeyIndex;
 use super::load::HistoryLoad;
 use super::log::EventLog;
 use super::ready::ReadyStreams;
 use super::stream::{PollContext, Stream};
-use super::{WatchRequest, WatchResponse, WatchStreamId};
+use super::{WatchRequest, WatchResponse, WatchStreamId, send};
 use crate::api::kv::KeyValue;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
@@ -215,6 +216,27 @@ impl Hub {
         self.streams.insert(stream, state);
     }
 
+    /// Lets a stream leave out the events of a revision that has more than about `whole_bytes_max`. Its
+    /// owner gets [`WatchResponse::unread`] instead, and must read and send them before later responses.
+    #[doc(hidden)]
+    pub fn send_in_pieces(&mut self, stream: WatchStreamId, whole_bytes_max: usize) {
+        if let Some(state) = self.streams.get_mut(&stream) {
+            state.whole_bytes_max = whole_bytes_max;
+        }
+    }
+
+    /// The state from which the last poll has read a revision, if that is compacted.
+    #[doc(hidden)]
+    pub fn compacted_state(&self, revision: Revision) -> Option<SharedView> {
+        self.history.share(revision).filter(|_| revision < self.announced.compacted)
+    }
+
+    /// The most bytes that the events of one fragment may have together.
+    #[doc(hidden)]
+    pub fn fragment_events_bytes(&self) -> usize {
+        self.options.fragment_bytes.saturating_sub(send::HEADER_BYTES + 1)
+    }
+
     /// The client of a stream asks something. Unknown streams are ignored.
     pub fn request(&mut self, stream: WatchStreamId, request: WatchRequest, view: &impl View) {
         self.observe_compaction(view.mark());
@@ -240,12 +262,12 @@ impl Hub {
         state.enqueue(&mut self.ready);
     }
 
-    /// Ends the watcher whose history the last [`Hub::poll`] of a stream could not read. The client
-    /// gets the reason.
+    /// Ends a watcher whose events cannot be read. `None` stands for the one at which the last
+    /// [`Hub::poll`] of the stream has failed. The client gets the reason.
     #[doc(hidden)]
-    pub fn cancel_stuck(&mut self, stream: WatchStreamId, reason: &str) {
+    pub fn cancel_stuck(&mut self, stream: WatchStreamId, watcher: Option<i64>, reason: &str) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
-        state.cancel_stuck(reason, self.published, &mut self.routes);
+        state.cancel_stuck(watcher, reason, self.published, &mut self.routes);
         state.enqueue(&mut self.ready);
     }
 
@@ -254,6 +276,12 @@ impl Hub {
     pub fn is_congested(&self, stream: WatchStreamId) -> bool {
         let waiting = self.streams.get(&stream).map_or(0, Stream::control_len);
         waiting >= self.options.stream_responses_max
+    }
+
+    /// About the memory of a stream's watchers, and of its unsent answers.
+    #[doc(hidden)]
+    pub fn held_bytes(&self, stream: WatchStreamId) -> usize {
+        self.streams.get(&stream).map_or(0, Stream::held_bytes)
     }
 
     /// The store has published a state. `events` are all events since the state before, in order
@@ -294,7 +322,7 @@ impl Hub {
     pub fn keep(&mut self, view: impl View + Send + Sync + 'static, first: Revision, now: Instant) {
         if self.is_open() {
             self.release_history(now);
-            self.history.keep(Box::new(view), first, now);
+            self.history.keep(Arc::new(view), first, now);
         }
     }
 
@@ -459,6 +487,7 @@ impl Hub {
             budget,
             full: out.len() + self.options.stream_responses_max,
             out,
+            whole_bytes_max: state.whole_bytes_max,
         };
         let polled = state.poll(&mut turn);
         // A failed poll may have read a whole page.

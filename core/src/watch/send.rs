@@ -16,13 +16,12 @@ use std::iter::Peekable;
 use bytes::Bytes;
 
 use super::log::EventLog;
-use super::watcher::Watcher;
 use super::{WatchEvent, WatchResponse};
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::mvcc::{Budget, decode};
 use crate::store::{Fault, View};
-use crate::support::varint::varint_len;
+use crate::support::varint::{put_varint, varint_len};
 
 /// A message without events, for a watcher or, with id -1, for the stream.
 pub(super) fn control(revision: Revision, id: i64) -> WatchResponse {
@@ -48,13 +47,13 @@ pub(super) fn compacted(compacted: Revision, id: i64) -> WatchResponse {
 /// Makes the event that a watcher gets, and spends what it costs to read. `logged` is the event's
 /// place in the log, if it has one.
 pub(super) fn event(
-    watcher: &Watcher,
+    wants_previous: bool,
     event: &Event,
     logged: Option<(&EventLog, u64)>,
     view: &dyn View,
     budget: &mut Budget,
 ) -> Result<WatchEvent, Fault> {
-    let readable = watcher.prev_kv && event.at.main > view.mark().compacted;
+    let readable = wants_previous && event.at.main > view.mark().compacted;
     let prev = if readable { before_revision(event, view)? } else { None };
     let prev_kv = match prev {
         Some(prev) => {
@@ -124,14 +123,29 @@ const EVENTS_MAX: usize = 8192;
 
 /// Most bytes of a response's header, watch id and flags. `net` adds ids to them, so the exact size
 /// is not known here.
-const HEADER_BYTES: usize = 64;
+pub(super) const HEADER_BYTES: usize = 64;
 
 /// The encoded length of an event within a response.
-fn event_len(event: &WatchEvent) -> usize {
+pub(super) fn event_len(event: &WatchEvent) -> usize {
     let field = |bytes: &Bytes| 1 + varint_len(bytes.len() as u64) + bytes.len();
     let kind = if event.delete { 2 } else { 0 };
     let inner = kind + field(&event.kv) + event.prev_kv.as_ref().map_or(0, field);
     1 + varint_len(inner as u64) + inner
+}
+
+/// An encoded `mvccpb.Event`.
+pub(super) fn encode(event: &WatchEvent) -> Bytes {
+    let mut out = Vec::with_capacity(event_len(event));
+    if event.delete {
+        out.extend([1 << 3, 1]);
+    }
+    for (field, pair) in [(2, Some(&event.kv)), (3, event.prev_kv.as_ref())] {
+        let Some(pair) = pair else { continue };
+        out.push(field << 3 | 2);
+        put_varint(&mut out, pair.len() as u64);
+        out.extend_from_slice(pair);
+    }
+    out.into()
 }
 
 #[cfg(test)]

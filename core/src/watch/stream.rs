@@ -31,15 +31,16 @@ use super::log::EventLog;
 use super::ready::ReadyStreams;
 use super::watcher::{Phase, Watcher};
 use super::watchers::Watchers;
-use super::{WatchCreate, WatchEvent, WatchResponse, WatchStreamId, send};
+use super::{WatchCreate, WatchResponse, WatchStreamId, send};
 use crate::api::rejection::Rejection;
 use crate::api::response::Event;
-use crate::id::Revision;
+use crate::id::{RevSub, Revision};
 use crate::mvcc::Budget;
 use crate::store::{Fault, Mark, View};
 use crate::support::rng::Rng;
 use crate::time::Instant;
 
+mod gathered;
 mod large_revisions;
 mod progress;
 mod synced;
@@ -63,6 +64,8 @@ pub(super) struct Stream {
     /// When the stream reports progress next, and at which interval.
     pub tick: Instant,
     pub period: Duration,
+    /// The most bytes of a revision that a response keeps ([`Hub::send_in_pieces`](super::Hub)).
+    pub whole_bytes_max: usize,
     /// Whether the stream is in the hub's queue of streams that have something to send.
     is_ready: bool,
 }
@@ -88,6 +91,8 @@ pub(super) struct PollContext<'a> {
     pub out: &'a mut Vec<WatchResponse>,
     /// `out` is filled up to this length. The last revision or response may exceed it.
     pub full: usize,
+    /// As in the stream.
+    pub whole_bytes_max: usize,
 }
 
 impl PollContext<'_> {
@@ -109,21 +114,17 @@ impl PollContext<'_> {
         result
     }
 
-    /// Sends events to a watcher, in fragments if it allows them.
-    fn send_events(
+    /// Sends a watcher a response that stands for its events between two changes of one revision.
+    fn send_long(
         &mut self,
         id: i64,
         watcher: &mut Watcher,
         header: Revision,
-        events: Vec<WatchEvent>,
+        changes: (RevSub, RevSub),
     ) {
         watcher.quiet = false;
-        let response = WatchResponse { events, ..send::control(header, id) };
-        if watcher.fragment {
-            send::fragments(response, self.options.fragment_bytes, self.out);
-        } else {
-            self.out.push(response);
-        }
+        let unread = Some(Box::new(watcher.unread(changes, self.view.mark().compacted)));
+        self.out.push(WatchResponse { unread, ..send::control(header, id) });
     }
 }
 
@@ -139,6 +140,7 @@ impl Stream {
             progress: Progress::new(),
             tick,
             period,
+            whole_bytes_max: usize::MAX,
             is_ready: false,
         }
     }
@@ -204,11 +206,18 @@ impl Stream {
         self.control.push_back(canceled);
     }
 
-    /// Ends the watcher whose history the last poll could not read, and tells the client the reason.
-    pub fn cancel_stuck(&mut self, reason: &str, mark: Mark, routes: &mut KeyIndex<Target>) {
-        let Some(id) = self.unsynced.first_reading() else { return };
+    /// Ends a watcher, or else the one whose history the last poll could not read. The client gets the reason.
+    pub fn cancel_stuck(
+        &mut self,
+        id: Option<i64>,
+        reason: &str,
+        mark: Mark,
+        routes: &mut KeyIndex<Target>,
+    ) {
+        let Some(id) = id.or_else(|| self.unsynced.first_reading()) else { return };
+        let earlier = self.control.len();
         self.cancel(id, mark, routes);
-        if let Some(canceled) = self.control.back_mut() {
+        if let Some(canceled) = self.control.get_mut(earlier) {
             reason.clone_into(&mut canceled.cancel_reason);
         }
     }
@@ -326,6 +335,11 @@ impl Stream {
     /// Number of answers that wait for a poll.
     pub fn control_len(&self) -> usize {
         self.control.len()
+    }
+
+    /// About the memory of the watchers and of these answers.
+    pub fn held_bytes(&self) -> usize {
+        self.watchers.bytes() + self.control.len() * size_of::<WatchResponse>()
     }
 
     /// Number of watchers, and how many of them read history.

@@ -17,7 +17,8 @@ use std::ops::Range;
 use super::WatchCreate;
 use super::inline_queue::InlineQueue;
 use crate::api::key_range::KeyRange;
-use crate::id::Revision;
+use crate::api::unread::{Content, Unread, WantedEvents};
+use crate::id::{RevSub, Revision};
 
 #[derive(Debug)]
 pub(super) struct Watcher {
@@ -94,6 +95,15 @@ impl Watcher {
     pub fn accepts(&self, at: Revision, delete: bool) -> bool {
         let filtered = if delete { self.no_delete } else { self.no_put };
         !filtered && at >= self.start
+    }
+
+    /// Describes its events from the change `first` to `last`, which are of one revision. `compacted`
+    /// decides whether they have previous pairs.
+    pub fn unread(&self, (first, last): (RevSub, RevSub), compacted: Revision) -> Unread {
+        let Watcher { no_put, no_delete, fragment, .. } = *self;
+        let (keys, prev_kv) = (self.keys.clone(), self.prev_kv && last.main > compacted);
+        let wanted = WantedEvents { keys, no_put, no_delete, prev_kv, fragment, next: first, last };
+        Unread { bytes: 0, content: Content::Events(wanted) }
     }
 
     /// The first revision that it has not got, if the hub is at `revision`.

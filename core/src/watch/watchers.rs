@@ -12,17 +12,26 @@ use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
 use super::watcher::Watcher;
+use crate::api::key_range::RangeEnd;
 
 /// The watchers. An index must be the id of a watcher.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     one: Option<(i64, Watcher)>,
     others: BTreeMap<i64, Watcher>,
+    bytes: usize,
+}
+
+/// About the memory of a watcher, with its places in this table and in the hub's routes.
+fn bytes_of(watcher: &Watcher) -> usize {
+    let end = if let RangeEnd::Before(end) = &watcher.keys.end { end.len() } else { 0 };
+    3 * size_of::<Watcher>() + watcher.keys.start.len() + end
 }
 
 impl Watchers {
     /// Adds a watcher under an unused id.
     pub fn insert(&mut self, id: i64, watcher: Watcher) {
+        self.bytes += bytes_of(&watcher);
         if self.one.is_none() {
             self.one = Some((id, watcher));
         } else {
@@ -46,12 +55,14 @@ impl Watchers {
 
     pub fn remove(&mut self, id: i64) -> Option<Watcher> {
         let one = self.one.take_if(|(one, _)| *one == id);
-        one.map(|(_, watcher)| watcher).or_else(|| self.others.remove(&id))
+        let removed = one.map(|(_, watcher)| watcher).or_else(|| self.others.remove(&id));
+        removed.inspect(|watcher| self.bytes -= bytes_of(watcher))
     }
 
     /// Takes any watcher out.
     pub fn pop(&mut self) -> Option<(i64, Watcher)> {
-        self.one.take().or_else(|| self.others.pop_first())
+        let removed = self.one.take().or_else(|| self.others.pop_first());
+        removed.inspect(|(_, watcher)| self.bytes -= bytes_of(watcher))
     }
 
     /// All watchers, in no order.
@@ -63,6 +74,11 @@ impl Watchers {
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &mut Watcher)> {
         let one = self.one.iter_mut().map(|(id, watcher)| (*id, watcher));
         one.chain(self.others.iter_mut().map(|(id, watcher)| (*id, watcher)))
+    }
+
+    /// About the memory of all watchers.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn len(&self) -> usize {

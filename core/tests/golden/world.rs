@@ -295,6 +295,7 @@ fn show_txn(answer: &TxnAnswer, indent: &str) -> Vec<String> {
                 let prev = answer.prev_kvs.iter();
                 lines.extend(prev.map(|kv| format!("{indent}    prev {}", show_pair(kv))));
             }
+            OpAnswer::UnreadPut(..) => unreachable!("only the services send in pieces"),
             OpAnswer::Txn(answer) => lines.extend(show_txn(answer, &format!("{indent}  "))),
         }
     }

@@ -338,7 +338,7 @@ fn any_budget_gives_the_same_answers_as_none() {
 #[test]
 fn a_list_that_comes_again_is_shared_and_never_stale() {
     let mut world = World::with_keys(3000);
-    let lists = ListCache::new(1 << 20, 2000);
+    let lists = ListCache::new(1 << 20, 800);
     let read = |world: &World, keys| {
         let scan = RangeScan::new(&world.store, &all()).expect("a valid read");
         let mut scan = scan.with_lists(&lists);
@@ -356,7 +356,7 @@ fn a_list_that_comes_again_is_shared_and_never_stale() {
     drop([usize::MAX, 100, 700, 100].map(|keys| read(&world, keys)));
     let (before, again) = (read(&world, usize::MAX), read(&world, 100));
     let most = shared(&before, &again);
-    assert!(most > before.0.len() / 2);
+    assert!(most > before.0.len() / 2, "{most} of {} chunks are shared", before.0.len());
     world.apply(Op::Put(put(1700))).expect("memory does not fail");
     let after = shared(&before, &read(&world, 100));
     assert!((most - 2..most).contains(&after), "only the piece of the key that has changed is new");

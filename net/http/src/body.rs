@@ -24,6 +24,7 @@ pub struct Body {
 enum Kind {
     Whole(Bytes),
     Talk(LocalBoxStream<'static, Bytes>, Option<Busy>),
+    Pieces(LocalBoxStream<'static, Bytes>),
 }
 
 impl Body {
@@ -37,11 +38,21 @@ impl Body {
         Body { kind: Kind::Talk(talk.boxed_local(), None), activity: None }
     }
 
-    /// The complete body, or the next line; `None` at the end.
+    /// One long answer in pieces. Unlike a talk, it does not keep a connection whose client does not read.
+    pub fn pieces(pieces: impl Stream<Item = Bytes> + 'static) -> Body {
+        Body { kind: Kind::Pieces(pieces.boxed_local()), activity: None }
+    }
+
+    /// Whether the body was complete from its beginning.
+    pub fn is_whole(&self) -> bool {
+        matches!(self.kind, Kind::Whole(_))
+    }
+
+    /// The complete body, or the next line or piece; `None` at the end.
     pub async fn line(&mut self) -> Option<Bytes> {
         match &mut self.kind {
             Kind::Whole(bytes) => Some(std::mem::take(bytes)).filter(|bytes| !bytes.is_empty()),
-            Kind::Talk(talk, _) => talk.next().await,
+            Kind::Talk(talk, _) | Kind::Pieces(talk) => talk.next().await,
         }
     }
 
@@ -71,7 +82,7 @@ impl hyper::body::Body for Body {
                 let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
                 Some(piece).filter(|piece| !piece.is_empty())
             }
-            Kind::Talk(talk, _) => ready!(talk.poll_next_unpin(cx)),
+            Kind::Talk(talk, _) | Kind::Pieces(talk) => ready!(talk.poll_next_unpin(cx)),
         };
         Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }
@@ -83,7 +94,7 @@ impl hyper::body::Body for Body {
     fn size_hint(&self) -> SizeHint {
         match &self.kind {
             Kind::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Kind::Talk(..) => SizeHint::default(),
+            Kind::Talk(..) | Kind::Pieces(_) => SizeHint::default(),
         }
     }
 }

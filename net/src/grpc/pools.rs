@@ -8,7 +8,7 @@
 //! | unsent | messages that clients have not taken | a watch gets only what its client takes |
 //!
 //! A request that fits into its stream's window cannot be held back. The services refuse it if they
-//! lack the memory.
+//! lack the memory. What the pools cannot limit meets the ceiling of the process ([`super::ceiling`]).
 //!
 //! Laws:
 //!  1. No client gets an error because a pool is full.
@@ -53,6 +53,8 @@ pub struct TransportDelays {
     pub backlogs: u64,
     /// Times that a stream was parked.
     pub slow_readers: u64,
+    /// Streams that were reset near the ceiling, because their clients did not read.
+    pub stalled: u64,
 }
 
 impl TransportDelays {
@@ -62,6 +64,7 @@ impl TransportDelays {
             large_requests: self.large_requests + other.large_requests,
             backlogs: self.backlogs + other.backlogs,
             slow_readers: self.slow_readers + other.slow_readers,
+            stalled: self.stalled + other.stalled,
         }
     }
 }

@@ -31,6 +31,7 @@ use bytes::Bytes;
 use holdfast_core::support::arena::Arena;
 use holdfast_core::time::Instant;
 
+use super::Ceiling;
 use super::pools::Pools;
 use super::tally::CallStatistics;
 use crate::call::{Code, FromClient, GrpcStatus, Method, Reply, StreamId};
@@ -52,6 +53,8 @@ pub(super) struct SharedConnection {
     number: u64,
     /// The connection's use of memory as the pools know it.
     counted: Cell<MemoryUse>,
+    /// The same for the ceiling.
+    below_ceiling: Cell<usize>,
     /// The calls that were refused for overload since the connection's last pause.
     refusals: Cell<u32>,
     /// Whether the connection has granted or renewed a lease, so that it may send renewals.
@@ -139,7 +142,11 @@ pub struct Streams {
     left: Cell<Option<SocketAddr>>,
     /// `None` if the connections do not share their memory.
     pools: Option<RefCell<Pools>>,
+    ceiling: Ceiling,
 }
+
+/// A table of this size is never shrunk.
+const PLACES_KEPT: usize = 4096;
 
 #[derive(Default)]
 struct Table {
@@ -194,7 +201,23 @@ impl Streams {
             now: Cell::new(Instant(0)),
             left: Cell::default(),
             pools: None,
+            ceiling: Ceiling::default(),
         }
+    }
+
+    /// Frees the places that a burst of calls has left at the table's end. Returns the number of places.
+    #[doc(hidden)]
+    pub fn shrink(&self) -> usize {
+        let Table { entries, free, open, .. } = &mut *self.table.borrow_mut();
+        if entries.len() > PLACES_KEPT.max(4 * *open) {
+            while entries.pop_if(|entry| entry.owner.is_none()).is_some() {}
+            free.retain(|index| (*index as usize) < entries.len());
+            // New calls take the first places, so that the end becomes free.
+            free.sort_unstable_by(|a, b| b.cmp(a));
+            entries.shrink_to_fit();
+            free.shrink_to_fit();
+        }
+        entries.len()
     }
 
     /// Counts the calls in `tallies`. No other worker may count there.
@@ -273,7 +296,9 @@ impl Streams {
     #[cold]
     fn reply_watched(&self, reply: Reply) -> Taken {
         let (stream, last, status) = match &reply {
-            Reply::Message { stream, last, .. } => (*stream, *last, None),
+            Reply::Message { stream, last, .. } | Reply::Part { stream, last, .. } => {
+                (*stream, *last, None)
+            }
             Reply::End { stream, status } => (*stream, true, Some(status.clone())),
         };
         if !self.reveal(stream) {
@@ -312,7 +337,9 @@ impl Streams {
     /// Gives a reply to its connection; it leaves when the connection's task next runs.
     pub fn reply(&self, reply: Reply) -> Taken {
         let (stream, last) = match &reply {
-            Reply::Message { stream, last, .. } => (*stream, *last),
+            Reply::Message { stream, last, .. } | Reply::Part { stream, last, .. } => {
+                (*stream, *last)
+            }
             Reply::End { stream, .. } => (*stream, true),
         };
         let mut table = self.table.borrow_mut();
@@ -335,7 +362,8 @@ impl Streams {
     #[inline]
     fn count_reply(&self, called: Called, reply: &Reply) {
         let ending = match reply {
-            Reply::Message { message, last, .. } => {
+            Reply::Part { part, rest: 1.., .. } => return self.tallies.sent_part(part.len()),
+            Reply::Message { message, last, .. } | Reply::Part { part: message, last, .. } => {
                 self.tallies.sent(called.method, message.len());
                 last.then_some(Code::Ok)
             }
@@ -385,6 +413,7 @@ impl Streams {
         remote: Option<SocketAddr>,
     ) -> Rc<SharedConnection> {
         options.stream_bytes_max = self.stream_bytes_max;
+        options.connection_window = options.connection_window.min(self.ceiling.window_max());
         let mut table = self.table.borrow_mut();
         let connection = match self.pools {
             Some(_) => Connection::share_memory(options, now),
@@ -395,6 +424,7 @@ impl Streams {
             connection: RefCell::new(connection),
             number: table.last_connection,
             counted: Cell::default(),
+            below_ceiling: Cell::new(0),
             refusals: Cell::new(0),
             renews: Cell::new(false),
             draining: Cell::new(table.draining),

@@ -108,6 +108,11 @@ impl CallStatistics {
         self.sent_bytes.add(bytes as u64);
     }
 
+    /// Counts a part of a message that is not its last one.
+    pub(super) fn sent_part(&self, bytes: usize) {
+        self.sent_bytes.add(bytes as u64);
+    }
+
     pub(super) fn ended(&self, method: Method, code: Code, took_ns: u64, reads: bool) {
         let tally = self.of(method);
         tally.ended[code as usize].add(1);

@@ -18,7 +18,7 @@
 //!    the connection ends. After their last reply they get no more events of the call.
 //! 3. [`Http2Options`] limits everything that a client can make grow, except unary answers. The
 //!    services limit those, and a client that does not read them can begin no new calls
-//!    (`unsent_bytes_max`).
+//!    (`unsent_bytes_max`). `connection/pressure.rs` limits all connections together.
 //! 4. DATA is written only within both windows. Every received byte returns to the client's windows
 //!    once, as soon as the connection does not hold it any more.
 //! 5. The output exceeds its limit by the answer to one frame at most. The caller reads no more
@@ -31,6 +31,7 @@ mod answer;
 mod clock;
 mod control;
 mod page;
+mod pressure;
 mod request;
 mod sharing;
 
@@ -46,13 +47,14 @@ use super::hpack::Decoder;
 use super::options::Http2Options;
 use super::outbox::Outbox;
 use super::police::{Bucket, PingLimit};
-use super::slab::Slab;
+use super::slab::{SLOTS_KEPT, Slab};
 use crate::call::{Code, FromClient, GrpcStatus, StreamId};
 use crate::sniff::PREFACE;
 pub use answer::Taken;
 use clock::Clock;
 pub use page::FirstRequest;
 pub(crate) use page::{PageId, PagePart};
+pub(crate) use pressure::Pressure;
 use request::Block;
 use sharing::Sharing;
 pub(super) use sharing::{Grant, Parking};
@@ -171,6 +173,11 @@ pub struct Connection {
     /// Bytes that were decompressed since the services last got their events.
     unpacked: usize,
     unsent: usize,
+    /// The number of streams with messages in their queues.
+    streams_waiting: usize,
+    /// When the client was last known to take its answers, and whether it has taken any since.
+    moved_at: Instant,
+    has_moved: bool,
     pings: PingLimit,
     cancels: Bucket,
     /// The frames for closed streams that the client may send for free. It cannot know at once that
@@ -215,6 +222,9 @@ impl Connection {
             packing: VecDeque::new(),
             unpacked: 0,
             unsent: 0,
+            streams_waiting: 0,
+            moved_at: now,
+            has_moved: false,
             pings: PingLimit::new(options.keepalive_min),
             cancels: Bucket::new(options.cancels),
             late_frames: 0,
@@ -254,6 +264,9 @@ impl Connection {
         self.now = now;
         self.clock.heard(now);
         self.note_read();
+        if std::mem::take(&mut self.has_moved) || self.unsent == 0 {
+            self.moved_at = now;
+        }
         if self.rest.is_empty() {
             self.handle_received(bytes, names);
         } else {
@@ -489,9 +502,15 @@ impl Connection {
         let Some(stream) = self.slab.get(slot) else { return };
         self.unfinished -= stream.counted + stream.kept;
         self.unsent -= stream.unsent();
+        self.streams_waiting -= usize::from(!stream.queue.is_empty());
+        self.sharing.of_services -= stream.of_services as usize;
         self.recv_unreturned += stream.held.len() as u32;
         self.slab.remove(slot, by_us);
-        if self.slab.shrink() {
+        self.free_slots(SLOTS_KEPT);
+    }
+
+    fn free_slots(&mut self, kept: usize) {
+        if self.slab.shrink(kept) {
             self.ready = VecDeque::new();
             self.resumable = Vec::new();
             self.packing = VecDeque::new();

@@ -240,15 +240,31 @@ fn trailer_of(checksum: u32, length: usize) -> [u8; 8] {
 pub(super) struct Compressor {
     /// Messages that wait to be compressed. The first one lacks the bytes that were already
     /// compressed.
-    waiting: VecDeque<Payload>,
+    waiting: VecDeque<Waiting>,
     bytes: usize,
     packing: Option<Packing>,
+}
+
+enum Waiting {
+    Message(Payload),
+    /// A part of a long message. It is not compressed, because its prefix is sent before the rest is
+    /// read. It only waits for the messages before it.
+    Part(Piece),
 }
 
 impl Compressor {
     pub(super) fn put(&mut self, message: Payload) {
         self.bytes += message.len();
-        self.waiting.push_back(message);
+        self.waiting.push_back(Waiting::Message(message));
+    }
+
+    pub(super) fn put_part(&mut self, part: Piece) {
+        self.bytes += part.left();
+        self.waiting.push_back(Waiting::Part(part));
+    }
+
+    pub(super) fn begins_with_part(&self) -> bool {
+        matches!(self.waiting.front(), Some(Waiting::Part(_)))
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -262,12 +278,18 @@ impl Compressor {
 
     /// Detaches the newest message if it has to wait (see [`Payload::detach`]).
     pub(super) fn detach(&mut self) {
-        self.waiting.back_mut().into_iter().for_each(Payload::detach);
+        if let Some(Waiting::Message(message)) = self.waiting.back_mut() {
+            message.detach();
+        }
     }
 
     /// Compresses at most [`STEP_BYTES`] more. Returns the first message if it is complete then.
     pub(super) fn step(&mut self) -> Option<Piece> {
-        let message = self.waiting.front_mut()?;
+        let Waiting::Message(message) = self.waiting.front_mut()? else {
+            let Waiting::Part(part) = self.waiting.pop_front()? else { return None };
+            self.bytes -= part.left();
+            return Some(part);
+        };
         if message.is_empty() && self.packing.is_none() {
             // As in etcd, an empty message is not compressed.
             self.waiting.pop_front();

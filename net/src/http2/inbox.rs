@@ -33,6 +33,8 @@ pub(super) struct Inbox {
 pub(super) struct MessageRules {
     pub(super) bytes_max: usize,
     pub(super) gzip: bool,
+    /// The bytes that may follow before the client must wait for a grant (`connection/sharing.rs`).
+    pub(super) following_max: usize,
 }
 
 impl Inbox {
@@ -87,7 +89,8 @@ impl Inbox {
         if self.body.capacity() - self.body.len() < part.len() {
             // More frames will probably follow. A prefix alone reserves nothing.
             let expected = RESERVE_FACTOR * (self.body.len() + part.len()) - self.body.len();
-            self.body.reserve_exact(wanted.min(expected));
+            let allowed = part.len().saturating_add(rules.following_max);
+            self.body.reserve_exact(wanted.min(expected).min(allowed));
         }
         self.body.extend_from_slice(part);
         *chunk = rest;
@@ -127,7 +130,8 @@ impl Inbox {
 mod tests {
     use super::*;
 
-    const RULES: MessageRules = MessageRules { bytes_max: 10, gzip: false };
+    const RULES: MessageRules =
+        MessageRules { bytes_max: 10, gzip: false, following_max: usize::MAX };
 
     fn all(inbox: &mut Inbox, mut chunk: &[u8], rules: MessageRules) -> Vec<Bytes> {
         let next = || {
@@ -182,9 +186,20 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_will_wait_reserves_only_its_window() {
+        let (mut inbox, frame) = (Inbox::default(), [1; 16 << 10]);
+        for left in (0..4).rev() {
+            let rules =
+                MessageRules { bytes_max: usize::MAX, gzip: true, following_max: left << 14 };
+            assert!(all(&mut inbox, &frame, rules).is_empty());
+        }
+        assert_eq!([inbox.held(), inbox.body.capacity()], [(64 << 10) - PREFIX; 2]);
+    }
+
+    #[test]
     fn a_promise_reserves_little() {
         let mut inbox = Inbox::default();
-        let rules = MessageRules { bytes_max: usize::MAX, gzip: false };
+        let rules = MessageRules { bytes_max: usize::MAX, ..RULES };
         assert!(all(&mut inbox, b"\0\xff\xff\xff\xffx", rules).is_empty());
         assert!(inbox.body.capacity() <= 64, "{}", inbox.body.capacity());
         let mut inbox = Inbox::default();

@@ -32,7 +32,7 @@ pub struct Http2Options {
     /// calls, on all streams of a connection.
     pub unfinished_bytes_max: usize,
     /// With this many unsent bytes on all streams, every stream with unsent bytes is full. If very
-    /// many calls are open, too, no new call is accepted.
+    /// many calls wait for their client, too, no new call is accepted.
     pub unsent_bytes_max: usize,
     /// With this many bytes waiting for the socket, nothing is read from the client, and no more
     /// messages are written to the output.

@@ -36,6 +36,11 @@ impl Piece {
         Piece { prefix: prefix(body.len()), sent: 0, body }
     }
 
+    /// Creates the first piece of a message, which `rest` more bytes complete.
+    pub(super) fn first(body: Payload, rest: usize) -> Piece {
+        Piece { prefix: prefix(body.len() + rest), sent: 0, body }
+    }
+
     /// Creates a piece from a compressed message.
     pub(super) fn packed(body: Payload) -> Piece {
         let mut piece = Piece::new(body);

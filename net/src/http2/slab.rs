@@ -7,7 +7,7 @@
 //! Laws: (1) an id is in the index exactly while its stream is open; (2) the last [`RECENT`] closed
 //! streams are known by id, and all others are only known to be closed (RFC 9113, 5.1.1); (3)
 //! visiting all open streams takes time in proportion to their number, whatever it was before, and
-//! a large slab frees its memory when no stream is open.
+//! a large slab frees the unused slots at its end.
 //!
 //! Worked example: streams 1 and 3 open in slots 0 and 1; 1 closes; 5 opens in slot 0.
 
@@ -26,12 +26,13 @@ use crate::call::{GrpcStatus, StreamId};
 /// The number of closed streams that are remembered.
 const RECENT: usize = 64;
 
-/// A slab with at most this many slots keeps them when none is used.
-const SLOTS_KEPT: usize = 256;
+/// A slab with at most this many slots keeps them when none is used. It keeps fewer while memory is scarce.
+pub(super) const SLOTS_KEPT: usize = 256;
+pub(super) const SLOTS_KEPT_UNDER_PRESSURE: usize = 16;
 
 /// The memory of an open stream without its contents: its slot, and its entries in the index and
 /// the lists.
-pub(super) const STREAM_BYTES: usize = 424;
+pub(super) const STREAM_BYTES: usize = 432;
 
 #[derive(Debug, Default)]
 pub(super) struct Stream {
@@ -75,6 +76,8 @@ pub(super) struct Stream {
     pub(super) counted: usize,
     /// Bytes of the head and the slot in the same sum, until the stream ends.
     pub(super) kept: usize,
+    /// The memory that the services hold for the call, beyond that of any call.
+    pub(super) of_services: u32,
     /// Whether the request is large, and has its grant.
     pub(super) grant: Grant,
     pub(super) parking: Parking,
@@ -88,6 +91,10 @@ pub(super) struct Stream {
     pub(super) queue: VecDeque<Piece>,
     /// The number of bytes in `queue`.
     pub(super) queued: usize,
+    /// Whether the queue has begun, or has lost bytes, since the last check for stalls.
+    pub(super) has_moved: bool,
+    /// Whether the services have given only some parts of a long message.
+    pub(super) is_within_message: bool,
     /// Whether too many bytes are unsent. The services then wait for `Writable`.
     pub(super) full: bool,
     /// The status that follows the queued messages.
@@ -102,6 +109,12 @@ impl Stream {
     #[inline]
     pub(super) fn is_waiting(&self) -> bool {
         !self.queue.is_empty() || self.packer.as_ref().is_some_and(|packer| packer.is_busy())
+    }
+
+    /// Whether the client may have only a part of a message, so that no trailers may follow.
+    pub(super) fn is_cut(&self) -> bool {
+        let has_part = self.packer.as_ref().is_some_and(|packer| packer.begins_with_part());
+        self.queue.front().map_or(self.is_within_message || has_part, Piece::is_begun)
     }
 
     /// Bytes that wait to be sent or compressed.
@@ -128,12 +141,14 @@ impl Stream {
         self.held = Vec::new();
         self.counted = 0;
         self.kept = 0;
+        self.of_services = 0;
         self.head_sent = false;
         self.queue.clear();
         if self.queue.capacity() > 16 {
             self.queue = VecDeque::new();
         }
         self.queued = 0;
+        self.is_within_message = false;
         self.full = false;
         self.parking = Parking::No;
         self.uses_credit = false;
@@ -184,6 +199,7 @@ struct Recent {
 #[derive(Default)]
 pub(super) struct Slab {
     streams: Vec<Stream>,
+    /// Some of these slots may have been removed from the end of `streams`.
     free: Vec<u32>,
     /// The slots in use. When a slot is freed, the last one takes its place.
     open: Vec<u32>,
@@ -223,9 +239,11 @@ impl Slab {
 
     /// Opens a stream. The caller sets its windows.
     pub(super) fn insert(&mut self, id: u32) -> u32 {
-        let slot = self.free.pop().unwrap_or_else(|| {
+        let len = self.streams.len() as u32;
+        let free = std::iter::from_fn(|| self.free.pop()).find(|slot| *slot < len);
+        let slot = free.unwrap_or_else(|| {
             self.streams.push(Stream::default());
-            self.streams.len() as u32 - 1
+            len
         });
         let stream = &mut self.streams[slot as usize];
         stream.id = id;
@@ -249,14 +267,34 @@ impl Slab {
         self.remember(id, by_us);
     }
 
-    /// Frees the memory of a large slab without open streams. If this returns true, the caller must
-    /// clear its lists of slots.
-    pub(super) fn shrink(&mut self) -> bool {
-        let large = self.open.is_empty() && self.streams.len() > SLOTS_KEPT;
-        if large {
-            *self = Slab { recent: std::mem::take(&mut self.recent), ..Slab::default() };
+    /// The memory of the free slots, except those that a slab always keeps.
+    pub(super) fn unused_bytes(&self) -> usize {
+        (self.streams.len() - self.open.len()).saturating_sub(SLOTS_KEPT_UNDER_PRESSURE)
+            * STREAM_BYTES
+    }
+
+    /// Frees unused slots if there are more than `kept` in all. If this returns true, no stream is open, and
+    /// the caller must clear its lists of slots.
+    pub(super) fn shrink(&mut self, kept: usize) -> bool {
+        if self.streams.len() <= kept {
+            return false;
         }
-        large
+        if self.open.is_empty() {
+            *self = Slab { recent: std::mem::take(&mut self.recent), ..Slab::default() };
+            return true;
+        }
+        while self.streams.len() > kept.max(2 * self.open.len())
+            && self.streams.pop_if(|stream| stream.id == 0 && !stream.listed).is_some()
+        {}
+        let len = self.streams.len();
+        if len < self.streams.capacity() / 4 {
+            self.streams.shrink_to_fit();
+            self.free.retain(|slot| (*slot as usize) < len);
+            self.free.shrink_to_fit();
+            self.open.shrink_to_fit();
+            self.index.shrink_to_fit();
+        }
+        false
     }
 
     /// Remembers a closed stream. It may never have been open.
@@ -309,15 +347,33 @@ mod tests {
         let (left, right) = slots.split_at(500);
         for slot in left.iter().rev().chain(&right[1..]).filter(|slot| **slot != 7) {
             slab.remove(*slot, true);
-            assert!(!slab.shrink());
+            assert!(!slab.shrink(SLOTS_KEPT));
         }
         assert_eq!(slab.slots(), [500, 7]);
         slab.remove(7, true);
         slab.remove(500, true);
-        assert!(slab.shrink() && !slab.shrink());
+        assert!(slab.shrink(SLOTS_KEPT) && !slab.shrink(SLOTS_KEPT));
         let kept = slab.streams.capacity() + slab.free.capacity() + slab.index.capacity();
         assert_eq!((kept, slab.open(), slab.closed(1001)), (0, 0, Closed::ByUs));
         assert_eq!((slab.insert(2001), slab.find(2001)), (0, Some(0)));
+    }
+
+    #[test]
+    fn a_burst_beside_a_lasting_stream_leaves_few_slots_and_each_is_given_once() {
+        let (mut slab, mut ids) = (Slab::default(), (1..).step_by(2));
+        slab.insert(ids.next().unwrap());
+        for _ in 0..3 {
+            let mut slots: Vec<u32> = ids.by_ref().take(5000).map(|id| slab.insert(id)).collect();
+            for slot in &slots {
+                slab.remove(*slot, true);
+                assert!(!slab.shrink(SLOTS_KEPT));
+            }
+            slots.sort_unstable();
+            assert!(slots.into_iter().eq(1..=5000));
+            assert_eq!((slab.streams.capacity(), slab.find(1)), (SLOTS_KEPT, Some(0)));
+        }
+        assert!(slab.unused_bytes() > 0 && !slab.shrink(SLOTS_KEPT_UNDER_PRESSURE));
+        assert_eq!(slab.unused_bytes(), 0);
     }
 
     #[test]

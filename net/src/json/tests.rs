@@ -390,6 +390,32 @@ fn by_library(message: &DynamicMessage, options: &SerializeOptions) -> String {
     String::from_utf8(out.into_inner()).expect("JSON is text")
 }
 
+fn in_pieces(kind: &MessageDescriptor, bytes: &[u8], piece_len: usize) -> Result<Vec<u8>, String> {
+    let mut json = Vec::new();
+    let mut pieces = JsonPieces::begin(kind, bytes.len(), &mut json);
+    bytes.chunks(piece_len).chain([&[][..]]).try_for_each(|piece| pieces.push(piece, &mut json))?;
+    Ok(json)
+}
+
+#[test]
+fn damaged_messages_become_the_same_json_in_pieces_or_are_refused() {
+    let (mut rng, mut refused) = (Rng::new(9), 0);
+    for kind in kinds() {
+        for _ in 0..50 {
+            let mut bytes = any(&kind, &mut rng, 3).encode_to_vec();
+            let at = rng.below(bytes.len() as u64 + 1) as usize;
+            bytes.get_mut(at).into_iter().for_each(|byte| *byte = rng.next() as u8);
+            let Ok(json) = in_pieces(&kind, &bytes, 1 + rng.below(20) as usize) else {
+                refused += 1;
+                continue;
+            };
+            let mut whole = Vec::new();
+            assert_eq!(to_json(&kind, &bytes, &mut whole).map(|()| whole), Ok(json));
+        }
+    }
+    assert!(refused > 100, "{refused}");
+}
+
 #[test]
 fn any_message_goes_through_as_through_the_library() {
     let mut rng = Rng::new(7);
@@ -404,6 +430,7 @@ fn any_message_goes_through_as_through_the_library() {
             let bytes = message.encode_to_vec();
             let mut json = Vec::new();
             to_json(&kind, &bytes, &mut json).expect("it is such a message");
+            assert_eq!(in_pieces(&kind, &bytes, 1 + rng.below(20) as usize).as_ref(), Ok(&json));
             let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json);
             let expected = by_library(&message, &styles[0]);
             let (own, expected) = (parse(&json), parse(expected.as_bytes()));

@@ -17,43 +17,72 @@ pub fn to_json(
     mut message: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), String> {
-    out.push(b'{');
-    let start = out.len();
-    // The field whose list is open.
-    let mut list = None;
+    let mut object = Object::open(out);
     while !message.is_empty() {
-        let (number, wire) = decode_key(&mut message).map_err(told)?;
-        let Some(field) = kind.get_field(number) else {
-            skip_field(wire, number, &mut message, DecodeContext::default()).map_err(told)?;
-            continue;
-        };
-        let value = Raw::take(wire, &mut message)?;
-        if value.is_empty() && !field.supports_presence() && !field.is_list() {
-            continue;
-        }
-        if list == Some(number) {
-            out.push(b',');
-        } else {
-            if list.take().is_some() {
-                out.push(b']');
-            }
-            if out.len() > start {
-                out.push(b',');
-            }
-            text(field.name(), out);
-            out.push(b':');
-            if field.is_list() {
-                out.push(b'[');
-                list = Some(number);
-            }
-        }
-        put(&field, value, out)?;
+        object.take_field(kind, &mut message, out)?;
     }
-    if list.is_some() {
-        out.push(b']');
-    }
-    out.push(b'}');
+    object.close(out);
     Ok(())
+}
+
+/// A JSON object that is being written.
+#[derive(Debug)]
+pub(super) struct Object {
+    has_fields: bool,
+    /// The field whose list is open.
+    list: Option<u32>,
+}
+
+impl Object {
+    pub fn open(out: &mut Vec<u8>) -> Object {
+        out.push(b'{');
+        Object { has_fields: false, list: None }
+    }
+
+    /// Converts the first field of `message`, and moves behind it.
+    pub fn take_field(
+        &mut self,
+        kind: &MessageDescriptor,
+        message: &mut &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let (number, wire) = decode_key(message).map_err(told)?;
+        let Some(field) = kind.get_field(number) else {
+            return skip_field(wire, number, message, DecodeContext::default()).map_err(told);
+        };
+        let value = Raw::take(wire, message)?;
+        if value.is_empty() && !field.supports_presence() && !field.is_list() {
+            return Ok(());
+        }
+        self.begin_value(&field, out);
+        put(&field, value, out)
+    }
+
+    /// Writes what comes before the next value of a field.
+    pub fn begin_value(&mut self, field: &FieldDescriptor, out: &mut Vec<u8>) {
+        if self.list == Some(field.number()) {
+            return out.push(b',');
+        }
+        if self.list.take().is_some() {
+            out.push(b']');
+        }
+        if std::mem::replace(&mut self.has_fields, true) {
+            out.push(b',');
+        }
+        text(field.name(), out);
+        out.push(b':');
+        if field.is_list() {
+            out.push(b'[');
+            self.list = Some(field.number());
+        }
+    }
+
+    pub fn close(self, out: &mut Vec<u8>) {
+        if self.list.is_some() {
+            out.push(b']');
+        }
+        out.push(b'}');
+    }
 }
 
 /// The encoded value of a field.

@@ -189,20 +189,24 @@ pub(super) fn range_len(range: &RangeAnswer) -> usize {
     range.kvs.encoded_len() + write::flag_len(3, range.more) + write::int_len(4, range.count)
 }
 
-/// The number of bytes of the answer that are shared.
+/// The number of bytes of the answer that are not copied.
 pub(super) fn range_shared(range: &RangeAnswer, out: &PayloadBuilder) -> usize {
     pairs_shared(&range.kvs, out)
 }
 
 pub(super) fn write_pairs<const FIELD: u8>(pairs: &Pairs<FIELD>, out: &mut PayloadBuilder) {
+    if let Some(unread) = pairs.unread() {
+        return out.leave_unread(unread);
+    }
     for chunk in pairs.chunks() {
         out.share(chunk);
     }
     out.extend_from_slice(pairs.rest());
 }
 
-fn pairs_shared<const FIELD: u8>(pairs: &Pairs<FIELD>, out: &PayloadBuilder) -> usize {
-    pairs.chunks().iter().map(|chunk| out.shared_len(chunk)).sum()
+pub(super) fn pairs_shared<const FIELD: u8>(pairs: &Pairs<FIELD>, out: &PayloadBuilder) -> usize {
+    let shared = pairs.chunks().iter().map(|chunk| out.shared_len(chunk)).sum();
+    pairs.unread().map_or(shared, |unread| unread.bytes)
 }
 
 pub(super) fn write_put(prev: Option<&Bytes>, out: &mut PayloadBuilder) {

@@ -288,13 +288,14 @@ fn measure(answer: &TxnAnswer, sizes: &mut Vec<usize>) -> usize {
     len
 }
 
-/// The number of bytes of the answer that are shared.
+/// The number of bytes of the answer that are not copied.
 fn shared(answer: &TxnAnswer, out: &PayloadBuilder) -> usize {
     let of_op = |op: &OpAnswer| match op {
         OpAnswer::Range(_, range) => kv::range_shared(range, out),
         OpAnswer::Put(_, prev) => kv::put_shared(prev.as_ref(), out),
         OpAnswer::DeleteRange(_, delete) => kv::delete_shared(delete, out),
         OpAnswer::Txn(txn) => shared(txn, out),
+        OpAnswer::UnreadPut(_, prev) => kv::pairs_shared(prev, out),
     };
     answer.ops.iter().map(of_op).sum()
 }
@@ -307,6 +308,7 @@ fn measure_op(op: &OpAnswer, sizes: &mut Vec<usize>) -> usize {
             header::inner_len(*revision) + kv::delete_len(delete)
         }
         OpAnswer::Txn(txn) => header::inner_len(Revision(0)) + measure(txn, sizes),
+        OpAnswer::UnreadPut(revision, prev) => header::inner_len(*revision) + prev.encoded_len(),
     }
 }
 
@@ -338,13 +340,17 @@ fn write_op(op: &OpAnswer, sizes: &mut std::vec::IntoIter<usize>, out: &mut Payl
             header::write_inner(Revision(0), out);
             write_txn(txn, sizes, out);
         }
+        OpAnswer::UnreadPut(revision, prev) => {
+            header::write_inner(*revision, out);
+            kv::write_pairs(prev, out);
+        }
     }
 }
 
 fn op_field(op: &OpAnswer) -> u32 {
     match op {
         OpAnswer::Range(..) => 1,
-        OpAnswer::Put(..) => 2,
+        OpAnswer::Put(..) | OpAnswer::UnreadPut(..) => 2,
         OpAnswer::DeleteRange(..) => 3,
         OpAnswer::Txn(_) => 4,
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::client::SendRequest;
 use holdfast_net::call::{Code, FromClient, GrpcStatus, Method, Reply, StreamId};
-use holdfast_net::grpc::{GrpcOptions, Services, Streams, Taken, serve};
+use holdfast_net::grpc::{Ceiling, GrpcOptions, Services, Streams, Taken, serve};
 
 use super::world::*;
 
@@ -63,7 +63,12 @@ impl Keeper {
 }
 
 fn keeper() -> Rc<RefCell<Keeper>> {
-    let streams = Rc::new(Streams::new(0, 1 << 20).sharing_memory(POOL, POOL));
+    keeper_below(&Ceiling::default())
+}
+
+fn keeper_below(ceiling: &Ceiling) -> Rc<RefCell<Keeper>> {
+    let streams =
+        Rc::new(Streams::new(0, 1 << 20).sharing_memory(POOL, POOL).below(ceiling.clone()));
     Rc::new(RefCell::new(Keeper { streams, puts: VecDeque::new(), event_bytes: 0 }))
 }
 
@@ -332,5 +337,112 @@ fn watches_that_nobody_reads_share_one_pool_and_go_on_when_they_are_read() {
                 read += next_data(body).await.expect("the watch goes on").len();
             }
         }
+    });
+}
+
+#[test]
+fn thousands_of_large_requests_wait_in_their_client_without_their_first_windows() {
+    run(async {
+        let ceiling = Ceiling::new(usize::MAX);
+        let keeper = keeper_below(&ceiling);
+        let mut sender = connect(&keeper).await;
+        let (large, mut responses) = (vec![7; 100_000], Vec::new());
+        for _ in 0..20 {
+            responses.extend((0..50).map(|_| ask(&mut sender, PUT, &[], &large)));
+            rest().await;
+        }
+        // The first windows of all requests would be 62 MiB.
+        assert!(ceiling.used() < 16 << 20, "{} bytes", ceiling.used());
+        responses.push(ask(&mut sender, PUT, &[], &large[..5_000]));
+        serve_all(&keeper, 1001).await;
+        for response in responses {
+            assert_eq!(answer(response).await.code, 0);
+        }
+        let response = ask(&mut sender, PUT, &[], &large[..60_000]);
+        assert_eq!((serve_all(&keeper, 1).await, answer(response).await.code), (1, 0));
+        assert_eq!(ceiling.used(), 0);
+    });
+}
+
+#[test]
+fn above_the_ceiling_only_the_connections_that_fill_it_are_refused() {
+    run(async {
+        let ceiling = Ceiling::new(4 << 20);
+        let keeper = keeper_below(&ceiling);
+        let (begun, mut floods) = (framed(&[7; 60_000]).slice(..59_000), Vec::new());
+        for _ in 0..20 {
+            let mut sender = connect(&keeper).await;
+            for _ in 0..100 {
+                let (response, mut send) = open(&mut sender, PUT, &[]);
+                send.send_data(begun.clone(), false).expect("the stream is open");
+                floods.push((response, send));
+                rest().await;
+            }
+        }
+        // All requests would be 112 MiB.
+        assert!(ceiling.used() < 8 << 20, "{} bytes", ceiling.used());
+        let refusal = answer(floods.pop().expect("there are many").0).await;
+        assert_eq!((refusal.code, &refusal.message[..]), (2, "etcdserver: too many requests"));
+        let response = ask(&mut connect(&keeper).await, PUT, &[], b"small");
+        assert_eq!((serve_all(&keeper, 1).await, answer(response).await.code), (1, 0));
+    });
+}
+
+#[test]
+fn a_client_that_does_not_read_is_reset_only_when_memory_is_scarce() {
+    run(async {
+        for (bytes, stalled) in [(usize::MAX, 0), (2 << 20, 1)] {
+            let ceiling = Ceiling::new(bytes);
+            let keeper = keeper_below(&ceiling);
+            let (response, _send) = open(&mut connect(&keeper).await, WATCH, &[]);
+            let _unread = response.await.expect("it is answered");
+            tokio::time::sleep(Duration::from_secs(25)).await;
+            assert_eq!(keeper.borrow().streams.delays().stalled, stalled);
+            assert_eq!(ceiling.used() == 0, stalled == 1);
+        }
+    });
+}
+
+#[test]
+fn a_client_that_repeats_refused_calls_is_slowed_down_and_keeps_its_connection() {
+    run(async {
+        let keeper = keeper_below(&Ceiling::new(64 << 10));
+        let mut sender = connect(&keeper).await;
+        let kept: Vec<_> = (0..100).map(|_| ask(&mut sender, PUT, &[], b"kept")).collect();
+        rest().await;
+        for _ in 0..300 {
+            let refused: Vec<_> = (0..100).map(|_| ask(&mut sender, PUT, &[], b"more")).collect();
+            for response in refused {
+                assert_eq!(answer(response).await.code, 2);
+            }
+        }
+        assert!(keeper.borrow().streams.delays().backlogs > 0);
+        keeper.borrow_mut().release();
+        for response in kept {
+            assert_eq!(answer(response).await.code, 0);
+        }
+    });
+}
+
+#[test]
+fn unfinished_header_blocks_count_against_the_ceiling() {
+    run(async {
+        let ceiling = Ceiling::new(1 << 20);
+        let (keeper, mut sockets) = (keeper_below(&ceiling), Vec::new());
+        let frame = |kind: u8| [&[0, 0x40, 0, kind, 0, 0, 0, 0, 1][..], &[0; 0x4000]].concat();
+        let (settings, headers, continuation) = ([0, 0, 0, 4, 0, 0, 0, 0, 0], frame(1), frame(9));
+        for _ in 0..100 {
+            let (mut ours, theirs) = tokio::io::duplex(256 << 10);
+            serve_on(&keeper, theirs);
+            let first = [&holdfast_net::sniff::PREFACE[..], &settings, &headers].concat();
+            for bytes in std::iter::once(&first).chain([&continuation; 7]) {
+                // The server ends some of these connections.
+                drop(tokio::io::AsyncWriteExt::write_all(&mut ours, bytes).await);
+                rest().await;
+            }
+            sockets.push(ours);
+        }
+        // All blocks would be 12.5 MiB.
+        assert!((1 << 20..2 << 20).contains(&ceiling.used()), "{} bytes", ceiling.used());
     });
 }

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::membership::Advertised;
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
@@ -381,7 +380,8 @@ fn member_config(
     let advertised =
         Advertised { name: config.name.clone(), peer_urls: texts(&config.initial_advertise_peer) };
     Ok(MemberConfig {
-        answers: AnswerMemory::new(limits.answer_bytes_max),
+        answers: budget.answer_memory(&limits),
+        ceiling: budget.ceiling(&limits),
         boot: BootConfig {
             cluster,
             member,
@@ -405,7 +405,7 @@ fn member_config(
         listen_clients: addresses(&config.listen_client),
         listen_peers: addresses(&config.listen_peer),
         connections: config.connections.clone(),
-        connections_max: Shares::current().clients(config)?,
+        connections_max: Shares::current().clients(config)?.min(budget.connections_max()),
         progress_interval: config.watch_progress_interval,
         quota: quota_shown,
         auto_compaction: config.auto_compaction,

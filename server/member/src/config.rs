@@ -10,7 +10,7 @@ use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::mvcc::compactor::AutoCompaction;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::watch::HubOptions;
-use holdfast_net::grpc::{Http2Options, Streams};
+use holdfast_net::grpc::{Ceiling, Http2Options, Streams};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::wire::{Origin, WireLimits};
 use holdfast_tls::MemberTls;
@@ -77,6 +77,9 @@ pub struct MemberConfig {
     /// The memory of each pool for requests and for unsent messages, for all edges together.
     #[doc(hidden)]
     pub pool_bytes: usize,
+    /// The ceiling for the memory of all clients' connections.
+    #[doc(hidden)]
+    pub ceiling: Ceiling,
 }
 
 /// The settings of edge `number`. The first edge also does the tasks that a member does once.
@@ -114,7 +117,8 @@ pub(crate) fn edge_config(
 
 /// The table of calls for edge `number`.
 pub(crate) fn streams(config: &MemberConfig, number: u8) -> Streams {
-    Streams::new(number, STREAM_BYTES_MAX).sharing_memory(pool_bytes(config), pool_bytes(config))
+    let (streams, pool) = (Streams::new(number, STREAM_BYTES_MAX), pool_bytes(config));
+    streams.sharing_memory(pool, pool).below(config.ceiling.clone())
 }
 
 /// The memory for the waiting writes of all edges. The pool for large writes is twice what the
@@ -204,6 +208,7 @@ mod tests {
             slow: SlowOptions::default(),
             further_edges: 2,
             pool_bytes: MIB,
+            ceiling: Ceiling::default(),
         }
     }
 

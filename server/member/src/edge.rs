@@ -57,6 +57,7 @@ mod tests;
 mod watches;
 mod work;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -65,13 +66,17 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op};
 use holdfast_core::api::response::Response;
 use holdfast_core::api::status::Status;
+use holdfast_core::api::unread::Unread;
 use holdfast_core::id::{RequestId, Revision};
 use holdfast_core::machine::guard::Act;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::pieces::Piece;
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
-use holdfast_core::watch::{Hub, HubCounts, WatchRequest, WatchResponse, WatchStreamId};
+use holdfast_core::watch::{
+    Hub, HubCounts, SharedView, WatchRequest, WatchResponse, WatchStreamId,
+};
 use holdfast_net::call::{ConnectionId, StreamId};
 use holdfast_storage::snapshot::Snapshot;
 
@@ -295,6 +300,10 @@ impl Edge {
     /// Opens a watch stream. The id must be new.
     pub(crate) fn open_watch(&mut self, now: Instant, stream: WatchStreamId) {
         self.watches.hub.open(stream, now);
+        if (self.calls.reads.takes_pieces)(StreamId(stream.0)) {
+            // Many streams get the same revision at once, and their responses take no memory for answers.
+            self.watches.hub.send_in_pieces(stream, self.config.limits.whole_answer_bytes_max / 4);
+        }
     }
 
     /// Takes a request of a watch stream's client. A new watcher needs the permission to read its
@@ -315,6 +324,23 @@ impl Edge {
             self.watches.request((stream, request), by, &mut self.access, self.state.snapshot());
         }
         Ok(())
+    }
+
+    /// Refuses a new watcher for lack of memory.
+    ///
+    /// # Errors
+    /// The refusal cannot be sent soon, or not in the order of the requests. The stream has to end.
+    pub(crate) fn refuse_watcher(&mut self, stream: WatchStreamId) -> Result<(), Rejection> {
+        if self.is_watch_congested(stream) || self.calls.holds_watch_request(stream) {
+            return Err(Rejection::TooManyRequests);
+        }
+        self.watches.refuse(stream, Rejection::TooManyRequests, self.state.snapshot());
+        Ok(())
+    }
+
+    /// About the memory of a stream's watchers, and of its unsent answers.
+    pub(crate) fn watch_bytes(&self, stream: WatchStreamId) -> usize {
+        self.watches.hub.held_bytes(stream)
     }
 
     /// Whether a stream has so many unsent answers that it must be polled before its next request.
@@ -371,6 +397,56 @@ impl Edge {
     /// pass no check of permissions.
     pub fn watches(&mut self) -> (&mut Hub, &Snapshot) {
         (&mut self.watches.hub, self.state.snapshot())
+    }
+}
+
+/// Long messages, which are sent in pieces.
+impl Edge {
+    /// The calls and watch streams that `takes_pieces` selects get long messages with unread parts.
+    pub(crate) fn send_in_pieces(&mut self, takes_pieces: fn(StreamId) -> bool) {
+        self.calls.reads.takes_pieces = takes_pieces;
+    }
+
+    /// The state of an answer with unread pairs. Take it with the answer.
+    pub(crate) fn take_source(&mut self, call: StreamId) -> Option<SharedView> {
+        Some(Arc::new(self.calls.reads.long_sources.remove(&call)?))
+    }
+
+    /// The state of a watch response with unread events. Take it right after the poll.
+    pub(crate) fn source_of(&self, events: &Unread) -> SharedView {
+        let kept = events.revision().and_then(|at| self.watches.hub.compacted_state(at));
+        kept.unwrap_or_else(|| Arc::new(self.snapshot().clone()))
+    }
+
+    /// Begins the next piece of a stream's long message. It has at most about `room`.
+    /// [`Edge::take_pieces`] returns it, and a failure is the stream's answer.
+    pub(crate) fn read_piece(
+        &mut self,
+        call: StreamId,
+        rest: Unread,
+        view: SharedView,
+        room: usize,
+    ) {
+        let bytes_max = match rest.is_fragmented() {
+            true => self.watches.hub.fragment_events_bytes(),
+            false => self.config.limits.whole_answer_bytes_max.div_ceil(2),
+        };
+        self.calls.reads.read_piece((call, rest, view), bytes_max.min(room), self.state.source());
+    }
+
+    /// Cancels a watcher whose long revision has a damaged value.
+    pub(crate) fn cancel_damaged(&mut self, stream: WatchStreamId, watcher: i64) {
+        self.watches.hub.cancel_stuck(stream, Some(watcher), watches::DAMAGED);
+    }
+
+    /// The most memory that long messages should keep in old states.
+    pub(crate) fn old_states_bytes_max(&self) -> u64 {
+        self.config.limits.unsaved_bytes_max
+    }
+
+    /// The pieces that were read. Call it after [`Edge::take_answers`].
+    pub(crate) fn take_pieces(&mut self) -> Vec<(StreamId, Piece)> {
+        std::mem::take(&mut self.calls.reads.pieces)
     }
 }
 

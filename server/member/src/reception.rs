@@ -188,6 +188,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
             }
         }
         let session = accept(&self.runtime, credentials, &mut io, &first).await;
+        drop(first);
         let Some(Session { connection, speaks, user }) = session else { return };
         let stream = Session { connection, speaks, user: None }.on(io);
         let identified = match speaks {

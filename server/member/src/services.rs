@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`unary`] | calls that are one query, such as Put and Range |
 //! | [`watches`] | watch streams |
+//! | [`long_messages`] | large answers and large watch responses, in pieces |
 //! | [`renewals`] | keepalive streams |
 //! | [`multi_step_calls`] | Lock, Election and RangeStream |
 //! | [`backups`] | Snapshot |
@@ -25,6 +26,7 @@ mod context;
 mod health;
 pub mod learner;
 mod load;
+mod long_messages;
 pub mod multi_step;
 mod multi_step_calls;
 mod own_calls;
@@ -235,8 +237,10 @@ impl EdgeServices {
         self.deliver_answers(now);
         self.own.poll_initial_check(&mut self.context.edge);
         self.deliver_watches(now);
+        self.context.continue_long_messages(now);
         self.backups.send(now, &mut self.context);
         self.end_leaderless(now);
+        self.context.calls.shrink(now);
     }
 
     /// When [`EdgeServices::deliver`] has work without a turn of the driver.
@@ -245,6 +249,7 @@ impl EdgeServices {
         self.view()
             .deadline()
             .min(self.backups.deadline(calls))
+            .min(self.context.long.deadline())
             .min(calls.require_leader.deadline())
     }
 
@@ -308,7 +313,8 @@ impl EdgeServices {
     fn writable(&mut self, stream: StreamId) {
         self.context.calls.set_writable(stream);
         self.multi_step.resume(stream, &mut self.context);
-        if self.backups.is_ready(&self.context.calls) {
+        self.context.long.resume(stream);
+        if self.backups.is_ready(&self.context.calls) || self.context.long.has(stream) {
             self.context.wake();
         }
         self.context.edge.resume_watch(WatchStreamId(stream.0));
@@ -320,6 +326,8 @@ impl EdgeServices {
         for (call, answered) in answers.drain(..) {
             if is_internal(call) {
                 self.answer_internal(call, answered);
+            } else if let (Err(rejection), true) = (&answered, self.context.long.has(call)) {
+                self.context.fail_piece(call, *rejection);
             } else if self.method_of(call) == Some(Method::LeaseKeepAlive) {
                 renewals::answer(call, answered, &mut self.context);
             } else {
@@ -345,7 +353,9 @@ impl EdgeServices {
             // The hub names a full stream again once its connection can take more.
             if is_internal(stream) {
                 self.multi_step.poll_watch(stream, context);
-            } else if let room @ 1.. = context.calls.room(stream) {
+            } else if !context.long.has(stream)
+                && let room @ 1.. = context.calls.room(stream)
+            {
                 self.watches.poll(stream, room, context);
             }
         }
@@ -363,8 +373,9 @@ impl EdgeServices {
 
     /// Ends a call of any service early.
     fn end(&mut self, stream: StreamId, status: GrpcStatus) {
-        self.forget(stream);
-        self.context.calls.send_status(stream, status);
+        self.multi_step.abandon(stream, &mut self.context);
+        self.backups.forget(stream, &mut self.context);
+        self.context.end(stream, status);
     }
 
     /// Removes a call from whichever service has it.

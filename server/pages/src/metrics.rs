@@ -98,6 +98,8 @@ use ages::Ages;
 use damage::Damage;
 use leadership::Leadership;
 pub use memory::MemorySources;
+#[doc(hidden)]
+pub use memory::{HEAP, Heap};
 use phases::Phases;
 pub use prefixes::{Part, largest};
 pub(crate) use prefixes::{after, between};

@@ -2,6 +2,7 @@
 
 pub mod edges;
 pub mod keys;
+mod long_messages;
 mod memory;
 mod services;
 pub mod streams;

@@ -271,6 +271,18 @@ impl Http2Client {
         self.send(stream);
     }
 
+    /// Sends `bytes` of a longer message, and never its rest.
+    pub fn say_beginning(&mut self, stream: u32, bytes: usize) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        call.unsent.extend(&frame::framed(&vec![7; bytes])[..bytes]);
+        self.send(stream);
+    }
+
+    /// The bytes of open calls that wait for a window.
+    pub fn unsent_bytes(&self) -> usize {
+        self.calls.values().map(|call| call.unsent.len()).sum()
+    }
+
     /// Ends the client's side of a call.
     pub fn half_close(&mut self, stream: u32) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| !call.ends) else { return };

@@ -31,7 +31,9 @@ use holdfast_member::edge::Edge;
 use holdfast_member::services::{EdgeServices, ServicesConfig};
 use holdfast_member::telemetry::slow_log::SlowOptions;
 use holdfast_net::call::FromClient;
-use holdfast_net::grpc::{GrpcOptions, ServeError, Services, Sleep, Streams, Timer, serve};
+use holdfast_net::grpc::{
+    Ceiling, GrpcOptions, ServeError, Services, Sleep, Streams, Timer, serve,
+};
 use holdfast_net::tls::TlsStream;
 use holdfast_net::wire::{Origin, WireLimits};
 use tokio::sync::oneshot;
@@ -93,8 +95,9 @@ impl GrpcServer {
     pub(crate) fn new(edge: Edge, now: Instant, config: &GrpcServerConfig<'_>) -> GrpcServer {
         let timers = Rc::new(Timers::new(now));
         let streams = Streams::new(config.place as u8, config.mix.stream_bytes_max);
-        let streams = Rc::new(match config.unsent_pool_bytes {
-            Some(bytes) => streams.sharing_memory(REQUEST_POOL_BYTES, bytes),
+        let ceiling = config.mix.ceiling_bytes.map_or_else(Ceiling::default, Ceiling::new);
+        let streams = Rc::new(match config.unsent_pool_bytes.or(config.mix.ceiling_bytes) {
+            Some(bytes) => streams.sharing_memory(REQUEST_POOL_BYTES, bytes).below(ceiling),
             None => streams,
         });
         let clock = timers.clone();

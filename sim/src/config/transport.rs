@@ -46,6 +46,8 @@ pub struct TransportMix {
     pub options: Http2Options,
     /// Whether clients use TLS. Hostile clients never do.
     pub tls: bool,
+    /// The ceiling for the memory of an edge's connections.
+    pub ceiling_bytes: Option<usize>,
 }
 
 /// Draws the connections, for a quarter of the seeds.
@@ -70,6 +72,7 @@ pub(super) fn draw_mix(rng: &mut Rng) -> TransportMix {
         stream_bytes_max: *pick(rng, &[1 << 20, 64 << 10, 4 << 10, 300]),
         options: draw_options(rng),
         tls: rng.chance(30),
+        ceiling_bytes: None,
     }
 }
 

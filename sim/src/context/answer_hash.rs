@@ -71,6 +71,7 @@ fn put_txn(bytes: &mut Vec<u8>, txn: &TxnAnswer) {
                 put_pairs(bytes, &delete.prev_kvs);
             }
             OpAnswer::Txn(inner) => put_txn(bytes, inner),
+            OpAnswer::UnreadPut(..) => unreachable!("only the services send in pieces"),
         }
     }
 }

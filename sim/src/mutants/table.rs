@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 176] = [
+pub const MUTANTS: [Mutant; 177] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 897, "messages are sent before the log is flushed"),
@@ -401,6 +401,8 @@ pub const MUTANTS: [Mutant; 176] = [
     row(Bug::CopiesKeepTails, "O8", 0, "copies of all voters wait for the entries that none of them has"),
     // The log is deleted shortly before the stop, and the next start is refused.
     row(Bug::StopSkipsCheck, "O9", 0, "an orderly stop does not check the files of the log"),
+    // Forty connections keep their incomplete requests.
+    row(Bug::CeilingIgnored, "H4", 9, "no connection is refused above the ceiling"),
 ];
 
 /// The bugs in code that only the madsim world runs.

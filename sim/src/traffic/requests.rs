@@ -241,6 +241,7 @@ fn copy_all(txn: &mut TxnAnswer) {
             OpAnswer::Put(_, prev) => copy_one(prev),
             OpAnswer::DeleteRange(_, delete) => copy(&mut delete.prev_kvs),
             OpAnswer::Txn(inner) => copy_all(inner),
+            OpAnswer::UnreadPut(..) => unreachable!("only the services send in pieces"),
         }
     }
 }

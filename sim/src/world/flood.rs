@@ -8,6 +8,8 @@
 //! `/flood/leases/` follows on one of the same connections. At most 184 puts of the flood may be
 //! applied before it, and no put of the flood may be refused.
 
+pub(super) mod hoarders;
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -4,15 +4,18 @@
 //!  1. No watcher gets an event of a revision before the whole revision was read.
 //!  2. The stream sends nothing else between the fragments of one response, because clients join
 //!     fragments that follow each other.
+//!  3. A stream that sends in pieces collects only few bytes. Of a watcher with more events, it notes the
+//!     first and the last change. Its owner reads these events again ([`crate::pieces`]).
 //!
-//! Worked example: r8 deletes a million keys. Some hundred polls read it page by page, and collect
-//! the events. The following polls send them in fragments.
+//! Worked example: r8 deletes a million keys. Some hundred polls read it page by page. A watcher of one
+//! key gets its collected event. A watcher of all keys gets a response that names r8.0 to r8.999999.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::{Flatten, Peekable};
 use std::vec::IntoIter;
 
 use super::PollContext;
+use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::store::Fault;
 use crate::watch::catchup::HistoryPage;
@@ -31,10 +34,23 @@ pub(super) struct LargeRevisions {
 struct PartialRevision {
     /// The first change that was not read.
     next: RevSub,
-    /// The events for each watcher, in one list for each page. A single list of a million events
-    /// would be copied whenever it grew, and be freed all at once.
-    events: BTreeMap<i64, Vec<Vec<WatchEvent>>>,
+    events: BTreeMap<i64, Collected>,
+    /// The memory of all events that were collected, also of dropped ones.
+    bytes: usize,
 }
+
+/// The events of a revision for one watcher.
+#[derive(Debug)]
+struct Collected {
+    /// The first and the last of its changes.
+    changes: (RevSub, RevSub),
+    /// One list for each page, or `None` by law 3. A single list of a million events would be copied
+    /// whenever it grew, and be freed all at once.
+    pages: Option<Vec<Vec<WatchEvent>>>,
+}
+
+/// A stream collects this part of the bytes that a response may keep. It holds them for many polls.
+const COLLECTED_PART: usize = 16;
 
 /// The events of a completely read revision that one watcher must still get.
 #[derive(Debug)]
@@ -75,23 +91,29 @@ impl LargeRevisions {
     pub fn collect(
         &mut self,
         page: &HistoryPage,
-        watchers: &Watchers,
+        watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
-        let mut events = self.partial.take().map_or(BTreeMap::new(), |partial| partial.events);
+        let partial = self.partial.take().map(|partial| (partial.events, partial.bytes));
+        let (mut events, mut bytes) = partial.unwrap_or_default();
         for (id, found) in &page.found {
-            let watcher = &watchers[*id];
-            let own =
-                found.iter().map(|event| send::event(watcher, event, None, turn.view, turn.budget));
-            events.entry(*id).or_default().push(own.collect::<Result<_, _>>()?);
+            let (Some(first), Some(last)) = (found.first(), found.last()) else { continue };
+            let new = Collected { changes: (first.at, first.at), pages: Some(Vec::new()) };
+            let own = events.entry(*id).or_insert(new);
+            own.changes.1 = last.at;
+            own.add(found, watchers[*id].prev_kv, &mut bytes, turn)?;
         }
-        match page.resume_at {
-            Some(next) => self.partial = Some(PartialRevision { next, events }),
-            None => self.unsent.extend(events.into_iter().map(|(watcher, pages)| UnsentEvents {
-                watcher,
-                header: turn.mark.revision,
-                events: pages.into_iter().flatten().peekable(),
-            })),
+        if let Some(next) = page.resume_at {
+            self.partial = Some(PartialRevision { next, events, bytes });
+            return Ok(());
+        }
+        let header = turn.mark.revision;
+        for (watcher, Collected { changes, pages }) in events {
+            match pages.map(|pages| pages.into_iter().flatten().peekable()) {
+                Some(events) => self.unsent.push_back(UnsentEvents { watcher, header, events }),
+                // A later poll might not have the state that this one has read.
+                None => turn.send_long(watcher, &mut watchers[watcher], header, changes),
+            }
         }
         Ok(())
     }
@@ -114,5 +136,30 @@ impl LargeRevisions {
                 self.unsent.pop_front();
             }
         }
+    }
+}
+
+impl Collected {
+    /// Adds the events of a page, or drops all events (law 3). `bytes` counts those of the stream.
+    fn add(
+        &mut self,
+        found: &[Event],
+        wants_previous: bool,
+        bytes: &mut usize,
+        turn: &mut PollContext<'_>,
+    ) -> Result<(), Fault> {
+        let Some(pages) = &mut self.pages else { return Ok(()) };
+        let mut page = Vec::new();
+        for event in found {
+            if *bytes > turn.whole_bytes_max / COLLECTED_PART {
+                self.pages = None;
+                return Ok(());
+            }
+            let event = send::event(wants_previous, event, None, turn.view, turn.budget)?;
+            *bytes += size_of::<WatchEvent>() + send::event_len(&event);
+            page.push(event);
+        }
+        pages.push(page);
+        Ok(())
     }
 }

@@ -4,13 +4,13 @@
 //! previous pair of its next event is being loaded.
 
 use super::PollContext;
+use super::gathered::Gathered;
 use super::unsynced::Unsynced;
 use crate::id::Revision;
 use crate::store::Fault;
 use crate::watch::inline_queue::InlineQueue;
 use crate::watch::watcher::{Phase, Queue, Watcher};
 use crate::watch::watchers::Watchers;
-use crate::watch::{WatchEvent, send};
 
 /// The synced watchers of a stream that have events to send.
 #[derive(Debug, Default)]
@@ -106,7 +106,7 @@ impl Synced {
             self.list(id, watcher);
         }
         watcher.phase = Phase::Synced(queue);
-        turn.send_events(id, watcher, newest, events);
+        events.send(id, watcher, newest, turn);
         Ok(taken)
     }
 }
@@ -124,12 +124,13 @@ fn take_front(
     watcher: &Watcher,
     bytes: usize,
     turn: &mut PollContext<'_>,
-) -> Result<(Vec<WatchEvent>, Revision, usize), Fault> {
-    let (mut events, mut newest, mut taken, mut seen) = (Vec::new(), Revision::EMPTY, 0, 0);
+) -> Result<(Gathered, Revision, usize), Fault> {
+    let (mut events, mut newest, mut taken, mut seen) =
+        (Gathered::default(), Revision::EMPTY, 0, 0);
     while let Some(seq) = queue.front() {
         let event = turn.log.get(seq);
-        if events.is_empty() || newest != event.at.main {
-            let full = seen >= turn.options.catchup_revisions || taken >= bytes;
+        if seen == 0 || events.would_begin_another(event) {
+            let full = seen >= turn.options.catchup_revisions || taken >= bytes || events.is_long();
             let waits = turn.budget.is_spent() || must_hold(watcher, event.at.main, turn);
             if seen > 0 && (full || waits) {
                 queue.owe(event.at.main);
@@ -140,8 +141,7 @@ fn take_front(
         }
         taken += event.kv.len();
         turn.budget.spend(1, event.kv.len());
-        let logged = Some((turn.log, seq));
-        events.push(send::event(watcher, event, logged, turn.view, turn.budget)?);
+        events.add(watcher, event, Some(seq), turn)?;
         queue.pop();
     }
     Ok((events, newest, taken))

@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 
 use super::PollContext;
+use super::gathered::Gathered;
 use super::large_revisions::LargeRevisions;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
@@ -280,7 +281,8 @@ impl Unsynced {
             let unsent = send_history(id, watcher, &found, turn)?;
             self.advance((before, id), watcher, unsent.or(next_after(&page, turn)), turn.routes);
             turn.budget.spend(1, 0);
-            if turn.budget.is_spent() {
+            // The page no longer has this watcher's unsent events.
+            if unsent.is_some() || turn.budget.is_spent() {
                 return Ok(());
             }
         }
@@ -328,26 +330,23 @@ fn source<'a>(
     Some((kept, if turn.log.has_all_from(from) { to } else { to.min(kept.mark().revision) }))
 }
 
-/// Sends a watcher its events of a page. If reading previous pairs has spent the budget, returns
-/// the first revision that was not sent.
+/// Sends a watcher its events of a page. After a long revision, or if reading previous pairs has spent
+/// the budget, returns the first revision that was not sent.
 fn send_history(
     id: i64,
     watcher: &mut Watcher,
     found: &[Event],
     turn: &mut PollContext<'_>,
 ) -> Result<Option<Revision>, Fault> {
-    let (mut events, mut unsent, mut last) = (Vec::new(), None, Revision::EMPTY);
+    let (mut events, mut unsent) = (Gathered::default(), None);
     for event in found {
-        let main = event.at.main;
-        if !events.is_empty() && main != last && watcher.prev_kv && turn.budget.is_spent() {
-            unsent = Some(main);
+        let is_spent = watcher.prev_kv && turn.budget.is_spent();
+        if events.would_begin_another(event) && (is_spent || events.is_long()) {
+            unsent = Some(event.at.main);
             break;
         }
-        last = main;
-        events.push(send::event(watcher, event, None, turn.view, turn.budget)?);
+        events.add(watcher, event, None, turn)?;
     }
-    if !events.is_empty() {
-        turn.send_events(id, watcher, turn.mark.revision, events);
-    }
+    events.send(id, watcher, turn.mark.revision, turn);
     Ok(unsent)
 }

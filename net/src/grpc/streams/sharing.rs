@@ -11,9 +11,9 @@ use holdfast_core::time::Instant;
 
 use super::{SharedConnection, Streams, hidden};
 use crate::call::{ConnectionId, StreamId};
-use crate::grpc::Timer;
 use crate::grpc::pools::{Pools, TransportDelays};
-use crate::http2::MemoryUse;
+use crate::grpc::{Ceiling, Timer};
+use crate::http2::{MemoryUse, Pressure};
 
 /// A shorter wait for a grant does not count as a delay.
 const NOTED_WAIT: Duration = Duration::from_millis(1);
@@ -28,6 +28,26 @@ impl Streams {
     #[doc(hidden)]
     pub fn sharing_memory(self, request_bytes: usize, unsent_bytes: usize) -> Streams {
         Streams { pools: Some(RefCell::new(Pools::new(request_bytes, unsent_bytes))), ..self }
+    }
+
+    /// Counts the connections' memory against a ceiling. It needs [`Streams::sharing_memory`].
+    #[doc(hidden)]
+    pub fn below(self, ceiling: Ceiling) -> Streams {
+        Streams { ceiling, ..self }
+    }
+
+    /// Whether the connection of a call may get no further memory (`grpc/ceiling.rs`).
+    #[doc(hidden)]
+    pub fn is_above_share(&self, stream: StreamId) -> bool {
+        self.with_owner(stream, |shared, _| shared.connection.borrow().is_refused()) == Some(true)
+    }
+
+    /// Sets the memory that the services hold for a call, beyond that of any call.
+    #[doc(hidden)]
+    pub fn set_held(&self, stream: StreamId, bytes: usize) {
+        self.with_owner(stream, |shared, slot| {
+            shared.connection.borrow_mut().set_of_services(slot, bytes);
+        });
     }
 
     /// The connection of an open call.
@@ -93,6 +113,7 @@ impl Streams {
     pub(in crate::grpc) fn share_memory(&self, shared: &SharedConnection, timer: &dyn Timer) {
         let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else { return };
         let mut connection = shared.connection.borrow_mut();
+        shared.refusals.update(|before| before.saturating_add(connection.take_refusals()));
         if shared.refusals.get() > 0
             && !connection.is_paused()
             && let Some(until) =
@@ -104,8 +125,16 @@ impl Streams {
             // The task sets its timer in the next turn.
             shared.ring();
         }
+        if self.ceiling.pressure(shared.below_ceiling.get()) != Pressure::None {
+            connection.free_unused();
+        }
         let used = connection.memory_use();
         pools.count(shared.counted.replace(used), used);
+        shared.below_ceiling.update(|before| self.ceiling.count(before, used.all));
+        if connection.press(self.ceiling.pressure(shared.below_ceiling.get())) {
+            shared.ring();
+        }
+        pools.delays.stalled += connection.take_stalled();
         // New requests come first, so that the connection keeps its place in the queue.
         connection.ask_for_grants(pools.incomplete_max(), |it| pools.want(shared.number, it));
         connection.take_withdrawn().for_each(|ticket| pools.withdraw(ticket));
@@ -116,6 +145,7 @@ impl Streams {
     pub(super) fn return_memory(&self, shared: &SharedConnection) {
         let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else { return };
         pools.count(shared.counted.take(), MemoryUse::default());
+        self.ceiling.count(shared.below_ceiling.take(), 0);
         self.give_grants(&mut pools, || self.now());
     }
 

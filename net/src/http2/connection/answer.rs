@@ -9,7 +9,7 @@
 //! has room again, the services are told once. Replies to a full stream are still accepted. They
 //! are few, because its client's requests are held back: they answer one request, or belong to one
 //! revision of a watch; (4) trailers never follow a part of a message, because gRPC's clients would
-//! report `unexpected EOF` instead of the status.
+//! report `unexpected EOF` instead of the status. A call that ends within a message is reset.
 //!
 //! Worked example: a watch sends 20 KiB, and the client's window has room for 16 KiB. One frame
 //! leaves at once. The other 4 KiB leave after the next WINDOW_UPDATE.
@@ -62,13 +62,24 @@ impl Connection {
                     false => self.message(slot, message),
                 }
             }
+            Reply::Part { stream, part, rest, last } => {
+                let Some(known) = self.wanted(slot, stream) else { return Taken::Gone };
+                if known.uses_credit {
+                    self.sharing.spend(part.len());
+                }
+                self.part(slot, part, rest, last)
+            }
             Reply::End { stream, status } => {
                 if self.wanted(slot, stream).is_none() {
                     return Taken::Gone;
                 }
                 self.stop_hearing(slot);
                 let Some(stream) = self.slab.get(slot) else { return Taken::Gone };
-                if stream.is_waiting() {
+                if stream.is_within_message && stream.is_cut() {
+                    let reason = reset_for(status.code).unwrap_or(Reason::Protocol);
+                    frame::put_reset(&mut self.out.bytes, stream.id, reason);
+                    self.cancel(slot, true);
+                } else if stream.is_waiting() && !stream.is_within_message {
                     stream.ending = Some(status);
                 } else {
                     self.conclude(slot, &status);
@@ -121,6 +132,25 @@ impl Connection {
         }
         self.queue(slot, Piece::new(message));
         self.fill(slot)
+    }
+
+    /// Takes a part of a long message.
+    fn part(&mut self, slot: u32, part: Payload, rest: usize, last: bool) -> Taken {
+        if last {
+            self.stop_hearing(slot);
+        }
+        let Some(stream) = self.slab.get(slot) else { return Taken::Gone };
+        let is_first = !std::mem::replace(&mut stream.is_within_message, rest > 0);
+        let piece = if is_first { Piece::first(part, rest) } else { Piece::raw(part) };
+        stream.ending = last.then_some(OK);
+        match stream.packer.as_mut().filter(|packer| packer.is_busy()) {
+            Some(packer) => {
+                self.unsent += piece.left();
+                packer.put_part(piece);
+            }
+            None => self.queue(slot, piece),
+        }
+        if last { Taken::Yes } else { self.fill(slot) }
     }
 
     /// Marks a stream as full if it has too many unsent bytes.
@@ -205,11 +235,7 @@ impl Connection {
     }
 
     pub(super) fn queue(&mut self, slot: u32, piece: Piece) {
-        let Some(stream) = self.slab.get(slot) else { return };
-        let length = piece.left();
-        stream.queue.push_back(piece);
-        stream.queued += length;
-        self.unsent += length;
+        self.enqueue(slot, piece);
         // The client gets the answer's head at once, whatever its window is.
         self.send_head(slot);
         self.list(slot);
@@ -217,7 +243,19 @@ impl Connection {
         // Most messages are completely in the output at this point, and only had to be cut into
         // frames. The rest of a message has to wait, so it is detached.
         let left = self.slab.get(slot).and_then(|stream| stream.queue.back_mut());
-        left.into_iter().for_each(Piece::detach);
+        if let Some(left) = left {
+            left.detach();
+            self.expect_progress();
+        }
+    }
+
+    fn enqueue(&mut self, slot: u32, piece: Piece) {
+        let Some(stream) = self.slab.get(slot) else { return };
+        stream.has_moved |= stream.queue.is_empty();
+        self.streams_waiting += usize::from(stream.queue.is_empty());
+        stream.queued += piece.left();
+        self.unsent += piece.left();
+        stream.queue.push_back(piece);
     }
 
     /// Writes the head of an answer, unless it was written before.
@@ -236,12 +274,10 @@ impl Connection {
         let NotGrpc { http, status, .. } = foreign;
         let Some(stream) = self.slab.get(slot) else { return };
         let text = bytes::Bytes::from(format!("{}\n", status.message));
-        stream.queued += text.len();
-        self.unsent += text.len();
-        stream.queue.push_back(Piece::raw(text.into()));
         stream.ending = Some(status);
         stream.head_sent = true;
         self.out.foreign_head(stream.id, http);
+        self.enqueue(slot, Piece::raw(text.into()));
         self.pings.forgive();
         self.list(slot);
         self.pump();
@@ -290,6 +326,8 @@ impl Connection {
             stream.queue.pop_front();
         }
         stream.queued -= count;
+        (stream.has_moved, self.has_moved, self.sharing.has_sent) = (true, true, true);
+        self.streams_waiting -= usize::from(stream.queue.is_empty());
         stream.send_window -= count as i64;
         self.send_window -= count as i64;
         self.unsent -= count;
@@ -342,7 +380,7 @@ impl Connection {
     /// Ends a call with an error of the transport. Waiting messages are dropped.
     pub(super) fn fail(&mut self, slot: u32, status: GrpcStatus) {
         let Some(stream) = self.slab.get(slot) else { return };
-        if stream.is_page || stream.queue.front().is_some_and(Piece::is_begun) {
+        if stream.is_page || stream.is_cut() {
             if let Some(reason) = reset_for(status.code) {
                 frame::put_reset(&mut self.out.bytes, stream.id, reason);
             }

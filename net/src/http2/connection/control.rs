@@ -28,12 +28,14 @@ impl Connection {
             if !payload.is_empty() {
                 return Err(frame_size("an acknowledgement of SETTINGS with a payload"));
             }
-            let first = self.phase == Phase::Settings;
-            return if first {
-                Err(protocol("the first SETTINGS are none"))
-            } else {
-                self.idle_frame()
+            if self.phase == Phase::Settings {
+                return Err(protocol("the first SETTINGS are none"));
+            }
+            let Some(left) = self.sharing.settings_open.checked_sub(1) else {
+                return self.idle_frame();
             };
+            self.sharing.settings_open = left;
+            return Ok(());
         }
         let (settings, rest) = payload.as_chunks::<6>();
         if !rest.is_empty() {

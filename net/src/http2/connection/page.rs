@@ -14,6 +14,9 @@ use super::super::piece::Piece;
 use super::super::slab::Stream;
 use super::*;
 
+/// About the most that the server of a page holds for it outside of its own budget.
+const PAGE_BYTES: usize = 64 << 10;
+
 /// The most bytes of a request's body that are read at once.
 const READ_BYTES_MAX: usize = 64 << 10;
 
@@ -43,6 +46,7 @@ impl Connection {
         stream.recv_promised = head.content_length;
         stream.page = Some(head);
         self.new_pages.push_back(PageId { slot, id: stream.id });
+        self.set_of_services(slot, PAGE_BYTES);
     }
 
     /// The next request for a page whose stream is still open.

@@ -9,6 +9,8 @@
 //! stream. At the end the call gets its id, and the services get the call with its message in one
 //! event.
 
+use std::time::Duration;
+
 use holdfast_core::api::answer_memory::ALLOWANCE_BYTES;
 
 use super::super::frame::{END_HEADERS, END_STREAM, Head, PRIORITY, Reason, number_31, unpadded};
@@ -17,6 +19,7 @@ use super::super::head::{self, Request};
 use super::super::hpack::{Field, HpackError};
 use super::super::inbox::{Keep, MessageRules};
 use super::super::slab::{Closed, STREAM_BYTES};
+use super::pressure::{NARROWED_BYTES, refusal};
 use super::*;
 use crate::call::Call;
 use crate::trace::{self, TraceParent};
@@ -29,6 +32,9 @@ const BLOCK_FACTOR: usize = 4;
 /// they are compressed, because a message can become a thousand times as long.
 const RESUMED_BYTES: usize = 64 << 10;
 const RESUMED_PACKED_BYTES: usize = 1 << 10;
+
+/// A client that takes none of its answers for this long does not read.
+const UNREAD_TIME: Duration = Duration::from_secs(1);
 
 /// The error of a call that would exceed `unfinished_bytes_max`.
 const UNFINISHED: &str = "too many bytes of unfinished requests on this connection";
@@ -47,6 +53,10 @@ impl Block {
     #[inline]
     pub(super) fn is_open(&self) -> bool {
         self.stream != 0
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.bytes.capacity()
     }
 
     pub(super) fn is_of(&self, head: &Head) -> bool {
@@ -104,6 +114,11 @@ impl Connection {
             self.idle_frame()?;
         }
         if !head.has(END_HEADERS) {
+            // A stream cannot be refused before its block is decoded.
+            if self.is_refused() && self.block.bytes.len() > PAYLOAD_MAX {
+                self.block.bytes = Vec::new();
+                return Err(calm("no memory for a large header block"));
+            }
             return Ok(());
         }
         let block = std::mem::take(&mut self.block);
@@ -141,8 +156,20 @@ impl Connection {
                 self.out.unknown_encoding(block.stream, &status);
                 self.answered_at_once(block)
             }
+            // Only a client of gRPC would read a status in the trailers.
+            Request::Page(_) | Request::Foreign(_) if !self.has_room_for(kept) => {
+                self.refuse(block.stream, Reason::RefusedStream)
+            }
             _ if self.is_unread() => {
                 self.exhausted(block, "the client of this connection does not read its answers")
+            }
+            _ if self.is_refused() => {
+                self.out.outcome_only(block.stream, 200, &refusal());
+                // A pause slows this client down, so the refusal does not count as its cancellation.
+                self.sharing.refusals += 1;
+                self.late_frames += 2;
+                self.end_at_once(block);
+                Ok(())
             }
             _ if self.unfinished + kept > self.options.unfinished_bytes_max => {
                 self.exhausted(block, UNFINISHED)
@@ -200,12 +227,20 @@ impl Connection {
         Ok(request)
     }
 
-    /// Whether the client seems to send requests without reading the answers. A few long answers do
-    /// not show this: they have a memory budget of their own, for which they wait before they come
-    /// here.
+    /// Whether a new stream may keep this many bytes.
+    fn has_room_for(&self, kept: usize) -> bool {
+        !self.is_unread()
+            && !self.is_refused()
+            && self.unfinished + kept <= self.options.unfinished_bytes_max
+    }
+
+    /// Whether the client sends requests without reading the answers: very many of them wait, and none
+    /// has moved lately. Without a ceiling nothing else would bound them, so their number is enough.
     fn is_unread(&self) -> bool {
         let most = self.options.unsent_bytes_max;
-        self.unsent >= most && self.slab.open() >= most / ALLOWANCE_BYTES
+        self.unsent >= most
+            && self.streams_waiting >= most / ALLOWANCE_BYTES
+            && (!self.sharing.takes_part || self.now.since(self.moved_at) >= UNREAD_TIME)
     }
 
     /// Refuses a call for which there is no room.
@@ -217,12 +252,16 @@ impl Connection {
     /// Finishes a call that was answered without opening a stream. It costs the client less than
     /// the server, so it is counted.
     fn answered_at_once(&mut self, block: &Block) -> Result<(), Broken> {
+        self.end_at_once(block);
+        self.count_cancel()
+    }
+
+    fn end_at_once(&mut self, block: &Block) {
         self.pings.forgive();
         if !block.end_stream {
             frame::put_reset(&mut self.out.bytes, block.stream, Reason::NoError);
         }
         self.slab.remember(block.stream, !block.end_stream);
-        self.count_cancel()
     }
 
     fn begin(
@@ -326,7 +365,7 @@ impl Connection {
         if stream.recv_ended {
             return self.reset(slot, Reason::StreamClosed);
         }
-        if stream.recv_window < 0 {
+        if stream.recv_window < self.sharing.narrowed_at.map_or(0, |_| -NARROWED_BYTES) {
             return self.reset(slot, Reason::FlowControl);
         }
         if let Some(promised) = &mut stream.recv_promised {
@@ -414,7 +453,12 @@ impl Connection {
     fn messages(&mut self, slot: u32, mut data: &[u8], keep: &mut Keep<'_>) {
         let bytes_max = self.options.recv_bytes_max;
         while let Some(stream) = self.slab.get(slot) {
-            let rules = MessageRules { bytes_max, gzip: stream.packer.is_some() };
+            let may_wait = self.sharing.takes_part
+                && !stream.client_stream
+                && !matches!(stream.grant, Grant::Given(_));
+            let following_max =
+                if may_wait { stream.recv_window.max(0) as usize } else { usize::MAX };
+            let rules = MessageRules { bytes_max, gzip: stream.packer.is_some(), following_max };
             match (stream.inbox.next(&mut data, rules, keep), stream.name) {
                 (Ok(None), _) => return self.count_unfinished(slot),
                 (Ok(Some(message)), Some(name)) if stream.inbox.is_packed() => {
@@ -451,10 +495,14 @@ impl Connection {
     fn count_unfinished(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };
         let count = stream.inbox.held() + stream.message.as_ref().map_or(0, Bytes::len);
+        // A request with a grant is within the pool, and its end frees memory.
+        let is_growing = stream.inbox.missing() > 0 && !matches!(stream.grant, Grant::Given(1..));
         self.unfinished = self.unfinished - stream.counted + count;
         stream.counted = count;
         if self.unfinished > self.options.unfinished_bytes_max {
             self.fail(slot, status(Code::ResourceExhausted, UNFINISHED));
+        } else if is_growing && count > PAYLOAD_MAX && self.is_refused() {
+            self.fail(slot, refusal());
         }
     }
 

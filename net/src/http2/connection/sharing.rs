@@ -28,6 +28,8 @@ use super::super::piece::PREFIX;
 use super::*;
 use crate::call::Method;
 
+/// About the memory that the services hold for any open call, with its request.
+const CALL_BYTES: usize = 1 << 10;
 const GRANT_TIME: Duration = Duration::from_secs(1);
 /// A granted stream's window exceeds its missing bytes by the most padding of a frame, or by more.
 const PADDING_MAX: i64 = 256;
@@ -68,14 +70,32 @@ pub(crate) struct LargeRequest {
 pub(crate) struct MemoryUse {
     pub granted: usize,
     pub unsent: usize,
+    /// All memory that counts against the ceiling.
+    pub all: usize,
 }
 
 /// The state of this module in a connection.
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
-    takes_part: bool,
+    pub takes_part: bool,
+    pub pressure: Pressure,
+    /// When the window of new streams was last made narrow (`pressure.rs`).
+    pub narrowed_at: Option<Instant>,
+    /// The changes of that window that the client has not acknowledged.
+    pub settings_open: u32,
+    /// The calls that were refused since the last count.
+    pub refusals: u32,
+    /// Whether any stream has sent bytes since the last look for stalled ones.
+    pub has_sent: bool,
+    /// When stalled streams are looked for next, and how many were reset since the last count.
+    pub stalls_at: Option<Instant>,
+    pub stalled: u64,
+    /// The sum of what the services hold for the streams.
+    pub of_services: usize,
+    /// The number of large requests without a grant.
+    pub waiting: usize,
     paused_until: Option<Instant>,
-    granted: usize,
+    pub granted: usize,
     /// The bytes that were asked for or granted, and whose requests are incomplete.
     incomplete: usize,
     /// Large requests that were not taken yet, by the magnitude of their size.
@@ -103,9 +123,10 @@ impl Sharing {
         self.credit = (self.credit - bytes as i64).max(CREDIT.0);
     }
 
-    /// When the next grant lapses, or the pause ends.
+    /// When the next grant lapses, the pause ends, or stalls are looked for.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.grants.front().map(|(lapses, _)| *lapses).into_iter().chain(self.paused_until).min()
+        let lapse = self.grants.front().map(|(lapses, _)| *lapses);
+        [lapse, self.paused_until, self.stalls_at].into_iter().flatten().min()
     }
 }
 
@@ -120,7 +141,31 @@ impl Connection {
 
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let unsent = self.unsent + self.out.len();
-        MemoryUse { granted: self.sharing.granted, unsent }
+        // Received bytes that are not returned to the window are those that streams hold.
+        let window = i64::from(self.options.connection_window - self.recv_unreturned);
+        let held = (window - self.recv_window).max(0) as usize;
+        let held = held + self.rest.len() + self.tail.len() + self.block.held_bytes();
+        let calls = self.slab.open() * CALL_BYTES + self.sharing.of_services;
+        let all = unsent + self.unfinished + held + calls + self.slab.unused_bytes();
+        MemoryUse { granted: self.sharing.granted, unsent, all }
+    }
+
+    /// Sets the memory that the services hold for a call, beyond that of any call.
+    pub(crate) fn set_of_services(&mut self, slot: u32, bytes: usize) {
+        let Some(stream) = self.slab.get(slot) else { return };
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let before = std::mem::replace(&mut stream.of_services, bytes);
+        self.sharing.of_services = self.sharing.of_services - before as usize + bytes as usize;
+    }
+
+    /// Takes the number of streams that were reset because their client did not read.
+    pub(crate) fn take_stalled(&mut self) -> u64 {
+        std::mem::take(&mut self.sharing.stalled)
+    }
+
+    /// Takes the number of calls that were refused above the ceiling.
+    pub(crate) fn take_refusals(&mut self) -> u32 {
+        std::mem::take(&mut self.sharing.refusals)
     }
 
     /// Reads nothing until this time (law 3).
@@ -161,6 +206,7 @@ impl Connection {
         };
         stream.grant = Grant::Given(request.bytes);
         self.sharing.granted += request.bytes;
+        self.sharing.waiting -= 1;
         self.sharing.grants.push_back((now + GRANT_TIME, request));
         self.manages_window(request.slot)
     }
@@ -171,13 +217,21 @@ impl Connection {
     pub(super) fn manages_window(&mut self, slot: u32) -> bool {
         let Some(stream) = self.slab.get(slot) else { return false };
         let missing = stream.inbox.missing();
+        // Some clients need a window even for the empty frame that ends their stream.
+        if stream.recv_window <= 0 && stream.message.is_some() && !stream.recv_ended {
+            let by = 1 - std::mem::replace(&mut stream.recv_window, 1);
+            frame::put_window(&mut self.out.bytes, stream.id, by as u32);
+        }
         if missing == 0 || stream.client_stream || !self.sharing.takes_part {
             return false;
         }
         let bytes = stream.inbox.held() + missing;
         match stream.grant {
-            Grant::NotNeeded if PREFIX + bytes <= WINDOW as usize => return false,
+            Grant::NotNeeded if PREFIX + bytes <= self.options.stream_window as usize => {
+                return false;
+            }
             Grant::NotNeeded => {
+                self.sharing.waiting += 1;
                 let request = LargeRequest { slot, id: stream.id, bytes, since: self.now };
                 let flow = ((), bytes.ilog2());
                 stream.grant = Grant::Wanted(self.sharing.wanted.push(flow, bytes as u64, request));
@@ -196,6 +250,7 @@ impl Connection {
     /// Ends a pause, and lets the grants lapse whose requests are still incomplete (laws 2 and 3).
     pub(super) fn tick_sharing(&mut self) {
         let now = self.now;
+        self.reset_stalled();
         self.sharing.paused_until.take_if(|until| *until <= now);
         while let Some((_, request)) = self.sharing.grants.pop_front_if(|(at, _)| *at <= now) {
             if let Some(stream) = self.slab.get(request.slot)
@@ -216,9 +271,14 @@ impl Connection {
             return self.return_grant(slot);
         }
         let Some(stream) = self.slab.get(slot) else { return };
-        if let Grant::Given(bytes) = stream.grant {
-            stream.grant = Grant::Used(bytes);
-            self.sharing.incomplete -= bytes;
+        match stream.grant {
+            Grant::Given(bytes) if PREFIX + bytes > WINDOW as usize => {
+                stream.grant = Grant::Used(bytes);
+                self.sharing.incomplete -= bytes;
+            }
+            // Only a narrow window has made this request large.
+            Grant::Given(_) | Grant::Wanted(_) | Grant::Asked(..) => self.return_grant(slot),
+            Grant::NotNeeded | Grant::Used(_) => {}
         }
     }
 
@@ -226,6 +286,8 @@ impl Connection {
     #[inline]
     pub(super) fn return_grant(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };
+        self.sharing.waiting -=
+            usize::from(matches!(stream.grant, Grant::Wanted(_) | Grant::Asked(..)));
         match std::mem::take(&mut stream.grant) {
             Grant::Given(bytes) => {
                 self.sharing.granted -= bytes;
@@ -244,7 +306,7 @@ impl Connection {
     /// The bytes that a stream may be given now. If there are none, the stream is parked, and the
     /// services get `Writable` later (law 4).
     pub(crate) fn room_or_park(&mut self, slot: u32) -> usize {
-        let is_free = self.is_output_free();
+        let (is_free, is_starved) = (self.is_output_free(), self.is_starved());
         let Some(stream) = self.slab.get(slot) else { return 0 };
         stream.uses_credit = true;
         if is_free {
@@ -252,7 +314,7 @@ impl Connection {
         }
         let of_connection = if is_free { self.send_window } else { self.sharing.credit };
         let window = stream.send_window.min(of_connection).max(0) as usize;
-        if window > 0 && !stream.is_waiting() {
+        if window > 0 && !stream.is_waiting() && !is_starved {
             return window;
         }
         stream.full = true;
@@ -282,7 +344,9 @@ impl Connection {
     }
 
     pub(super) fn can_unpark(&self) -> bool {
-        !self.sharing.parked.is_empty() && (self.sharing.credit > 0 || self.is_output_free())
+        !self.sharing.parked.is_empty()
+            && (self.sharing.credit > 0 || self.is_output_free())
+            && !self.is_starved()
     }
 
     /// Tells the services about the parked streams that can send again.

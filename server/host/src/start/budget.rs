@@ -17,9 +17,11 @@
 //!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
 //!  4. While the process has less than an eighth of the budget, the thread looks once a second, which
 //!     saves an idle member's CPU time. The cache leaves room for the growth of that second.
+//!  5. The connections of clients get half of the budget, but only what the process has left beside its
+//!     cache (`net/src/grpc/ceiling.rs`). A larger memory for answers raises this ceiling.
 //!
-//! Price: the allocator returns freed memory after a second. A sudden need can exceed the budget
-//! for that long. For example, recovery reads a whole log file into memory. A small budget must not
+//! Price: the allocator returns freed memory after a second, or at once when the budget is exceeded by a
+//! quarter. So a sudden need can exceed the budget. For example, recovery reads a whole log file into memory. A small budget must not
 //! shrink the log files: the member would delete its large spare file, and a nearly full disk would
 //! refuse a new one.
 //!
@@ -28,12 +30,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::limits::Limits;
+use holdfast_net::grpc::Ceiling;
 use holdfast_net::runtime::thread::PeriodicThread;
-use holdfast_pages::metrics::resident_bytes;
+use holdfast_pages::metrics::{HEAP, resident_bytes};
 use holdfast_settings::config::Config;
 use holdfast_storage::engine::ValueCache;
 use tracing::{info, warn};
@@ -42,6 +45,10 @@ use super::memory;
 
 /// The least budget that is chosen if there is enough memory.
 const CHOSEN_MIN: usize = 512 << 20;
+
+/// About the memory of an idle connection with TLS, and the connections that any budget allows.
+const CONNECTION_BYTES: usize = 16 << 10;
+const CONNECTIONS_MIN: usize = 4096;
 
 /// How often the resident memory is compared with the budget.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -89,9 +96,34 @@ impl Budget {
         }
     }
 
+    /// The memory for answers. An answer that cannot be sent in pieces may take half of the budget, or
+    /// all that the operator has given to answers.
+    pub fn answer_memory(self, limits: &Limits) -> AnswerMemory {
+        let all = limits.answer_bytes_max;
+        AnswerMemory::with_hold_limit(all, all.max(self.0 / 2))
+    }
+
+    /// The ceiling for the memory of all clients' connections (law 5).
+    pub fn ceiling(self, limits: &Limits) -> Ceiling {
+        Ceiling::new(limits.answer_bytes_max.max(self.0 / 2))
+    }
+
+    /// The most client connections. The ceiling does not count the buffers that each one has.
+    pub fn connections_max(self) -> usize {
+        (self.0 / CONNECTION_BYTES).max(CONNECTIONS_MIN)
+    }
+
     /// The cache of a member that shares its process.
     pub fn fixed_cache(self) -> Arc<ValueCache> {
         Arc::new(ValueCache::new(self.0 / 4))
+    }
+
+    /// The thread that drops unused values from such a cache.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub fn age(cache: Arc<ValueCache>) -> std::io::Result<PeriodicThread> {
+        PeriodicThread::spawn("holdfast-memory", ValueCache::AGEING_PERIOD, move || cache.age())
     }
 
     /// The cache of a member that owns its process, and the thread that adjusts the cache's limit.
@@ -101,22 +133,41 @@ impl Budget {
     pub fn adjusted_cache(
         self,
         answers: AnswerMemory,
+        ceiling: Ceiling,
     ) -> std::io::Result<(Arc<ValueCache>, PeriodicThread)> {
         let cache = Arc::new(ValueCache::new(self.0 / 2));
         let (adjusted, mut exceeded) = (cache.clone(), 0);
-        self.adjust(&cache, 0, &mut exceeded);
-        let adjust = move || self.adjust(&adjusted, answers.used(), &mut exceeded);
+        self.adjust(&cache, 0, &ceiling, &mut exceeded);
+        let mut aged_at = Instant::now();
+        let adjust = move || {
+            if aged_at.elapsed() >= ValueCache::AGEING_PERIOD {
+                aged_at = Instant::now();
+                adjusted.age();
+                release_free_memory();
+            }
+            self.adjust(&adjusted, answers.used(), &ceiling, &mut exceeded)
+        };
         Ok((cache, PeriodicThread::with_pauses("holdfast-memory", PERIOD, adjust)?))
     }
 
     /// `answers` is the memory that answers have taken. `exceeded` counts the periods in a row in which
     /// the budget was exceeded. Returns the pause until the next call.
-    fn adjust(self, cache: &ValueCache, answers: usize, exceeded: &mut u32) -> Duration {
+    fn adjust(
+        self,
+        cache: &ValueCache,
+        answers: usize,
+        ceiling: &Ceiling,
+        exceeded: &mut u32,
+    ) -> Duration {
         // The reading fails while the process has no file descriptor left.
         let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
         if resident > 0 {
-            let limit = self.cache_limit(resident, cache.counts().bytes);
-            cache.set_limit(limit.min(self.beside(answers)));
+            let cached = cache.counts().bytes;
+            cache.set_limit(self.cache_limit(resident, cached).min(self.beside(answers)));
+            ceiling.leave((self.0 + cached + ceiling.used()).saturating_sub(resident), answers);
+        }
+        if resident > self.0 + self.0 / 4 {
+            release_free_memory();
         }
         *exceeded = if resident > self.0 { exceeded.saturating_add(1) } else { 0 };
         if *exceeded == WARNING_PERIODS {
@@ -156,6 +207,10 @@ impl Budget {
         };
         limit.max(sixteenth)
     }
+}
+
+fn release_free_memory() {
+    HEAP.get().into_iter().for_each(|heap| (heap.release)());
 }
 
 #[cfg(test)]

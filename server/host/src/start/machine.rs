@@ -204,12 +204,13 @@ impl RealMachine {
         }
         let exporter = config.tracing.as_ref().map(exporter).transpose()?;
         let budget = Budget::of(config);
-        let mut _budget_thread = None;
+        let refused = |error| Fault::system("cannot start a thread", "the memory budget", error);
+        let _budget_thread;
         if hosting.owns_process {
-            let refused =
-                |error| Fault::system("cannot start a thread", "the memory budget", error);
-            let (cache, thread) = budget.adjusted_cache(member.answers.clone()).map_err(refused)?;
-            (member.boot.engine.cache, _budget_thread) = (cache, Some(thread));
+            let adjusted = budget.adjusted_cache(member.answers.clone(), member.ceiling.clone());
+            (member.boot.engine.cache, _budget_thread) = adjusted.map_err(refused)?;
+        } else {
+            _budget_thread = Budget::age(member.boot.engine.cache.clone()).map_err(refused)?;
         }
         member.spans = exporter.as_ref().map(|exporter| exporter.sink.clone());
         member.connections.keeps_trace_parents = exporter.is_some();
@@ -229,7 +230,8 @@ impl RealMachine {
         let metrics = Metrics::new(member.boot.member).with_tls(member.tls.tallies());
         metrics.count_repairs(control.has_repaired_log.load(Ordering::Relaxed).into());
         let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
-        let memory = MemorySources { budget_bytes: budget.0, cache, answers };
+        let connections = member.ceiling.clone();
+        let memory = MemorySources { budget_bytes: budget.0, cache, answers, connections };
         let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
         let log = Rc::new(MemberObserver::new(&member, metrics.clone(), control.clone()));
         let profiles = config.http.profiles && hosting.owns_process;

@@ -55,7 +55,7 @@ use holdfast_core::id::Revision;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::time::Instant;
-use holdfast_core::watch::Hub;
+use holdfast_core::watch::{Hub, WatchStreamId};
 use holdfast_net::call::StreamId;
 
 use super::EdgeConfig;
@@ -81,7 +81,7 @@ pub(super) struct Calls {
     admission: Admission,
     waits: Waits,
     passwords: PasswordJobs,
-    reads: Reads,
+    pub reads: Reads,
     answers: Answers,
     /// Calls that are cancelled, but not removed from the other parts yet.
     cancelled: BTreeSet<StreamId>,
@@ -153,6 +153,11 @@ impl Calls {
     /// Whether a call waits until an entry is applied, or a checkpoint has ended.
     pub fn awaits_state(&self) -> bool {
         self.waits.awaits_entry() || self.admission.has_waiting()
+    }
+
+    /// Whether a request of this stream waits for its token.
+    pub fn holds_watch_request(&self, stream: WatchStreamId) -> bool {
+        self.waits.entry_of_stream(stream).is_some()
     }
 
     /// The delays of writes, for metrics.

@@ -34,6 +34,7 @@ use holdfast_core::api::query::AnswerBody;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
 use holdfast_core::mvcc::{Budget, ReadError};
+use holdfast_core::pieces::Piece;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::HistoryLoad;
@@ -74,6 +75,8 @@ pub(super) enum State {
     /// The read waits for the repair of this place on the disk.
     Damaged(String, ReadWork),
     Complete(AnswerBody),
+    /// The next piece of a long message is read.
+    PieceRead(Box<Piece>),
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
     /// The next history of a watch stream is loaded.
@@ -126,6 +129,10 @@ impl Reading {
                 ReadWork::Preload(preload) => State::Preloaded(preload.from()),
                 ReadWork::History(load) => State::HistoryLoaded(load),
                 ReadWork::HashSlice(slice) => State::Hashed(slice),
+                ReadWork::Piece(work) => match work.read.into_piece(&work.asked) {
+                    Ok(piece) => State::PieceRead(Box::new(piece)),
+                    Err(fault) => State::Failed(fault.into()),
+                },
                 work => State::Complete(work.into_answer()),
             },
             Err(ReadError::Fault(fault)) if fault.is_damage() => State::Damaged(fault.place, work),

@@ -9,7 +9,7 @@
 //!     readers at once.
 //!  3. A read keeps the snapshot that it has begun with. A waiting read begins with the newest
 //!     snapshot, which is at least as new as its read index. The values of a write's answer are
-//!     read from the snapshot that was published with it.
+//!     read from the snapshot that was published with it. Each piece of a long answer is a read of its own.
 //!  4. A read whose answer cannot grow, because other answers hold the member's memory for answers,
 //!     waits in a separate queue. The queue is ordered by the tickets that the reads have drawn for
 //!     memory. Its first read is tried in every turn and every [`RETRY_PERIOD`], and the others
@@ -25,6 +25,9 @@
 //!  7. A read that meets damage is tried again every [`RETRY_PERIOD`], where it has stopped. It waits
 //!     for each damaged place for half the time of a request, so that a client with the usual deadline
 //!     still gets the error. The answer of an applied write is a timeout then, as in law 5.
+//!  8. A long answer to a client has unread pairs, and leaves its snapshot for the services. They ask for
+//!     its pieces when the stream has room. A piece never waits for the memory for answers, which a client
+//!     that does not read may hold. Once it is read, it counts against the connections' ceiling.
 //!
 //! Worked example: a list of a million keys does its first piece here and continues outside. A get
 //! that arrives meanwhile is answered.
@@ -36,10 +39,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::{AnswerMemory, LARGE_TICKETS};
+use holdfast_core::api::answer_memory::{ANSWER_BYTES_MAX, AnswerMemory, Hold, LARGE_TICKETS};
 use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Range, Txn};
+use holdfast_core::api::unread::Unread;
 use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::machine;
@@ -50,8 +54,9 @@ use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::RangeScan;
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError, point};
+use holdfast_core::pieces::{Piece, PieceRead};
 use holdfast_core::time::Instant;
-use holdfast_core::watch::{HistoryLoad, Hub};
+use holdfast_core::watch::{HistoryLoad, Hub, SharedView};
 use holdfast_net::call::StreamId;
 use holdfast_storage::snapshot::Snapshot;
 
@@ -63,7 +68,7 @@ use super::maintenance::downgrade;
 use super::maintenance::hashes::CompactionHasher;
 use super::readers::{Readers, Reading, State};
 use super::slice::Slice;
-use super::work::{Lease, LeasesLeft, ReadWork};
+use super::work::{Lease, LeasesLeft, PieceWork, ReadWork};
 use crate::auth::Credential;
 
 #[derive(Clone, Debug)]
@@ -133,7 +138,18 @@ pub(super) struct Reads {
     /// When the waiting reads are tried next.
     retry_at: Instant,
     memory: AnswerMemory,
+    /// Only keeps the buffers of pieces for reuse (law 8).
+    piece_memory: AnswerMemory,
+    /// Which calls can get their answers in pieces, and from which length on (law 8).
+    pub(super) takes_pieces: fn(StreamId) -> bool,
+    whole_bytes_max: usize,
+    /// The snapshots of long answers, and the pieces that were read, until the services take them.
+    pub(super) long_sources: BTreeMap<StreamId, Snapshot>,
+    pub(super) pieces: Vec<(StreamId, Piece)>,
     lists: ListCache,
+    /// When unused pieces of lists and spare buffers are freed next. Each scan sets this time.
+    ages_at: Instant,
+    ageing_period: Duration,
     /// How long a read may wait for memory.
     memory_timeout: Duration,
     now: Instant,
@@ -160,7 +176,15 @@ impl Reads {
             waiting_for_repair: Vec::new(),
             retry_at: Instant(0),
             memory: config.answers.clone(),
+            piece_memory: AnswerMemory::new(ANSWER_BYTES_MAX),
+            takes_pieces: |_| false,
+            whole_bytes_max: limits.whole_answer_bytes_max,
+            long_sources: BTreeMap::new(),
+            pieces: Vec::new(),
             lists: ListCache::new(limits.list_cache_bytes, limits.list_piece_bytes),
+            ages_at: Instant::NEVER,
+            // Kept pieces are copies of cached values. They pay only while lists follow each other closely.
+            ageing_period: limits.ageing_period / 10,
             memory_timeout: limits.request_timeout,
             now: Instant(0),
             preloaded: Vec::new(),
@@ -178,7 +202,7 @@ impl Reads {
     /// with the hash of a compaction.
     pub(super) fn deadline(&self) -> Instant {
         let retry_at = if self.has_waiting() { self.retry_at } else { Instant::NEVER };
-        retry_at.min(self.readers.deadline()).min(self.hasher.deadline())
+        retry_at.min(self.readers.deadline()).min(self.hasher.deadline()).min(self.ages_at)
     }
 
     /// Whether reads wait for the next turn.
@@ -239,13 +263,39 @@ impl Reads {
         resolution: Resolution,
         answers: &mut Answers,
     ) {
-        let work = ReadWork::Resolution(Box::new(resolution.with_memory(self.memory.hold())));
+        let work = ReadWork::Resolution(Box::new(resolution.with_memory(self.hold(call))));
         let reading = Reading::new(call, source, work, Rejection::Timeout);
         if self.may_begin() {
             self.advance(reading, answers);
         } else {
             self.queued.push_back(Queued::Reading(Box::new(reading)));
         }
+    }
+
+    /// Begins the next piece of a long message, from `view` (law 8).
+    pub(super) fn read_piece(
+        &mut self,
+        (call, asked, view): (StreamId, Unread, SharedView),
+        bytes_max: usize,
+        source: &Source,
+    ) {
+        let read =
+            PieceRead::new(&*view, asked.clone(), bytes_max, self.piece_memory.hold(), &self.lists);
+        let work = ReadWork::Piece(Box::new(PieceWork { read, asked, view }));
+        let reading = Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory);
+        self.submit(Reading { deadline: Some(Instant::NEVER), ..reading });
+    }
+
+    /// The memory of a range's or a transaction's answer.
+    fn hold(&self, call: StreamId) -> Hold {
+        let hold = self.memory.hold();
+        if (self.takes_pieces)(call) { hold.in_pieces_above(self.whole_bytes_max) } else { hold }
+    }
+
+    /// Lets the readers continue the read of a call.
+    fn submit(&mut self, reading: Reading) {
+        self.in_readers.insert(reading.call, reading.is_unwanted.clone());
+        self.readers.submit(self.now, Box::new(reading));
     }
 
     /// Lets the readers load previous pairs for watchers.
@@ -272,6 +322,7 @@ impl Reads {
     /// Removes the reads of cancelled calls. A read that has begun may hold much memory,
     /// so it is only marked here, and the readers drop it.
     pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
+        self.long_sources.retain(|call, _| !cancelled.contains(call));
         self.points.retain(|(call, _)| !cancelled.contains(call));
         self.queued.retain(|queued| !cancelled.contains(&queued.call()));
         let in_readers = cancelled.iter().filter_map(|call| self.in_readers.get(call));
@@ -293,6 +344,14 @@ impl Reads {
         self.begin_waiting(source, access, answers);
         self.answer_points(source, answers);
         self.slice.end_reads();
+        if self.ages_at <= self.now {
+            self.memory.free_buffers();
+            self.piece_memory.free_buffers();
+            self.queued.shrink_to_fit();
+            // Answers that are not sent yet will return their buffers.
+            let has_more = self.lists.age() || self.memory.used() + self.piece_memory.used() > 0;
+            self.ages_at = if has_more { self.now + self.ageing_period } else { Instant::NEVER };
+        }
         if let Some(slice) = self.hasher.next_slice(self.now, &source.snapshot) {
             let work = ReadWork::HashSlice(slice);
             let reading = Reading::new(NO_CALL, source.clone(), work, Rejection::Timeout);
@@ -357,8 +416,7 @@ impl Reads {
             if is_late || reading.is_unwanted() {
                 self.discard(reading);
             } else {
-                self.in_readers.insert(reading.call, reading.is_unwanted.clone());
-                self.readers.submit(self.now, Box::new(reading));
+                self.submit(reading);
             }
         }
     }
@@ -437,7 +495,7 @@ impl Reads {
                 Err(rejection) => return self.refuse(call, rejection, answers),
             },
             Read::Txn(txn) => {
-                let resolution = Resolution::of_reads(txn).with_memory(self.memory.hold());
+                let resolution = Resolution::of_reads(txn).with_memory(self.hold(call));
                 ReadWork::Resolution(Box::new(resolution))
             }
             Read::LeaseKeys(lease) => {
@@ -506,7 +564,7 @@ impl Reads {
         answers: &mut Answers,
     ) {
         let scan = match RangeScan::new(&source.snapshot, range) {
-            Ok(scan) => scan.with_memory(Some(self.memory.hold())),
+            Ok(scan) => scan.with_memory(Some(self.hold(call))),
             Err(rejection) => return self.refuse(call, rejection, answers),
         };
         // A stream would push the pieces of all other lists out of their cache.
@@ -569,11 +627,9 @@ impl Reads {
     }
 
     fn settle(&mut self, mut reading: Reading, answers: &mut Answers) {
+        self.ages_at = self.ages_at.min(self.now + self.ageing_period);
         match reading.state {
-            State::Going(_) => {
-                self.in_readers.insert(reading.call, reading.is_unwanted.clone());
-                self.readers.submit(self.now, Box::new(reading));
-            }
+            State::Going(_) => self.submit(reading),
             State::Starved(ticket, _) => self.starve(ticket, reading),
             State::Damaged(ref place, _) => {
                 reading.damage.take_if(|(before, _)| before != place);
@@ -583,7 +639,17 @@ impl Reads {
                 self.plan_retry();
                 self.waiting_for_repair.push(reading);
             }
-            State::Complete(body) => answers.answer(reading.call, reading.source.header, body),
+            State::Complete(body) => {
+                if body.has_unread() {
+                    self.long_sources.insert(reading.call, reading.source.snapshot);
+                }
+                answers.answer(reading.call, reading.source.header, body);
+            }
+            State::PieceRead(piece) => self.pieces.push((reading.call, *piece)),
+            // The caller of an applied write must not take it for refused (law 5).
+            State::Failed(ReadError::Rejection(Rejection::NoAnswerMemory)) => {
+                answers.refuse(reading.call, reading.late);
+            }
             State::Failed(error) => answers.refuse(reading.call, refusal(error)),
             State::Preloaded(from) => self.preloaded.push(from),
             State::HistoryLoaded(load) => self.loaded_histories.push(load),

@@ -64,7 +64,7 @@ impl Watches {
                 if wait.goes_on(&fault, state.now(), self.patience) {
                     self.retry_at = self.retry_at.min(state.now() + REPAIR_RETRY);
                 } else {
-                    self.hub.cancel_stuck(stream, DAMAGED);
+                    self.hub.cancel_stuck(stream, None, DAMAGED);
                 }
                 Ok(())
             }
@@ -110,8 +110,13 @@ impl Watches {
         };
         match permitted {
             Ok(()) => self.hub.request(stream, request, snapshot),
-            Err(rejection) => self.hub.refuse(stream, &cancel_reason(rejection), snapshot),
+            Err(rejection) => self.refuse(stream, rejection, snapshot),
         }
+    }
+
+    /// Answers a request for a watcher as created and cancelled.
+    pub fn refuse(&mut self, stream: WatchStreamId, rejection: Rejection, snapshot: &Snapshot) {
+        self.hub.refuse(stream, &cancel_reason(rejection), snapshot);
     }
 
     /// Takes the events between the `previous` snapshot and the newest. Returns the previous pairs
@@ -155,7 +160,7 @@ impl Watches {
 }
 
 /// The reason that a watcher gets if a value stays damaged.
-const DAMAGED: &str = "rpc error: code = DataLoss desc = etcdserver: this watch needs a value that is \
+pub(super) const DAMAGED: &str = "rpc error: code = DataLoss desc = etcdserver: this watch needs a value that is \
                        damaged on the member's disk, and not repaired yet: watch on another member, \
                        or from a later revision";
 

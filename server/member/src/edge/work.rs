@@ -7,6 +7,7 @@
 //! After some more steps the list is complete and becomes the body of an answer.
 
 use std::collections::HashSet;
+use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use holdfast_core::api::answer_memory::Hold;
 use holdfast_core::api::query::{AnswerBody, lease_status};
 use holdfast_core::api::rejection::Rejection;
+use holdfast_core::api::unread::Unread;
 use holdfast_core::id::LeaseId;
 use holdfast_core::inspector::UnfinishedHash;
 use holdfast_core::machine;
@@ -23,8 +25,9 @@ use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::mvcc::range::{RangeScan, after};
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
+use holdfast_core::pieces::PieceRead;
 use holdfast_core::store::Pair;
-use holdfast_core::watch::HistoryLoad;
+use holdfast_core::watch::{HistoryLoad, SharedView};
 use holdfast_storage::snapshot::Snapshot;
 
 use super::maintenance::hashes::HashSlice;
@@ -36,6 +39,8 @@ pub(super) enum ReadWork {
     Range(RangeScan),
     /// The values of a write's answer, or a read-only transaction.
     Resolution(Box<Resolution>),
+    /// The next piece of a long message.
+    Piece(Box<PieceWork>),
     /// Previous pairs for watchers. No call waits for them.
     Preload(Preload),
     /// History for watchers. No call waits for it.
@@ -62,6 +67,19 @@ pub(super) enum ReadWork {
         found: Pairs<5>,
         hold: Hold,
     },
+}
+
+/// The read of a piece, from a state of its own.
+pub(super) struct PieceWork {
+    pub read: PieceRead,
+    pub asked: Unread,
+    pub view: SharedView,
+}
+
+impl fmt::Debug for PieceWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.read.fmt(f)
+    }
 }
 
 /// The leases that are not in the answer yet. The answer has exactly the leases of the snapshot.
@@ -138,6 +156,7 @@ impl ReadWork {
         match self {
             ReadWork::Range(scan) => scan.starved(),
             ReadWork::Resolution(resolution) => resolution.starved(),
+            ReadWork::Piece(piece) => piece.read.starved(),
             ReadWork::LeaseKeys { hold, .. } | ReadWork::Leases { hold, .. } => hold.starved(),
             ReadWork::Preload(_)
             | ReadWork::History(_)
@@ -152,6 +171,7 @@ impl ReadWork {
         match self {
             ReadWork::Range(scan) => scan.step(snapshot, budget),
             ReadWork::Resolution(resolution) => resolution.step(snapshot, budget),
+            ReadWork::Piece(piece) => piece.read.step(&*piece.view, budget),
             ReadWork::Preload(preload) => Ok(preload.step(snapshot, budget)),
             ReadWork::History(load) => Ok(load.step(snapshot, budget)),
             ReadWork::HashKv(hash, _) => hash.step(snapshot, budget),
@@ -205,6 +225,7 @@ impl ReadWork {
         match self {
             ReadWork::Range(scan) => AnswerBody::Range(scan.into_answer()),
             ReadWork::Resolution(resolution) => resolution.into_answer(),
+            ReadWork::Piece(_) => unreachable!("a piece is no answer"),
             ReadWork::Preload(_) | ReadWork::History(_) => unreachable!("no call waits for it"),
             ReadWork::HashKv(hash, audience) => AnswerBody::HashKv(hash.finish_for(audience)),
             ReadWork::Hash(hash) => AnswerBody::Hash(hash.finish()),

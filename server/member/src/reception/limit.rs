@@ -90,7 +90,8 @@ impl ConnectionLimit {
                 kind = self.kind,
                 reason,
                 refused = std::mem::take(&mut self.refused),
-                "refusing new connections; close some, or raise the limit of open files (ulimit -n)"
+                "refusing new connections; close some, or raise the limit of open files (ulimit -n) \
+                 and the memory budget (--memory-bytes)"
             );
         }
     }

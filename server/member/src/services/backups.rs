@@ -1,6 +1,9 @@
 //! Maintenance.Snapshot: checks the caller's permission, then sends a [`Backup`] piece by piece.
 //!
-//! Law: the pieces of a turn stay within the edge's budget for streams, and a full stream gets none.
+//! Laws:
+//!  1. The pieces of a turn stay within the edge's budget for streams, and a full stream gets none.
+//!  2. A backup keeps the files of its snapshot. So its call ends if the member has compacted since, and
+//!     its client has taken nothing for [`STALL_MAX`].
 //!
 //! Leaves out what a backup contains ([`crate::backup`]).
 
@@ -8,6 +11,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::id::Revision;
+use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::grpc::Taken;
@@ -16,6 +21,7 @@ use holdfast_net::wire;
 
 use super::calls::{CallState, OpenCalls};
 use super::context::CallContext;
+use super::long_messages::STALL_MAX;
 use crate::auth::Caller;
 use crate::backup::Backup;
 use crate::telemetry::load::Subject;
@@ -26,7 +32,15 @@ pub(super) struct Backups {
     /// The internal call that checks the permission, by the client's call, and the other way round.
     checks: BTreeMap<StreamId, StreamId>,
     owners: BTreeMap<StreamId, StreamId>,
-    sending: BTreeMap<StreamId, Backup>,
+    sending: BTreeMap<StreamId, Sending>,
+}
+
+struct Sending {
+    backup: Backup,
+    /// The compacted revision of its snapshot.
+    compacted: Revision,
+    /// When its stream has last had room.
+    moved_at: Instant,
 }
 
 impl Backups {
@@ -62,7 +76,8 @@ impl Backups {
         let (wake, patience) = (edge.thread_wake(), edge.repair_patience());
         match answered.and_then(|_| Backup::begin(edge.snapshot().clone(), wake, patience)) {
             Ok(backup) => {
-                self.sending.insert(stream, backup);
+                let (compacted, moved_at) = (edge.snapshot().mark().compacted, context.now());
+                self.sending.insert(stream, Sending { backup, compacted, moved_at });
                 context.wake();
             }
             Err(rejection) => context.end(stream, wire::status_of(rejection)),
@@ -72,19 +87,29 @@ impl Backups {
 
     /// Whether a piece can be sent without a turn of the driver.
     pub fn is_ready(&self, calls: &OpenCalls) -> bool {
-        self.sending.iter().any(|(stream, backup)| backup.is_ready() && !calls.is_full(*stream))
+        self.sending.iter().any(|(stream, it)| it.backup.is_ready() && !calls.is_full(*stream))
     }
 
     /// When a piece can be made or sent without a turn of the driver.
     pub fn deadline(&self, calls: &OpenCalls) -> Instant {
         let with_room = self.sending.iter().filter(|(stream, _)| !calls.is_full(**stream));
-        with_room.map(|(_, backup)| backup.deadline()).min().unwrap_or(Instant::NEVER)
+        with_room.map(|(_, it)| it.backup.deadline()).min().unwrap_or(Instant::NEVER)
     }
 
     /// Sends this turn's pieces of all backups.
     pub fn send(&mut self, now: Instant, context: &mut CallContext) {
-        self.sending.values_mut().for_each(|backup| backup.tick(now));
-        self.sending.retain(|stream, backup| send_pieces(*stream, backup, context));
+        self.sending.retain(|stream, Sending { backup, compacted, moved_at }| {
+            if !context.calls.is_full(*stream) {
+                *moved_at = now;
+            } else if now.since(*moved_at) >= STALL_MAX
+                && context.edge.snapshot().mark().compacted > *compacted
+            {
+                context.end_stalled(&[*stream]);
+                return false;
+            }
+            backup.tick(now);
+            send_pieces(*stream, backup, context)
+        });
     }
 
     /// Drops the state of a call that has ended early.

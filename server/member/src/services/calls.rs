@@ -48,6 +48,8 @@ pub(super) fn counted_bytes(method: Method, bytes: usize) -> u64 {
 
 const SHORT_BYTES: usize = 2 << 10;
 
+const SHRINK_PERIOD: Duration = Duration::from_secs(10);
+
 /// What a service keeps for one call.
 pub(super) enum CallState {
     /// A call that is one query to the edge.
@@ -68,6 +70,7 @@ pub(super) struct OpenCalls {
     full: BTreeSet<StreamId>,
     pub require_leader: RequireLeader,
     slow: SlowCalls,
+    shrinks_at: Instant,
 }
 
 impl OpenCalls {
@@ -79,6 +82,7 @@ impl OpenCalls {
             full: BTreeSet::new(),
             require_leader: RequireLeader::new(election_timeout),
             slow: SlowCalls::new(slow),
+            shrinks_at: Instant(0),
         }
     }
 
@@ -86,6 +90,14 @@ impl OpenCalls {
         self.request_bytes += call.counted_bytes();
         if let Some(replaced) = self.table.insert(stream, call) {
             self.request_bytes -= replaced.counted_bytes();
+        }
+    }
+
+    /// Frees the memory that a burst of calls has left in the tables, if that is due.
+    pub fn shrink(&mut self, now: Instant) {
+        if self.shrinks_at <= now {
+            self.shrinks_at = now + SHRINK_PERIOD;
+            self.table.shrink_to(self.streams.shrink());
         }
     }
 
@@ -121,7 +133,12 @@ impl OpenCalls {
 
     /// Gives a message to the stream's connection (law 1).
     pub fn send(&mut self, stream: StreamId, message: Payload, last: bool) -> Taken {
-        let taken = self.streams.reply(Reply::Message { stream, message, last });
+        self.reply(stream, Reply::Message { stream, message, last })
+    }
+
+    /// The same for any reply with bytes.
+    pub fn reply(&mut self, stream: StreamId, reply: Reply) -> Taken {
+        let taken = self.streams.reply(reply);
         if taken == Taken::Full {
             self.full.insert(stream);
         }
@@ -143,6 +160,10 @@ impl OpenCalls {
             self.full.insert(stream);
         }
         room
+    }
+
+    pub fn set_full(&mut self, stream: StreamId) {
+        self.full.insert(stream);
     }
 
     /// The stream has room again, or is gone.

@@ -7,7 +7,7 @@ use holdfast_core::api::query::{Answer, Query};
 use holdfast_core::id::Term;
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::{GrpcStatus, Method};
-use holdfast_net::payload::Payload;
+use holdfast_net::payload::{Part, Payload};
 use holdfast_net::wire::{self, Origin, WireLimits};
 
 use super::multi_step::{MultiStepCall, Step};
@@ -40,6 +40,11 @@ impl Codec {
 
     pub fn encode_answer(&mut self, answer: &Answer) -> Payload {
         wire::answer_payload(self.origin, answer, &mut self.chunk)
+    }
+
+    /// Encodes an answer that has unread pairs.
+    pub fn encode_long_answer(&self, answer: &Answer) -> Vec<Part> {
+        wire::answer_parts(self.origin, answer)
     }
 
     pub fn encode_watch(&mut self, term: Term, response: &WatchResponse) -> Payload {

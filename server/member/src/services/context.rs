@@ -17,6 +17,7 @@ use holdfast_net::payload::Payload;
 use super::calls::{CallState, OpenCall, OpenCalls, counted_bytes};
 use super::codec::Codec;
 use super::load::LoadRecorder;
+use super::long_messages::LongMessages;
 use super::{Reports, ServicesConfig};
 use crate::auth::Credential;
 use crate::driver::DriverInput;
@@ -37,6 +38,7 @@ pub(super) struct CallContext {
     pub codec: Codec,
     pub reports: Reports,
     pub load: LoadRecorder,
+    pub long: LongMessages,
     /// The edge's requests for the next turn of the driver.
     inbox: Vec<DriverInput>,
     wake: Rc<dyn Fn()>,
@@ -47,13 +49,15 @@ pub(super) struct CallContext {
 }
 
 impl CallContext {
-    pub fn new(edge: Edge, config: ServicesConfig) -> CallContext {
+    pub fn new(mut edge: Edge, config: ServicesConfig) -> CallContext {
+        edge.send_in_pieces(|call| !is_internal(call));
         CallContext {
             edge,
             calls: OpenCalls::new(config.streams, config.slow, config.election_timeout),
             codec: Codec::new(config.origin, config.limits),
             reports: config.reports,
             load: LoadRecorder::new(config.origin.member.0, config.slow),
+            long: LongMessages::default(),
             inbox: Vec::new(),
             wake: config.wake,
             clock: config.clock,
@@ -147,7 +151,8 @@ impl CallContext {
         taken
     }
 
-    pub fn end(&mut self, stream: StreamId, status: GrpcStatus) {
+    /// Ends a call at once. Within a long message that resets its stream.
+    pub fn break_off(&mut self, stream: StreamId, status: GrpcStatus) {
         self.forget(stream);
         self.calls.send_status(stream, status);
     }
@@ -155,6 +160,9 @@ impl CallContext {
     /// Removes a call that gets no further message, also from the edge (law 3).
     pub fn forget(&mut self, stream: StreamId) {
         self.calls.set_writable(stream);
+        if self.long.forget(stream) {
+            self.edge.cancel(stream);
+        }
         let call = self.calls.close_unanswered(stream);
         match call.inspect(|call| self.record_end(stream, call, None)).map(|call| call.state) {
             Some(CallState::Unary(_)) => self.edge.cancel(stream),

@@ -46,6 +46,12 @@ impl<T> CallTable<T> {
         self.places[stream.place()].take().map(|(_, call)| call)
     }
 
+    /// Frees the empty places at the end, down to this number.
+    pub(super) fn shrink_to(&mut self, places: usize) {
+        while self.places.len() > places && self.places.pop_if(|place| place.is_none()).is_some() {}
+        self.places.shrink_to(2 * places);
+    }
+
     /// All calls, in the order of their places.
     pub(super) fn iter(&self) -> impl Iterator<Item = (StreamId, &T)> {
         self.places.iter().flatten().map(|(stream, call)| (*stream, call))
@@ -75,5 +81,8 @@ mod tests {
         assert_eq!(calls.get_mut(old), None);
         assert_eq!(calls.get_mut(new), Some(&mut 'c'));
         assert_eq!(calls.iter().collect::<Vec<_>>(), [(other, &'b'), (new, &'c')]);
+        calls.remove(new);
+        calls.shrink_to(0);
+        assert_eq!((calls.places.capacity(), calls.get(other)), (3, Some(&'b')));
     }
 }

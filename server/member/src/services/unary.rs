@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use holdfast_border::report::{Addition, Question, Report, Withheld};
+use holdfast_core::api::answer_memory::ALLOWANCE_BYTES;
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
@@ -12,11 +13,11 @@ use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_core::machine::guard::Act;
 use holdfast_core::takeover::Mixed;
 use holdfast_net::call::{Method, StreamId};
-use holdfast_net::payload::Payload;
+use holdfast_net::payload::{Part, Payload};
 use holdfast_net::wire;
 use prost::Message;
 
-use super::calls::CallState;
+use super::calls::{CallState, OpenCall};
 use super::context::CallContext;
 use super::learner;
 use crate::auth::{Caller, Credential};
@@ -79,10 +80,25 @@ pub(super) fn begin(caller: Caller, method: Method, message: Bytes, context: &mu
 
 /// Sends the edge's answer, and ends the call.
 pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallContext) {
+    let source = context.edge.take_source(stream);
     let Some(call) = context.calls.close(stream) else { return };
     match answered {
+        Ok(answer) if let Some(view) = source => {
+            let parts = context.codec.encode_long_answer(&answer);
+            let read = parts.iter().filter(|part| matches!(part, Part::Bytes(_)));
+            if is_dropped(stream, read.map(Part::bytes).sum(), context) {
+                return refuse(stream, &call, lack_of_memory(&call), context);
+            }
+            let bytes = parts.iter().map(Part::bytes).sum();
+            context.record_end(stream, &call, Some(Ok(bytes)));
+            context.calls.log_if_slow(stream, &call, Some((&answer, bytes)));
+            context.send_long_answer(stream, parts, &view, answer.header.revision);
+        }
         Ok(answer) => {
             let mut message = context.codec.encode_answer(&answer);
+            if is_dropped(stream, message.len(), context) {
+                return refuse(stream, &call, lack_of_memory(&call), context);
+            }
             if let CallState::Unary(LoggedRequest { wants_report: true, by, .. }) = &call.state {
                 message = match context.edge.permit(by, Act::Admin) {
                     Ok(()) => with_report(&message, context),
@@ -107,11 +123,29 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             let is_outdated =
                 rejection == Rejection::InvalidAuthToken && status.withdrawal.is_some();
             let rejection = status.refusal().filter(|_| is_outdated).unwrap_or(rejection);
-            context.record_end(stream, &call, Some(Err(rejection)));
-            context.calls.log_if_slow(stream, &call, None);
-            context.end(stream, wire::status_of(rejection));
+            refuse(stream, &call, rejection, context);
         }
     }
+}
+
+fn refuse(stream: StreamId, call: &OpenCall, rejection: Rejection, context: &mut CallContext) {
+    context.record_end(stream, call, Some(Err(rejection)));
+    context.calls.log_if_slow(stream, call, None);
+    context.end(stream, wire::status_of(rejection));
+}
+
+/// The error for an answer that finds no memory. The caller of a write must not take it for undone.
+fn lack_of_memory(call: &OpenCall) -> Rejection {
+    match call.state {
+        CallState::Unary(LoggedRequest { only_reads: true, .. }) => Rejection::NoAnswerMemory,
+        _ => Rejection::Timeout,
+    }
+}
+
+/// Whether the ceiling refuses an answer that holds this many bytes. A short one takes no more memory than
+/// its open call, and a large one has waited for the memory for answers.
+fn is_dropped(stream: StreamId, bytes: usize, context: &CallContext) -> bool {
+    (1 << 10..=ALLOWANCE_BYTES).contains(&bytes) && context.calls.streams().is_above_share(stream)
 }
 
 /// An encoded status, followed by the report of a take-over.

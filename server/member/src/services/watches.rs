@@ -11,7 +11,7 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::{Revision, Term};
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
-use holdfast_core::watch::{WatchResponse, WatchStreamId};
+use holdfast_core::watch::{WatchRequest, WatchResponse, WatchStreamId};
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::Payload;
 use holdfast_net::wire;
@@ -55,6 +55,14 @@ pub(super) fn begin(caller: Caller, context: &mut CallContext) {
     context.open(caller.call, Method::Watch, CallState::Watch(stream));
 }
 
+/// Whether a request would add memory to a connection that may get none: a watcher, or a further answer
+/// that cannot be sent.
+fn is_refused(stream: StreamId, request: &WatchRequest, context: &CallContext) -> bool {
+    let adds = matches!(request, WatchRequest::Create(_))
+        || context.edge.is_watch_congested(WatchStreamId(stream.0));
+    adds && context.calls.streams().is_above_share(stream)
+}
+
 impl WatchStreams {
     /// Passes a request of a stream's client to the edge.
     pub fn request(&mut self, stream: StreamId, message: &Bytes, context: &mut CallContext) {
@@ -65,8 +73,13 @@ impl WatchStreams {
         let by = &watch.by.clone();
         context.count_request((stream, by), Method::Watch, None, message.len());
         match wire::decode_watch(message) {
+            Ok(Some(request)) if is_refused(stream, &request, context) => {
+                if let Err(rejection) = context.edge.refuse_watcher(id) {
+                    context.end(stream, wire::status_of(rejection));
+                }
+            }
             Ok(Some(request)) => match context.edge.watch(now, id, request, by) {
-                Ok(()) if context.edge.is_watch_congested(id) => {
+                Ok(()) if context.edge.is_watch_congested(id) && !context.long.has(stream) => {
                     self.poll(stream, usize::MAX, context)
                 }
                 Ok(()) => {}
@@ -75,6 +88,7 @@ impl WatchStreams {
             Ok(None) => {}
             Err(status) => context.end(stream, status),
         }
+        context.count_held(stream);
     }
 
     /// Sends the next responses of a stream, of about `bytes` at most.
@@ -85,10 +99,18 @@ impl WatchStreams {
             .poll_watch_within(WatchStreamId(stream.0), bytes, &mut self.responses)
             .is_err()
         {
+            self.responses.clear();
             context.end(stream, wire::status_of(Rejection::Corrupt));
         }
         let mut oldest = Revision(i64::MAX);
-        for response in self.responses.drain(..) {
+        let has_answers = self.responses.iter().any(|response| response.events.is_empty());
+        for mut response in self.responses.drain(..) {
+            if let Some(unread) = response.unread.take() {
+                oldest = oldest.min(unread.revision().unwrap_or(response.revision));
+                context.record_events(stream, &response, 0, oldest);
+                context.send_long_events(stream, *unread, response, term);
+                continue;
+            }
             let events = response.events.len();
             self.last_sent
                 .take_if(|last| last.term != term || !last.response.shares_all_of(&response));
@@ -105,7 +127,10 @@ impl WatchStreams {
             oldest = oldest.min(encoded.revision);
             context.record_events(stream, &encoded.response, encoded.message.len(), oldest);
             context.calls.streams().tallies().events.add(events as u64);
-            context.send(stream, encoded.message.clone(), false);
+            context.send_in_order(stream, encoded.message.clone(), &encoded.response);
+        }
+        if has_answers {
+            context.count_held(stream);
         }
     }
 

@@ -88,6 +88,9 @@ impl Delays {
         page.counter("holdfast_write_delay_seconds_total", help).value(self.waited.as_secs_f64());
         let help = "Writes that were refused because too many waited, or for too long.";
         page.counter("holdfast_refused_writes_total", help).value(self.refused_writes);
+        let help =
+            "Calls that were reset while memory was scarce, because their clients did not read.";
+        page.counter("holdfast_stalled_calls_total", help).value(self.transport.stalled);
     }
 
     /// Appends the series of the flows that wait.

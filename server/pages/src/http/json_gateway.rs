@@ -10,7 +10,7 @@
 //!
 //! Laws:
 //!  1. Large requests, and large answers until they are sent, take memory from one budget
-//!     ([`MemoryBudget`]).
+//!     ([`MemoryBudget`]). An answer of more than 4 MiB takes only that much, and is sent in pieces.
 //!  2. Large messages are converted on another thread, because this one drives the log.
 //!  3. A call ends when its client has gone. Calls that can last long end even if the client closes
 //!     only its sending side, as in etcd.
@@ -43,7 +43,7 @@ mod streaming_call;
 use call::Call;
 pub use call::MemberServices;
 pub(super) use call::{Answers, Open};
-use convert::{error_json, read, write};
+use convert::{error_json, read};
 pub use memory_budget::MemoryBudget;
 use objects::{Object, Objects, Patience, Source};
 pub use streaming_call::StreamingCall;
@@ -120,12 +120,12 @@ impl Gateway {
             let nothing = || Object { json: Bytes::from_static(b"{}"), room: None };
             let Object { json, room: _room } = objects.next(false).await?.unwrap_or_else(nothing);
             let message = read(route, json).await?;
-            write(route, call.ask(message, &self.room).await?).await
+            streaming_call::ask_once(route, call, message, &self.room).await
         };
         let answered = answered.await;
         objects.discard().await;
         match answered {
-            Ok(json) => success(Body::whole(json)),
+            Ok(body) => success(body),
             Err(status) => refusal(&status),
         }
     }

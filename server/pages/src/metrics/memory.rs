@@ -3,12 +3,14 @@
 //! Worked example: of 1,000 reads from the disk, 900 were avoidable. So a cache of twice the size
 //! would leave about 100.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_member::telemetry::series::Page;
+use holdfast_net::grpc::Ceiling;
 use holdfast_storage::engine::ValueCache;
 
+use super::process::program_bytes;
 use super::{StoreFacts, resident_bytes};
 
 /// The budget, and those of its users that count for themselves.
@@ -18,24 +20,48 @@ pub struct MemorySources {
     pub budget_bytes: usize,
     pub cache: Arc<ValueCache>,
     pub answers: AnswerMemory,
+    #[doc(hidden)]
+    pub connections: Ceiling,
 }
+
+/// What the program's allocator offers.
+pub struct Heap {
+    /// The bytes of all allocations that are not freed.
+    pub used_bytes: fn() -> u64,
+    /// Returns free memory to the system.
+    pub release: fn(),
+}
+
+/// It is not set in a program that only embeds a member.
+pub static HEAP: OnceLock<Heap> = OnceLock::new();
 
 pub(super) fn render(page: &mut Page<'_>, sources: &MemorySources, store: &StoreFacts) {
     let cache = sources.cache.counts();
     page.gauge("holdfast_memory_budget_bytes", "The budget for resident memory.")
         .value(sources.budget_bytes);
+    let answers = sources.answers.used() as u64;
+    let (resident, program) = (resident_bytes().unwrap_or(0), program_bytes().unwrap_or(0));
+    // The index is not on the heap.
+    let unused =
+        |heap: &Heap| resident.saturating_sub(program + store.index_bytes + (heap.used_bytes)());
     let counted = [
         ("index", store.index_bytes),
         ("unsaved", store.unsaved_bytes),
         ("cache", cache.bytes as u64),
-        ("answers", sources.answers.used() as u64),
+        ("answers", answers),
+        // Unsent answers count in both.
+        ("connections", (sources.connections.used() as u64).saturating_sub(answers)),
+        ("program", program),
+        ("allocator", HEAP.get().map_or(0, unused)),
     ];
     let sum = counted.iter().map(|(_, bytes)| bytes).sum();
-    let other = resident_bytes().unwrap_or(0).saturating_sub(sum);
+    let other = resident.saturating_sub(sum);
     let mut family = page.gauge("holdfast_memory_used_bytes", "Resident memory by its use.");
     for (name, bytes) in counted.into_iter().chain([("other", other)]) {
         family.labelled(&format!("{{use=\"{name}\"}}"), bytes);
     }
+    let help = "The memory that the connections of clients may hold before some are refused.";
+    page.gauge("holdfast_connections_ceiling_bytes", help).value(sources.connections.bytes());
     page.gauge("holdfast_cache_limit_bytes", "The part of the budget that is left for the cache.")
         .value(cache.limit);
     page.counter("holdfast_cache_hits_total", "Successful look-ups in the cache of values.")

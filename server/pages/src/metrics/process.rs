@@ -68,6 +68,11 @@ pub fn resident_bytes() -> Option<u64> {
     kib(&status(), "VmRSS:")
 }
 
+/// The resident part of the program and its libraries. A member maps no other file.
+pub(super) fn program_bytes() -> Option<u64> {
+    kib(&status(), "RssFile:")
+}
+
 fn status() -> String {
     fs::read_to_string("/proc/self/status").unwrap_or_default()
 }

@@ -313,7 +313,7 @@ pub const FLAGS: &[Flag] = &[
         Text,
         Served,
         "auto",
-        "Bytes that large answers may hold until clients have taken them; reads beyond wait, then are refused. \
+        "Bytes that answers of up to 4 MiB, and sorted ones, may hold until clients have taken them; reads beyond wait, then are refused. \
          A number, or auto: half of --memory-bytes. Holdfast's own.",
     ),
     flag(

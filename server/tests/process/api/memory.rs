@@ -23,7 +23,8 @@ const LISTS: usize = 48;
 /// The sum of the values in each list.
 const LIST_BYTES: usize = VALUES * VALUE_BYTES;
 
-const VALUES: usize = 512;
+/// A longer list would be sent in pieces.
+const VALUES: usize = 400;
 const VALUE_BYTES: usize = 8 << 10;
 
 const BUDGET_BYTES: u64 = 16 << 20;
@@ -140,7 +141,7 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
 }
 
 /// The most memory that the process has had, in bytes.
-fn peak(server: &Server) -> u64 {
+pub(super) fn peak(server: &Server) -> u64 {
     let process = server.pids()[0];
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it exists");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));

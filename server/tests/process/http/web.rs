@@ -30,6 +30,12 @@ impl Response {
         String::from_utf8(body).expect("the body is text")
     }
 
+    /// The JSON of a body that is sent in chunks.
+    pub fn chunked_json(mut self) -> Value {
+        let chunks = std::iter::repeat_with(|| self.chunk()).take_while(|chunk| !chunk.is_empty());
+        serde_json::from_str(&chunks.collect::<String>()).expect("the chunks together are JSON")
+    }
+
     pub fn json(self) -> Value {
         let text = self.text();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
@@ -43,14 +49,20 @@ impl Response {
 
     /// The next line of a stream; `None` at its end.
     pub fn line(&mut self) -> Option<Value> {
+        let line = self.chunk();
+        assert!(line.is_empty() || line.ends_with('\n'), "{line:?} is a line");
+        (!line.is_empty()).then(|| serde_json::from_str(&line).expect("a line is JSON"))
+    }
+
+    /// The next chunk. The last one is empty.
+    fn chunk(&mut self) -> String {
         let mut size = String::new();
         self.body.read_line(&mut size).expect("a chunk comes");
         let size = usize::from_str_radix(size.trim(), 16).expect("chunks begin with their size");
         let mut chunk = vec![0; size + 2];
         self.body.read_exact(&mut chunk).expect("the chunk is whole");
-        let line = String::from_utf8(chunk).expect("it is text");
-        assert!(size == 0 || line.ends_with("\n\r\n"), "{line:?} is a line");
-        (size > 0).then(|| serde_json::from_str(&line).expect("a line is JSON"))
+        assert_eq!(chunk.split_off(size), b"\r\n");
+        String::from_utf8(chunk).expect("it is text")
     }
 
     /// The connection, to send more or to close it.

@@ -83,7 +83,7 @@ fn a_page_of_500_values_takes_five_growing_rounds_of_reads() {
     assert_eq!(disk.take(), "", "the edge does not wait for the disk");
     let AnswerBody::Range(page) = &rig.turn_until_idle()[&1].1.body else { panic!("no range") };
     assert_eq!(page.kvs.len(), 500);
-    let rounds = [16, 32, 96, 288, 68].map(|count| "e".repeat(count) + &"r".repeat(count));
+    let rounds = [16, 32, 96, 275, 81].map(|count| "e".repeat(count) + &"r".repeat(count));
     assert_eq!(disk.take(), rounds.concat());
     rig.ask(2, local(all()));
     assert!(rig.turn_until_idle().contains_key(&2) && disk.take().is_empty(), "they are cached");

@@ -78,7 +78,7 @@ pub(super) async fn answer(
 
 impl Watch {
     async fn run(&self, call: Open, line: HangUp) -> Result<(), Status> {
-        let Open { transport, mut requests, answers } = call;
+        let Open { mut requests, answers } = call;
         let ask = async {
             for Span { start, end } in self.spans.clone() {
                 let (key, range_end) = (start.into(), end.unwrap_or(vec![0]).into());
@@ -99,7 +99,6 @@ impl Watch {
             ended = self.listen(answers) => ended,
             ended = ask => ended,
             () = line.wait() => Ok(()),
-            never = transport => match never {},
         }
     }
 

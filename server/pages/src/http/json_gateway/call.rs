@@ -1,23 +1,26 @@
 //! Makes one gRPC call to the member's own services, over a connection in memory.
 //!
-//! Law: dropping a call cancels it.
+//! Laws:
+//!  1. Dropping the answers of a call cancels it.
+//!  2. The connection has a task of its own. So its memory is counted, and its timers run, while the HTTP
+//!     client does not read.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
-use std::future::{Future, pending, poll_fn};
+use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_net::gateway::Route;
 use holdfast_net::grpc::{self, GrpcOptions, Services, Streams};
 use http::{HeaderMap, Request};
 use tokio::io::duplex;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use super::memory_budget::MemoryBudget;
@@ -25,8 +28,11 @@ use super::memory_budget::MemoryBudget;
 /// The most bytes between the two ends of a connection.
 const PIPE_BYTES: usize = 64 << 10;
 
-/// The most bytes that the services may send before they are read.
-const WINDOW_BYTES: u32 = 1 << 20;
+/// The most bytes that the services may send before they are read. No ceiling counts them.
+const WINDOW_BYTES: u32 = 64 << 10;
+
+/// A longer answer is converted and sent in pieces.
+pub const WHOLE_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes before each message: one tells whether it is compressed, and four hold its length.
 const PREFIX_BYTES: usize = 5;
@@ -54,8 +60,6 @@ pub struct Call {
 }
 
 pub struct Open {
-    /// Both ends of the connection. They make progress only while this is polled.
-    pub transport: Pin<Box<dyn Future<Output = Infallible>>>,
     pub requests: Requests,
     pub answers: Answers,
 }
@@ -76,25 +80,6 @@ impl Call {
     ) -> Call {
         (self.inside.options.remote, self.inside.options.certified_user) = (remote, user);
         self
-    }
-
-    /// Makes a call with one request and one answer.
-    pub async fn ask(self, message: Bytes, room: &MemoryBudget) -> Result<Answer, Status> {
-        let Open { transport, mut requests, mut answers } = self.open().await?;
-        let send = async {
-            // If the call is over, its answer has the reason.
-            drop(requests.send(message).await);
-            requests.finish();
-            pending::<Infallible>().await
-        };
-        tokio::select! {
-            biased;
-            answer = answers.next(room) => {
-                answer?.ok_or_else(|| Status::internal("the call has ended without an answer"))
-            }
-            never = send => match never {},
-            never = transport => match never {},
-        }
     }
 
     /// Begins the call.
@@ -122,13 +107,12 @@ impl Call {
         request.headers_mut().extend(self.metadata);
         let (response, stream) =
             client.send_request(request, false).map_err(|error| broken(&error))?;
-        let transport = Box::pin(async move {
-            // The call notices by itself how either end has ended.
-            drop(tokio::join!(served, connection));
-            pending::<Infallible>().await
-        });
-        let answers = Answers { response: Some(response), body: None, buffer: BytesMut::new() };
-        Ok(Open { transport, requests: Requests(stream), answers })
+        let mut _transport = JoinSet::new();
+        // The call notices by itself how either end has ended.
+        _transport.spawn_local(async move { drop(tokio::join!(served, connection)) });
+        let (response, buffer) = (Some(response), BytesMut::new());
+        let answers = Answers { _transport, response, body: None, buffer };
+        Ok(Open { requests: Requests(stream), answers })
     }
 }
 
@@ -168,14 +152,26 @@ impl Requests {
 }
 
 pub struct Answers {
+    /// The task of both ends of the connection.
+    _transport: JoinSet<()>,
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
     buffer: BytesMut,
 }
 
 impl Answers {
-    /// The next answer; `None` if the call has ended successfully.
+    /// The next answer as a whole; `None` if the call has ended successfully.
     pub async fn next(&mut self, room: &MemoryBudget) -> Result<Option<Answer>, Status> {
+        let Some(length) = self.begin_next().await? else { return Ok(None) };
+        if length > WHOLE_BYTES_MAX && !room.fits(with_json(length)) {
+            return Err(Status::resource_exhausted(Rejection::NoAnswerMemory.to_string()));
+        }
+        self.whole(length, room).await.map(Some)
+    }
+
+    /// The length of the next answer, whose bytes the caller must take next. `None` if the call has ended
+    /// successfully.
+    pub async fn begin_next(&mut self) -> Result<Option<usize>, Status> {
         if let Some(response) = self.response.take() {
             let response = response.await.map_err(|error| broken(&error))?;
             if response.headers().contains_key("grpc-status") {
@@ -192,15 +188,24 @@ impl Answers {
                 None => Ok(None),
             };
         };
-        // Memory for the message, and one and a half times as much for its JSON.
-        let room = room.take(length.saturating_mul(5) / 2).await?;
+        Ok(Some(length))
+    }
+
+    /// Takes all bytes of an answer.
+    pub async fn whole(&mut self, length: usize, room: &MemoryBudget) -> Result<Answer, Status> {
+        let room = room.take(with_json(length)).await?;
+        Ok(Answer { message: self.take(length).await?, room })
+    }
+
+    /// Takes the next `length` bytes of an answer.
+    pub async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
         self.buffer.reserve(length);
         while self.buffer.len() < length {
             if !self.read().await? {
                 return Err(Status::internal("the call has ended within an answer"));
             }
         }
-        Ok(Some(Answer { message: self.buffer.split_to(length).freeze(), room }))
+        Ok(self.buffer.split_to(length).freeze())
     }
 
     /// The length of the next message, if there is one.
@@ -226,7 +231,12 @@ impl Answers {
     }
 }
 
-fn ended(fields: &HeaderMap) -> Result<Option<Answer>, Status> {
+/// The memory for a message, and one and a half times as much for its JSON.
+fn with_json(length: usize) -> usize {
+    length.saturating_mul(5) / 2
+}
+
+fn ended(fields: &HeaderMap) -> Result<Option<usize>, Status> {
     match Status::from_header_map(fields) {
         Some(status) if status.code() == Code::Ok => Ok(None),
         Some(status) => Err(status),
@@ -234,7 +244,10 @@ fn ended(fields: &HeaderMap) -> Result<Option<Answer>, Status> {
     }
 }
 
-/// The services end a connection only when the member stops.
+/// The services end a connection only when the member stops. They reset a call that ends within an answer.
 fn broken(error: &h2::Error) -> Status {
-    Status::unavailable(format!("the member's services are gone: {error}"))
+    match error.is_reset() {
+        true => Status::unavailable(format!("the member has broken off a long answer: {error}")),
+        false => Status::unavailable(format!("the member's services are gone: {error}")),
+    }
 }

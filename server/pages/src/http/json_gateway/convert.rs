@@ -2,13 +2,17 @@
 
 use bytes::Bytes;
 use holdfast_net::gateway::Route;
-use holdfast_net::json::{to_json, to_message};
+use holdfast_net::json::{JsonPieces, to_json, to_message};
 use holdfast_net::runtime;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::mpsc::Sender;
 use tonic::{Code, Status};
 
-use super::call::Answer;
-use super::memory_budget::SMALL_BYTES;
+use super::call::{Answer, Answers, WHOLE_BYTES_MAX};
+use super::memory_budget::{MemoryBudget, SMALL_BYTES};
+
+/// The bytes of a long answer that are converted at a time.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// Converts the JSON of a request to a message.
 pub async fn read(route: &'static Route, json: Bytes) -> Result<Bytes, Status> {
@@ -25,7 +29,7 @@ pub async fn write(route: &'static Route, answer: Answer) -> Result<Bytes, Statu
     let Answer { message, room } = answer;
     let size = message.len();
     let convert = move || {
-        let (before, after) = if route.is_stream { ("{\"result\":", "}\n") } else { ("", "") };
+        let (before, after) = around(route);
         let mut json = Vec::with_capacity(message.len() / 2 * 3 + before.len() + after.len());
         json.extend_from_slice(before.as_bytes());
         to_json(&route.answer, &message, &mut json)?;
@@ -37,6 +41,42 @@ pub async fn write(route: &'static Route, answer: Answer) -> Result<Bytes, Statu
         Some(room) => Bytes::from_owner(Held { json, _room: room }),
         None => json.into(),
     })
+}
+
+/// Converts the next answer, which has `length` bytes, while it arrives. Each piece of its JSON goes to
+/// `out`.
+///
+/// # Errors
+/// The call has failed, or the client has gone.
+pub async fn write_in_pieces(
+    route: &'static Route,
+    (answers, mut length): (&mut Answers, usize),
+    room: &MemoryBudget,
+    out: &Sender<Result<Bytes, Status>>,
+) -> Result<(), Status> {
+    // The largest value, and its JSON.
+    let _room = room.take(WHOLE_BYTES_MAX).await?;
+    let (before, after) = around(route);
+    let mut json = before.as_bytes().to_vec();
+    let mut pieces = JsonPieces::begin(&route.answer, length, &mut json);
+    while length > 0 {
+        let bytes = answers.take(length.min(PIECE_BYTES)).await?;
+        length -= bytes.len();
+        let convert = move || pieces.push(&bytes, &mut json).map(|()| (pieces, json));
+        (pieces, json) = aside(PIECE_BYTES, convert).await.map_err(Status::internal)?;
+        if length == 0 {
+            json.extend_from_slice(after.as_bytes());
+        }
+        if !json.is_empty() && out.send(Ok(std::mem::take(&mut json).into())).await.is_err() {
+            return Err(Status::cancelled("context canceled"));
+        }
+    }
+    Ok(())
+}
+
+/// The text before and after the JSON of an answer.
+fn around(route: &Route) -> (&'static str, &'static str) {
+    if route.is_stream { ("{\"result\":", "}\n") } else { ("", "") }
 }
 
 /// JSON that returns its memory to the budget when it has been sent.

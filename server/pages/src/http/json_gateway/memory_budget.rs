@@ -33,6 +33,11 @@ impl MemoryBudget {
         MemoryBudget { units: Arc::new(Semaphore::new(all as usize)), all, sleep }
     }
 
+    /// Whether a message of this size fits into the budget.
+    pub fn fits(&self, bytes: usize) -> bool {
+        bytes / UNIT_BYTES <= self.all as usize
+    }
+
     /// Takes memory from the budget as soon as it is free. A message that is larger than the budget
     /// takes all of it.
     ///

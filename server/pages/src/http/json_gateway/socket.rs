@@ -16,7 +16,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{Sink, SinkExt, StreamExt};
 use http::header::{AUTHORIZATION, CONNECTION, COOKIE, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, request};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,7 +24,8 @@ use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::Error;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
 
 use super::Gateway;
@@ -106,14 +107,7 @@ impl Socket {
         };
         let speak = async {
             let response = gateway.call(head, Source::Messages(source), HangUp::never()).await;
-            let mut body = response.into_body();
-            while let Some(line) = body.line().await {
-                let end = line.len() - usize::from(line.ends_with(b"\n"));
-                let text = line.slice(..end).try_into().expect("JSON is UTF-8");
-                if sink.send(Message::Text(text)).await.is_err() {
-                    return None;
-                }
-            }
+            send_lines(response.into_body(), &mut sink).await.ok()?;
             closing(CloseCode::Normal, "")
         };
         let last = tokio::select! {
@@ -127,6 +121,26 @@ impl Socket {
         }
         drop(sink.close().await);
     }
+}
+
+/// Sends each line as a message. The pieces of a long line are the frames of its message.
+async fn send_lines<S: Sink<Message> + Unpin>(
+    mut body: Body,
+    sink: &mut S,
+) -> Result<(), S::Error> {
+    let frame =
+        |bytes, data, is_last| Message::Frame(Frame::message(bytes, OpCode::Data(data), is_last));
+    let mut data = Data::Text;
+    while let Some(piece) = body.line().await {
+        let end = piece.len() - usize::from(piece.ends_with(b"\n"));
+        let is_last = end < piece.len() || body.is_whole();
+        sink.send(frame(piece.slice(..end), data, is_last)).await?;
+        data = if is_last { Data::Text } else { Data::Continue };
+    }
+    if data == Data::Continue {
+        sink.send(frame(Bytes::new(), data, true)).await?;
+    }
+    Ok(())
 }
 
 fn closing(code: CloseCode, reason: &str) -> Option<Message> {

@@ -1,8 +1,9 @@
-//! Runs a call with many answers, each of which becomes a line of the response.
+//! Runs a call with many answers, each of which becomes a line of the response, or with one long answer.
 //!
 //! Watch and LeaseKeepAlive also have many requests. The call makes progress only while the
 //! response's body is polled, so it ends with the response. Law: at most one line waits to be sent,
-//! and until then no further answer is read.
+//! and until then no further answer is read. A long answer is sent in pieces. If it breaks off, its
+//! line ends with incomplete JSON, and the line with the error follows.
 //!
 //! Worked example: a watch is answered with `{"result":{"header":{…},"created":true}}`, and then
 //! with a line for each batch of events. If the member stops, the last line is
@@ -15,14 +16,14 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::Stream;
 use holdfast_net::gateway::Route;
-use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::sync::mpsc::{self, Receiver, Sender};
 use tonic::Status;
 
-use super::call::{Answers, Call, Open, Requests};
-use super::convert::{error_json, read, write};
+use super::call::{Answers, Call, Open, Requests, WHOLE_BYTES_MAX};
+use super::convert::{error_json, read, write, write_in_pieces};
 use super::memory_budget::MemoryBudget;
 use super::objects::{Object, Objects};
-use crate::http::HangUp;
+use crate::http::{Body, HangUp};
 
 /// A line, or the status of the failed call.
 type Line = Result<Bytes, Status>;
@@ -32,6 +33,8 @@ pub struct StreamingCall {
     run: Option<Pin<Box<dyn Future<Output = ()>>>>,
     lines: Receiver<Line>,
     first: Option<Bytes>,
+    /// Whether the body so far ends within a line.
+    is_within_line: bool,
 }
 
 impl Stream for StreamingCall {
@@ -45,7 +48,7 @@ impl Stream for StreamingCall {
 impl StreamingCall {
     /// `run` makes the call and sends its lines to `lines`.
     pub fn new(run: Pin<Box<dyn Future<Output = ()>>>, lines: Receiver<Line>) -> StreamingCall {
-        StreamingCall { run: Some(run), lines, first: None }
+        StreamingCall { run: Some(run), lines, first: None, is_within_line: false }
     }
 
     /// Waits for the first line or the end of the call.
@@ -68,11 +71,15 @@ impl StreamingCall {
 
     /// The next line of the body.
     pub fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(first));
-        }
-        let line = std::task::ready!(self.poll(cx));
-        Poll::Ready(line.map(|line| line.unwrap_or_else(|status| last_line(&status).into())))
+        let line = match self.first.take() {
+            Some(first) => Some(Ok(first)),
+            None => std::task::ready!(self.poll(cx)),
+        };
+        let before = if self.is_within_line { "\n" } else { "" };
+        let failed = |status| format!("{before}{}", last_line(&status)).into();
+        let line: Option<Bytes> = line.map(|line| line.unwrap_or_else(failed));
+        self.is_within_line = line.as_ref().is_some_and(|line| !line.ends_with(b"\n"));
+        Poll::Ready(line)
     }
 }
 
@@ -89,7 +96,7 @@ pub async fn converse(
     (line, room, lines): (HangUp, MemoryBudget, Sender<Line>),
 ) {
     let converse = async {
-        let Open { transport, requests, answers } = call.open().await?;
+        let Open { requests, answers } = call.open().await?;
         let ask = async {
             ask(route, objects, requests).await?;
             line.wait().await;
@@ -99,7 +106,6 @@ pub async fn converse(
             biased;
             ended = listen(route, answers, &room, &lines) => ended,
             ended = ask => ended,
-            never = transport => match never {},
         }
     };
     if let Err(status) = converse.await {
@@ -139,11 +145,49 @@ async fn listen(
     room: &MemoryBudget,
     lines: &Sender<Line>,
 ) -> Result<(), Status> {
-    while let Some(answer) = answers.next(room).await? {
-        let json = write(route, answer).await?;
+    while let Some(length) = answers.begin_next().await? {
+        if length > WHOLE_BYTES_MAX {
+            write_in_pieces(route, (&mut answers, length), room, lines).await?;
+            continue;
+        }
+        let json = write(route, answers.whole(length, room).await?).await?;
         if lines.send(Ok(json)).await.is_err() {
             return Ok(());
         }
     }
     Ok(())
+}
+
+/// Makes a call with one request and one answer. A long answer is converted while it is sent.
+pub async fn ask_once(
+    route: &'static Route,
+    call: Call,
+    message: Bytes,
+    room: &MemoryBudget,
+) -> Result<Body, Status> {
+    let Open { mut requests, mut answers } = call.open().await?;
+    let send = async {
+        // If the call is over, its answer has the reason.
+        drop(requests.send(message).await);
+        requests.finish();
+        std::future::pending().await
+    };
+    let length = tokio::select! {
+        biased;
+        length = answers.begin_next() => length?,
+        never = send => never,
+    };
+    let length = length.ok_or_else(|| Status::internal("the call has ended without an answer"))?;
+    if length <= WHOLE_BYTES_MAX {
+        return write(route, answers.whole(length, room).await?).await.map(Body::whole);
+    }
+    let ((lines, taken), room) = (mpsc::channel(1), room.clone());
+    let run = async move {
+        if let Err(status) = write_in_pieces(route, (&mut answers, length), &room, &lines).await {
+            // The client may have gone.
+            drop(lines.send(Err(status)).await);
+        }
+    };
+    let mut pieces = StreamingCall::new(Box::pin(run), taken);
+    pieces.first().await.map(|()| Body::pieces(pieces))
 }

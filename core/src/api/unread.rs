@@ -1,0 +1,111 @@
+//! Describes the part of a long message that was measured, but not kept in memory.
+//!
+//! A gRPC message begins with its length. So a long answer is read twice: once for its length, and
+//! again in pieces while the client takes it ([`crate::pieces`]). For the newest version of a key the
+//! index has the length, and the value is read only once.
+//!
+//! Worked example: a list of 600 MB has no pairs. It has an [`Unread`] with its range, its bound and
+//! the length of its pairs.
+
+use std::sync::{Arc, OnceLock};
+
+use super::answer_memory::Sealed;
+use super::key_range::KeyRange;
+use super::request::Range;
+use crate::id::{RevSub, Revision};
+
+/// A repeated field of a message, or the rest of it, that must be read from a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unread {
+    /// The encoded length. It is 0 for events until they are measured.
+    pub bytes: usize,
+    pub(crate) content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// The first `count` pairs of a range in key order, as a read strictly below a bound sees them.
+    Keys {
+        range: Range,
+        below: RevSub,
+        count: usize,
+    },
+    /// The pairs of these changes from the place `next` on, each as this field of the message.
+    Changes {
+        at: Arc<Positions>,
+        next: usize,
+        field: u8,
+        below: Option<RevSub>,
+    },
+    Events(WantedEvents),
+}
+
+/// The events that one watcher wants of one revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WantedEvents {
+    pub keys: KeyRange,
+    pub no_put: bool,
+    pub no_delete: bool,
+    pub prev_kv: bool,
+    /// Whether each piece is a message of its own.
+    pub fragment: bool,
+    /// The first change that was not read, and the last one that the watcher wants.
+    pub next: RevSub,
+    pub last: RevSub,
+}
+
+/// A list of changes, with its part of the memory for answers.
+#[derive(Debug)]
+pub(crate) struct Positions {
+    pub all: Vec<RevSub>,
+    memory: OnceLock<Sealed>,
+}
+
+impl PartialEq for Positions {
+    fn eq(&self, other: &Positions) -> bool {
+        self.all == other.all
+    }
+}
+
+impl Eq for Positions {}
+
+impl Content {
+    /// `below` is the bound of the read that has found the changes. It is `None` for the previous
+    /// pairs of a write.
+    pub fn changes(all: Vec<RevSub>, field: u8, below: Option<RevSub>) -> Content {
+        let at = Arc::new(Positions { all, memory: OnceLock::new() });
+        Content::Changes { at, next: 0, field, below }
+    }
+}
+
+impl Unread {
+    /// A state has all of the content while it is not compacted up to this revision. `None` stands for
+    /// the revision of the write that the message answers.
+    pub fn revision(&self) -> Option<Revision> {
+        match &self.content {
+            Content::Keys { below, .. } => Some(below.main),
+            Content::Changes { below, .. } => below.map(|below| below.main),
+            Content::Events(wanted) => Some(wanted.last.main),
+        }
+    }
+
+    /// Whether each piece is a fragment of a watch response.
+    pub fn is_fragmented(&self) -> bool {
+        matches!(&self.content, Content::Events(wanted) if wanted.fragment)
+    }
+
+    /// The memory of the description itself, if that grows with the content.
+    pub(super) fn held_bytes(&self) -> usize {
+        match &self.content {
+            Content::Changes { at, .. } => size_of_val(&at.all[..]),
+            Content::Keys { .. } | Content::Events(_) => 0,
+        }
+    }
+
+    /// Takes that memory from the memory of its answer.
+    pub(super) fn attach(&self, held: &mut Sealed) {
+        if let Content::Changes { at, .. } = &self.content {
+            at.memory.get_or_init(|| held.split(self.held_bytes()));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! One ceiling for the memory that all connections of a process hold.
+//!
+//! A connection holds its open calls, its incomplete requests, its unsent messages and its watchers. The
+//! pools of each worker slow clients down long before the ceiling ([`super::pools`]). The ceiling stops
+//! what they cannot, such as many connections that each stay within their own limits.
+//!
+//! A connection with less than [`LIGHT_BYTES`] is *light*, and is never refused. The others have equal
+//! *shares* of the ceiling. `http2/connection/sharing.rs` has the consequences of each [`Pressure`].
+//!
+//! Laws:
+//!  1. Above the ceiling, a connection with more than its share gets no further memory.
+//!  2. Connections that came first may hold more than their shares. So beyond 5/4 of the ceiling, a
+//!     sixteenth of a share is too much.
+//!  3. The ceiling is lower while other parts of the process need the memory, but at least a quarter of
+//!     its first value. Large answers have a limit of their own, at which they wait. So their memory adds to
+//!     that quarter, and they alone cause no refusal.
+//!
+//! Worked example: the ceiling is 128 MiB. Four connections hold 33 MiB each, and their new calls are
+//! refused. A fifth connection renews a lease, and notices nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::http2::Pressure;
+
+const LIGHT_BYTES: usize = 16 << 10;
+
+/// Smaller changes of a connection's memory are not counted at once, so that workers rarely write to
+/// their shared counters.
+const STEP_BYTES: usize = LIGHT_BYTES;
+
+/// The ceiling. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Ceiling(Arc<Account>);
+
+#[derive(Debug)]
+struct Account {
+    bytes_max: usize,
+    /// The present ceiling (law 3).
+    bytes: AtomicUsize,
+    used: AtomicUsize,
+    /// The number of connections that are not light.
+    heavy: AtomicUsize,
+}
+
+impl Ceiling {
+    pub fn new(bytes: usize) -> Ceiling {
+        let [used, heavy] = Default::default();
+        Ceiling(Arc::new(Account { bytes_max: bytes, bytes: bytes.into(), used, heavy }))
+    }
+
+    /// The memory that all connections hold.
+    pub fn used(&self) -> usize {
+        self.0.used.load(Relaxed)
+    }
+
+    /// The present ceiling.
+    pub fn bytes(&self) -> usize {
+        self.0.bytes.load(Relaxed)
+    }
+
+    /// The largest window of a connection. Its client may send that much before anything can slow it down.
+    pub(super) fn window_max(&self) -> u32 {
+        u32::try_from(self.0.bytes_max / 16).unwrap_or(u32::MAX)
+    }
+
+    /// The rest of the process leaves `bytes` to the connections, and large answers have taken `answers`
+    /// (law 3).
+    pub fn leave(&self, bytes: usize, answers: usize) {
+        let least = (self.0.bytes_max / 4).saturating_add(answers);
+        self.0.bytes.store(bytes.min(self.0.bytes_max).max(least), Relaxed);
+    }
+
+    /// Counts that a connection holds `bytes` now. Returns what is counted for it, which the next call
+    /// must pass as `before`.
+    pub(super) fn count(&self, before: usize, bytes: usize) -> usize {
+        let counted = bytes / STEP_BYTES * STEP_BYTES;
+        // Differences wrap around when they are negative.
+        if counted != before {
+            self.0.used.fetch_add(counted.wrapping_sub(before), Relaxed);
+            let heavy = usize::from(counted > 0).wrapping_sub(usize::from(before > 0));
+            self.0.heavy.fetch_add(heavy, Relaxed);
+        }
+        counted
+    }
+
+    /// The pressure on a connection for which `counted` bytes are counted.
+    pub(super) fn pressure(&self, counted: usize) -> Pressure {
+        if counted == 0 {
+            return Pressure::None;
+        }
+        let (used, ceiling, tight) = (self.used(), self.bytes(), self.bytes() / 4);
+        let if_all_did = counted.saturating_mul(self.0.heavy.load(Relaxed));
+        let is_far_above = used > ceiling.saturating_add(ceiling / 4);
+        if used > ceiling && if_all_did >= if is_far_above { ceiling / 16 } else { ceiling } {
+            Pressure::Refused
+        } else if used > tight && if_all_did >= tight {
+            Pressure::Tight
+        } else {
+            Pressure::None
+        }
+    }
+}
+
+impl Default for Ceiling {
+    /// A ceiling that is never reached.
+    fn default() -> Ceiling {
+        Ceiling::new(usize::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn only_connections_above_their_shares_feel_the_ceiling() {
+        let ceiling = Ceiling::new(128 * MIB);
+        let [light, small, large] = [1000, 4 * MIB, 40 * MIB].map(|bytes| ceiling.count(0, bytes));
+        let pressures = |large| [light, small, large].map(|counted| ceiling.pressure(counted));
+        assert_eq!(pressures(large), [Pressure::None, Pressure::None, Pressure::Tight]);
+        ceiling.leave(40 * MIB, 0);
+        assert_eq!(pressures(large), [Pressure::None, Pressure::None, Pressure::Refused]);
+        let large = ceiling.count(large, 50 * MIB);
+        assert_eq!(pressures(large), [Pressure::None, Pressure::Refused, Pressure::Refused]);
+        ceiling.leave(0, 50 * MIB);
+        assert_eq!(pressures(large), [Pressure::None, Pressure::None, Pressure::Tight]);
+        ceiling.leave(0, 0);
+        assert_eq!(ceiling.bytes(), 32 * MIB);
+        assert_eq!([small, large].map(|counted| ceiling.count(counted, 0)), [0; 2]);
+        assert_eq!((ceiling.used(), ceiling.0.heavy.load(Relaxed)), (0, 0));
+    }
+
+    #[test]
+    fn connections_that_grow_one_after_the_other_stay_below_twice_the_ceiling() {
+        let ceiling = Ceiling::new(128 * MIB);
+        for _ in 0..1000 {
+            let mut counted = 0;
+            while ceiling.pressure(counted) != Pressure::Refused {
+                counted = ceiling.count(counted, counted + STEP_BYTES);
+            }
+        }
+        assert!((128 * MIB..256 * MIB).contains(&ceiling.used()), "{}", ceiling.used() / MIB);
+    }
+}

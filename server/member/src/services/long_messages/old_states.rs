@@ -1,0 +1,117 @@
+//! Limits the files and the memory that long messages keep for their clients.
+//!
+//! Laws:
+//!  1. A message moves to the newest state at each check. After a compaction of its revision it must stay
+//!     with its state, which is then *old*.
+//!  2. A call with an old state ends when its client takes nothing for [`STALL_MAX`], and at the latest
+//!     after [`OLD_MAX`].
+//!  3. Old states keep the values that were unsaved at their time. If these exceed a limit, the calls of
+//!     one state after the other end. The state whose clients have read last is kept.
+//!
+//! Worked example: a client stops reading a list at r8. The list keeps no old file until the store is
+//! compacted at r9. A minute later the call ends with a timeout.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::RevSub;
+use holdfast_core::time::Instant;
+use holdfast_core::watch::SharedView;
+use holdfast_net::call::StreamId;
+use holdfast_net::wire;
+use tracing::warn;
+
+use super::{CallContext, Item, State};
+
+pub(in crate::services) const STALL_MAX: Duration = Duration::from_secs(60);
+const OLD_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// A state also keeps files and pages of the index. So their number is limited, too.
+const STATES_MAX: usize = 16;
+
+/// The old states between two checkpoints. They share their unsaved values.
+#[derive(Default)]
+struct OldState {
+    bytes: u64,
+    /// When one of the streams has last had room.
+    moved_at: Instant,
+    streams: Vec<StreamId>,
+}
+
+impl CallContext {
+    /// Follows the laws. Call it once a second.
+    pub(super) fn leave_old_states(&mut self, now: Instant) {
+        let newest: SharedView = Arc::new(self.edge.snapshot().clone());
+        let (mark, mut ended) = (newest.mark(), Vec::new());
+        let mut old = BTreeMap::<RevSub, OldState>::new();
+        for (stream, outflow) in &mut self.long.streams {
+            let moved_at = if let State::WaitsForRoom(since) = outflow.state { since } else { now };
+            for source in outflow.items.iter_mut().filter_map(Item::source) {
+                let view = &mut source.view;
+                if mark.compacted < source.revision && mark.revision >= view.mark().revision {
+                    *view = newest.clone();
+                } else if now.since(moved_at) >= STALL_MAX
+                    || now.since(*source.old_since.get_or_insert(now)) >= OLD_MAX
+                {
+                    ended.push(*stream);
+                } else if view.resident() != newest.resident() {
+                    let state = old.entry(view.resident()).or_default();
+                    state.bytes = state.bytes.max(view.resident_bytes());
+                    state.moved_at = state.moved_at.max(moved_at);
+                    state.streams.push(*stream);
+                }
+            }
+        }
+        ended.extend(beyond(old.into_values().collect(), self.edge.old_states_bytes_max()));
+        ended.sort_unstable();
+        ended.dedup();
+        self.end_stalled(&ended);
+    }
+
+    /// Ends calls whose clients keep an old state for too long.
+    pub(in crate::services) fn end_stalled(&mut self, stalled: &[StreamId]) {
+        if let Some(first) = stalled.first() {
+            let remote = self.calls.streams().remote(*first).map(|remote| remote.to_string());
+            warn!(
+                calls = stalled.len(),
+                remote, "ended calls whose clients read a large answer too slowly"
+            );
+        }
+        for stream in stalled {
+            self.break_off(*stream, wire::status_of(Rejection::Timeout));
+        }
+    }
+}
+
+/// The streams that must end by law 3.
+fn beyond(mut states: Vec<OldState>, bytes_max: u64) -> Vec<StreamId> {
+    states.sort_by_key(|state| Reverse(state.moved_at));
+    let mut bytes = 0;
+    let fitting = states.iter().take_while(|state| {
+        bytes += state.bytes;
+        bytes <= bytes_max
+    });
+    let kept = fitting.count().clamp(1, STATES_MAX);
+    states.into_iter().skip(kept).flat_map(|state| state.streams).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_states_whose_clients_read_are_kept_within_the_limits() {
+        let ended = |count: u64, bytes: u64| {
+            let state =
+                |nth| OldState { bytes, moved_at: Instant(nth), streams: vec![StreamId(nth)] };
+            let ended = beyond((0..count).map(state).collect(), 100);
+            ended.into_iter().map(|stream| stream.0).collect::<Vec<_>>()
+        };
+        assert_eq!(ended(4, 40), [1, 0]);
+        assert_eq!(ended(2, 400), [0], "one state may have any size");
+        assert_eq!(ended(17, 0), [0]);
+    }
+}
