@@ -4,6 +4,7 @@
 //! The server is a [`Member`] of the library. This file adds what belongs to a whole process: the
 //! allocator, the log, signals, limits, the service manager and the exit code.
 
+mod allocator;
 mod test_cluster;
 
 use std::ffi::OsString;
@@ -23,14 +24,6 @@ use holdfast_server::{Error, Member};
 use holdfast_settings::config;
 use holdfast_settings::config::{Command, Config, ConfigError};
 use holdfast_settings::log_options::LogOptions;
-
-/// Often one thread frees the memory that another one has allocated, and the sizes change with each
-/// batch. Under this load mimalloc takes 7 to 14 % less CPU than glibc's allocator (the Kubernetes
-/// mix of `benches`). It returns memory to the system one second after it was freed. Version 2 does
-/// so after 10 ms and takes 10 % more CPU. Huge pages are off (`no_thp`), because the kernel clears
-/// each of them as a whole while clients wait.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Arguments of the tools need not be UTF-8.
@@ -72,6 +65,7 @@ fn print(text: &str) -> ExitCode {
 }
 
 fn run(config: Config) -> ExitCode {
+    allocator::register();
     let log = match open_log(&config.log) {
         Ok(log) => log,
         Err(code) => return code,
