@@ -45,7 +45,7 @@ use measure::Measure;
 use outcome::{Kind, Line, Outcome};
 use rows::{Fact, ROWS, Row, Scale, Stage, is_named};
 use stats::{Metric, Pairs, Run, Sample};
-use trials::{backup, benchmark, idle, overload, replace};
+use trials::{backup, benchmark, idle, overload, replace, soak};
 
 use crate::loadgen::Tls;
 
@@ -70,6 +70,8 @@ pub enum What {
     Replace,
     /// The results of etcd's own program `benchmark`.
     Benchmark,
+    /// What a cluster holds during 80 minutes at an equal rate of calls.
+    Soak,
 }
 
 /// A comparison.
@@ -128,6 +130,21 @@ pub struct Options {
     /// Measure only Holdfast.
     #[arg(long)]
     pub no_etcd: bool,
+    /// Holdfast gets as many calls a second as etcd has answered in each row. Use it to compare memory.
+    #[arg(long, conflicts_with = "no_etcd")]
+    pub equal_rate: bool,
+    /// In `compare soak`, clients and members speak TLS.
+    #[arg(long)]
+    pub tls: bool,
+    /// In `compare soak`, the clients log in.
+    #[arg(long)]
+    pub users: bool,
+    /// In `compare soak`, Holdfast keeps an archive.
+    #[arg(long)]
+    pub archive: bool,
+    /// `compare overload` moves the leader into this control group, and runs all floods at once.
+    #[arg(long, value_name = "FOLDER", conflicts_with = "rows")]
+    pub control_group: Option<PathBuf>,
 }
 
 impl Options {
@@ -178,7 +195,17 @@ impl Options {
             What::Idle => idle::IDS.to_vec(),
             What::Replace => replace::IDS.to_vec(),
             What::Benchmark => benchmark::ids().collect(),
+            What::Soak => vec!["soak"],
         };
+        if (self.tls || self.users || self.archive) && self.what != What::Soak {
+            return Err("only `compare soak` takes --tls, --users and --archive".to_owned());
+        }
+        if self.equal_rate && self.what != What::Table {
+            return Err("only `compare table` takes --equal-rate".to_owned());
+        }
+        if self.control_group.is_some() && self.what != What::Overload {
+            return Err("only `compare overload` takes --control-group".to_owned());
+        }
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {
                 return Err(format!("no row is called {name}; there are: {}", ids.join(" ")));
@@ -282,6 +309,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Idle => idle::run(options, &setting)?,
         What::Replace => replace::run(options, &setting)?,
         What::Benchmark => benchmark::run(options, &setting)?,
+        What::Soak => soak::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);
@@ -326,13 +354,16 @@ struct Plan {
     stage: Stage,
     rows: Vec<&'static Row>,
     facts: Vec<Fact>,
+    /// Whether etcd always runs first, and sets the rate for Holdfast.
+    has_equal_rates: bool,
 }
 
 impl Plan {
     fn of(options: &Options, members: usize, stage: Stage) -> Plan {
         let rows = options.selected(members).into_iter().filter(|row| row.stage == stage);
         let facts = options.facts(members).into_iter().filter(|fact| fact.stage() == stage);
-        Plan { members, stage, rows: rows.collect(), facts: facts.collect() }
+        let (rows, facts) = (rows.collect(), facts.collect());
+        Plan { members, stage, rows, facts, has_equal_rates: options.equal_rate }
     }
 
     fn is_empty(&self) -> bool {
@@ -345,7 +376,7 @@ impl Plan {
             let (stage, members, nth) = (self.stage, self.members, round + 1);
             setting.say(&format!("{stage:?}, members: {members}, round {nth}"));
             let mut sides: Vec<_> = setting
-                .in_order(round)
+                .in_order(if self.has_equal_rates { 0 } else { round })
                 .into_iter()
                 .map(|(side, binary)| (side, self.prepare(setting, side, binary)))
                 .collect();
@@ -354,14 +385,19 @@ impl Plan {
             }
             for (row, line) in self.rows.iter().zip(lines.iter_mut()) {
                 for _ in 0..turns {
+                    let mut rate = None;
                     for (side, measure) in &mut sides {
                         let run = measure.as_mut().map_err(|what| what.clone());
-                        let run = run.and_then(|measure| measure.row(row));
+                        let run = run.and_then(|measure| measure.row(row, rate));
+                        let sample = run.as_ref().ok().filter(|_| self.has_equal_rates);
+                        rate = sample.and_then(|sample| sample.get(Metric::Throughput));
                         let (title, name) = (row.title, side.name());
                         setting.say(&format!("  {title}, {name}: {}", in_words(&run)));
                         line.pairs.push(*side, run);
                     }
-                    sides.reverse();
+                    if !self.has_equal_rates {
+                        sides.reverse();
+                    }
                 }
             }
         }
@@ -383,7 +419,7 @@ impl Plan {
 
     fn blank_lines(&self, setting: &Setting) -> Vec<Line> {
         let rows = self.rows.iter().map(|row| {
-            let paced = row.is_paced(&setting.scale);
+            let paced = self.has_equal_rates || row.is_paced(&setting.scale);
             let drive = |tls| measure::null_throughput(row, &setting.scale, tls);
             let null = if paced { Ok(0.0) } else { setting.tls(self.stage).and_then(drive) };
             if let Err(what) = &null {

@@ -188,6 +188,9 @@ pub struct Config {
     /// Speak TLS, with the files ca.crt, own.crt and own.key of this folder.
     #[arg(long, value_name = "FOLDER", value_parser = Tls::read)]
     pub tls: Option<Tls>,
+    /// The token of a login, which all calls carry.
+    #[arg(long)]
+    pub token: Option<String>,
     /// Keep the count and the worst latency of each tenth of a second.
     #[arg(long)]
     pub timeline: bool,

@@ -5,7 +5,7 @@
 //! Dropping a cluster ends its processes and removes its data.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use holdfast_jepsen::harness::Side;
@@ -133,6 +133,11 @@ impl Cluster {
     /// The place of the member with the second address, and the processes of all members.
     pub(super) fn first_follower(&mut self) -> (usize, &mut harness::Cluster) {
         ((self.leader + 1) % self.members.size(), &mut self.members)
+    }
+
+    /// The process and the data directory of the member with the first address. All members must run.
+    pub(super) fn leader_process(&self) -> (u32, PathBuf) {
+        (self.members.pids()[self.leader], self.members.layout.data_dir(self.leader))
     }
 
     /// The certificates for clients. `None`: no TLS.

@@ -74,16 +74,18 @@ impl<'a> Measure<'a> {
         loadgen::run(&config)
     }
 
-    pub fn row(&mut self, row: &Row) -> Run {
+    /// Measures a row. `rate` paces the calls of a row that has no rate of its own.
+    pub fn row(&mut self, row: &Row, rate: Option<f64>) -> Run {
         self.cluster.check_alive()?;
         self.cluster.go_on()?;
-        let sample = self.run(row)?;
+        let sample = self.run(row, rate)?;
         self.cluster.halt()?;
         Ok(sample)
     }
 
-    fn run(&mut self, row: &Row) -> Run {
-        let config = row.config(self.scale);
+    fn run(&mut self, row: &Row, rate: Option<f64>) -> Run {
+        let mut config = row.config(self.scale);
+        config.rate = rate.filter(|_| !row.is_paced(self.scale)).unwrap_or(config.rate);
         let (report, beside) = std::thread::scope(|scope| {
             let beside = scope.spawn(|| self.beside(row.beside, &config));
             (self.drive(config.clone()), beside.join())

@@ -6,6 +6,7 @@ pub(super) mod idle;
 pub(super) mod overload;
 mod relay;
 pub(super) mod replace;
+pub(super) mod soak;
 
 use std::process::Command;
 

@@ -1,7 +1,8 @@
-//! Floods that are no ordinary load: idle connections, watches that nobody reads, and logins.
+//! Floods that are no ordinary load: idle connections, watches that nobody reads, logins, and calls
+//! whose answers are too large to be kept.
 //!
-//! Worked example: [`stuck_watches`] opens 100 connections with 100 watches each, which all ask for
-//! the whole history. The server fills the sockets, and must then keep little for each watch.
+//! Worked example: [`Target::stuck_watches`] opens 100 connections with 100 watches each, which all ask
+//! for the whole history. The server fills the sockets, and must then keep little for each watch.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,8 +11,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::http2::conn::{Answers, Conn, Says};
 use super::http2::frame::Call;
-use super::pb;
 use super::ready::Caller;
+use super::{Tls, pb};
 
 const CALLS_ON_A_CONNECTION: usize = 100;
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -19,47 +20,33 @@ const LOOK: Duration = Duration::from_millis(1);
 const USER: &[u8] = b"root";
 const PASSWORD: &[u8] = b"flood";
 
+/// A member, the token for its calls, and the length of the flood. All prefixes end with `/`.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub address: SocketAddr,
+    pub token: Option<&'a str>,
+    pub time: Duration,
+}
+
 /// Open connections. They are closed when this value is dropped.
 pub(crate) struct Connections(#[expect(dead_code, reason = "they only stay open")] Vec<Conn>);
 
-/// Opens connections that greet the server, and then send nothing.
-pub(crate) fn idle_connections(address: SocketAddr, count: usize) -> Result<Connections, String> {
-    let limit = getrlimit(Resource::Nofile);
-    // If the system refuses this, a connection fails below with the reason.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let greeted = |_| {
-        let mut conn = open(address, 0)?;
-        conn.flush(&mut Logins::default());
-        Ok(conn)
-    };
-    (0..count).map(greeted).collect::<Result<_, _>>().map(Connections)
+/// The results of calls.
+#[derive(Default)]
+pub(crate) struct Calls {
+    pub succeeded: u64,
+    pub failed: u64,
 }
 
-/// Opens watch streams for all history below a prefix that ends with `/`, and never reads them.
-pub(crate) fn stuck_watches(
-    address: SocketAddr,
-    prefix: &str,
-    count: usize,
-) -> Result<Connections, String> {
-    let end = format!("{}0", prefix.trim_end_matches('/'));
-    let create = |out: &mut Vec<u8>| {
-        pb::put_bytes(out, 1, prefix.as_bytes());
-        pb::put_bytes(out, 2, end.as_bytes());
-        pb::put_number(out, 3, 1);
-    };
-    let mut conns = greeted(address, count)?;
-    for conn in &mut conns {
-        for slot in 0..conn.slots() {
-            conn.call(slot, (Call::Watch, Says::More), |out| pb::put_message(out, 1, create));
-        }
-        conn.flush(&mut Logins::default());
+impl Calls {
+    pub fn count(&mut self, has_succeeded: bool) {
+        *if has_succeeded { &mut self.succeeded } else { &mut self.failed } += 1;
     }
-    Ok(Connections(conns))
 }
 
 /// Adds the user root, turns authentication on, and returns a token.
-pub(crate) fn enable_users(address: SocketAddr) -> Result<String, String> {
-    let mut caller = Caller::connect(address, None)?;
+pub(crate) fn enable_users(address: SocketAddr, tls: Option<&Tls>) -> Result<String, String> {
+    let mut caller = Caller::connect_with(address, tls, None)?;
     caller.call(Call::UserAdd, credentials)?;
     caller.call(Call::UserGrantRole, |out| {
         pb::put_bytes(out, 1, USER);
@@ -70,40 +57,129 @@ pub(crate) fn enable_users(address: SocketAddr) -> Result<String, String> {
     Ok(String::from_utf8_lossy(pb::bytes_of(&answer, 2)).into_owned())
 }
 
-/// Keeps this many logins in flight for some time.
-pub(crate) fn log_in(address: SocketAddr, count: usize, time: Duration) -> Result<Logins, String> {
-    let (mut conns, mut logins) = (greeted(address, count)?, Logins::default());
-    for conn in &mut conns {
-        (0..conn.slots()).for_each(|slot| begin_login(conn, slot));
+impl Target<'_> {
+    /// Opens connections that greet the server, and then send nothing.
+    pub fn idle_connections(&self, count: usize) -> Result<Connections, String> {
+        let limit = getrlimit(Resource::Nofile);
+        // If the system refuses this, a connection fails below with the reason.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+        let greeted = |_| {
+            let mut conn = self.open(0)?;
+            conn.flush(&mut Ignored);
+            Ok(conn)
+        };
+        (0..count).map(greeted).collect::<Result<_, _>>().map(Connections)
     }
-    let begun = Instant::now();
-    while begun.elapsed() < time {
-        conns.iter_mut().for_each(|conn| conn.ready(true, true, &mut logins));
-        std::thread::sleep(LOOK);
+
+    /// Opens watch streams for all history below a prefix, and never reads them.
+    pub fn stuck_watches(&self, prefix: &str, count: usize) -> Result<Connections, String> {
+        let mut conns =
+            self.greeted(count.div_ceil(CALLS_ON_A_CONNECTION), CALLS_ON_A_CONNECTION)?;
+        for conn in &mut conns {
+            for slot in 0..conn.slots() {
+                conn.call(slot, (Call::Watch, Says::More), |out| watch(out, prefix, START_FIELD));
+            }
+            conn.flush(&mut Ignored);
+        }
+        Ok(Connections(conns))
     }
-    Ok(logins)
+
+    /// Keeps this many logins in flight.
+    pub fn log_in(&self, count: usize) -> Result<Calls, String> {
+        let conns = self.greeted(count.div_ceil(CALLS_ON_A_CONNECTION), CALLS_ON_A_CONNECTION)?;
+        Ok(self.repeat(conns, (Call::Authenticate, Says::Once), &credentials))
+    }
+
+    /// Lets each client list a prefix again and again.
+    pub fn list(&self, prefix: &str, clients: usize) -> Result<Calls, String> {
+        let conns = self.greeted(clients, 1)?;
+        Ok(self.repeat(conns, (Call::Range, Says::Once), &|out| keys(out, prefix)))
+    }
+
+    /// Repeats a transaction that lists a prefix `ranges` times.
+    pub fn list_in_transactions(&self, prefix: &str, ranges: usize) -> Result<Calls, String> {
+        let range = |out: &mut Vec<u8>| pb::put_message(out, 1, |out| keys(out, prefix));
+        let txn = |out: &mut Vec<u8>| (0..ranges).for_each(|_| pb::put_message(out, 2, range));
+        Ok(self.repeat(self.greeted(1, 1)?, (Call::Txn, Says::Once), &txn))
+    }
+
+    /// Watches a prefix with previous values. A stream that ends is opened again.
+    pub fn watch_previous_values(&self, prefix: &str) -> Result<Calls, String> {
+        let create = |out: &mut Vec<u8>| watch(out, prefix, PREV_KV_FIELD);
+        Ok(self.repeat(self.greeted(1, 1)?, (Call::Watch, Says::More), &create))
+    }
+
+    pub fn delete(&self, prefix: &str) -> Result<(), String> {
+        let mut caller = Caller::connect(self.address, self.token)?;
+        caller.call(Call::DeleteRange, |out| keys(out, prefix)).map(drop)
+    }
+
+    /// Keeps a call in each slot of the connections, and drops the answers.
+    fn repeat(&self, mut conns: Vec<Conn>, call: (Call, Says), fill: &Fill<'_>) -> Calls {
+        for conn in &mut conns {
+            (0..conn.slots()).for_each(|slot| conn.call(slot, call, fill));
+        }
+        let (mut repeated, begun) =
+            (Repeated { call, fill, calls: Calls::default() }, Instant::now());
+        while begun.elapsed() < self.time {
+            conns.iter_mut().for_each(|conn| conn.ready(true, true, &mut repeated));
+            std::thread::sleep(LOOK);
+        }
+        repeated.calls
+    }
+
+    fn open(&self, slots: usize) -> Result<Conn, String> {
+        let mut conn = Conn::open(self.address, None, slots, 0)
+            .map_err(|error| format!("connect to {}: {error}", self.address))?;
+        conn.set_token(self.token);
+        conn.join_no_messages();
+        Ok(conn)
+    }
+
+    /// Connections that have got the server's settings.
+    fn greeted(&self, count: usize, slots: usize) -> Result<Vec<Conn>, String> {
+        let conns = (0..count).map(|_| {
+            let (mut conn, begun) = (self.open(slots)?, Instant::now());
+            while !conn.may_begin() {
+                if conn.is_closed() || begun.elapsed() > PATIENCE {
+                    return Err(format!("{} sends no settings", self.address));
+                }
+                std::thread::sleep(LOOK);
+                conn.ready(true, true, &mut Ignored);
+            }
+            Ok(conn)
+        });
+        conns.collect()
+    }
 }
 
-/// The results of logins. Each is followed by the next.
-#[derive(Default)]
-pub(crate) struct Logins {
-    pub succeeded: u64,
-    pub failed: u64,
+/// Writes a request.
+type Fill<'a> = dyn Fn(&mut Vec<u8>) + 'a;
+
+/// Begins the same call again whenever one ends.
+struct Repeated<'a> {
+    call: (Call, Says),
+    fill: &'a Fill<'a>,
+    calls: Calls,
 }
 
-impl Answers for Logins {
+impl Answers for Repeated<'_> {
     fn message(&mut self, _: &mut Conn, _: usize, _: &[u8]) {}
 
     fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>) {
-        *if end.is_ok() { &mut self.succeeded } else { &mut self.failed } += 1;
+        self.calls.count(end.is_ok());
         if !conn.is_closed() {
-            begin_login(conn, slot);
+            conn.call(slot, self.call, self.fill);
         }
     }
 }
 
-fn begin_login(conn: &mut Conn, slot: usize) {
-    conn.call(slot, (Call::Authenticate, Says::Once), credentials);
+struct Ignored;
+
+impl Answers for Ignored {
+    fn message(&mut self, _: &mut Conn, _: usize, _: &[u8]) {}
+
+    fn ended(&mut self, _: &mut Conn, _: usize, _: Result<(), String>) {}
 }
 
 fn credentials(out: &mut Vec<u8>) {
@@ -111,22 +187,19 @@ fn credentials(out: &mut Vec<u8>) {
     pb::put_bytes(out, 2, PASSWORD);
 }
 
-fn open(address: SocketAddr, slots: usize) -> Result<Conn, String> {
-    Conn::open(address, None, slots, 0).map_err(|error| format!("connect to {address}: {error}"))
+fn keys(out: &mut Vec<u8>, prefix: &str) {
+    pb::put_bytes(out, 1, prefix.as_bytes());
+    pb::put_bytes(out, 2, format!("{}0", prefix.trim_end_matches('/')).as_bytes());
 }
 
-/// Connections for this many calls, which have got the server's settings.
-fn greeted(address: SocketAddr, calls: usize) -> Result<Vec<Conn>, String> {
-    let conns = (0..calls.div_ceil(CALLS_ON_A_CONNECTION)).map(|_| {
-        let (mut conn, begun) = (open(address, CALLS_ON_A_CONNECTION)?, Instant::now());
-        while !conn.may_begin() {
-            if conn.is_closed() || begun.elapsed() > PATIENCE {
-                return Err(format!("{address} sends no settings"));
-            }
-            std::thread::sleep(LOOK);
-            conn.ready(true, true, &mut Logins::default());
-        }
-        Ok(conn)
+/// Fields of a WatchCreateRequest.
+const START_FIELD: u32 = 3;
+const PREV_KV_FIELD: u32 = 6;
+
+/// A request for a watcher, in which `field` is 1.
+fn watch(out: &mut Vec<u8>, prefix: &str, field: u32) {
+    pb::put_message(out, 1, |out| {
+        keys(out, prefix);
+        pb::put_number(out, field, 1);
     });
-    conns.collect()
 }

@@ -56,22 +56,31 @@ pub(crate) fn term_with_tls(address: SocketAddr, tls: Option<&Tls>) -> Result<u6
 /// A client that makes one call after the other. It connects again after an error.
 pub(super) struct Caller {
     address: SocketAddr,
+    tls: Option<Tls>,
     token: Option<String>,
     conn: Conn,
 }
 
 impl Caller {
     pub fn connect(address: SocketAddr, token: Option<&str>) -> Result<Caller, String> {
+        Caller::connect_with(address, None, token)
+    }
+
+    pub fn connect_with(
+        address: SocketAddr,
+        tls: Option<&Tls>,
+        token: Option<&str>,
+    ) -> Result<Caller, String> {
         let mut conn =
-            Conn::open(address, None, 1, 0).map_err(|error| format!("{address}: {error}"))?;
+            Conn::open(address, tls, 1, 0).map_err(|error| format!("{address}: {error}"))?;
         conn.set_token(token);
-        Ok(Caller { address, token: token.map(str::to_owned), conn })
+        Ok(Caller { address, tls: tls.cloned(), token: token.map(str::to_owned), conn })
     }
 
     pub fn call(&mut self, call: Call, fill: impl FnOnce(&mut Vec<u8>)) -> Result<Vec<u8>, String> {
         let answered = answer(&mut self.conn, call, CALL, fill);
         if answered.is_err() {
-            *self = Caller::connect(self.address, self.token.as_deref())?;
+            *self = Caller::connect_with(self.address, self.tls.as_ref(), self.token.as_deref())?;
         }
         answered
     }

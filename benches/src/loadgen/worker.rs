@@ -21,7 +21,7 @@ const GRACE: u64 = 15_000_000_000;
 /// How long the next event may take after the measured time before the missing events count as
 /// lost.
 const EVENTS_GRACE: u64 = 3_000_000_000;
-/// How long all range streams may be silent before they count as lost.
+/// How long all range streams, or the calls that load keys, may be silent before they count as lost.
 const SILENCE: u64 = 120_000_000_000;
 /// The pause between two attempts to connect again.
 const RETRY: u64 = 100_000_000;
@@ -133,8 +133,9 @@ impl Worker<'_> {
 
     fn open(&self, number: usize, slots: usize) -> Result<Conn, String> {
         let address = self.address(number);
-        let conn = Conn::open(address, self.config.tls.as_ref(), slots, number)
+        let mut conn = Conn::open(address, self.config.tls.as_ref(), slots, number)
             .map_err(|error| format!("connect to {address}: {error}"))?;
+        conn.set_token(self.config.token.as_deref());
         let flags = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
         epoll::add(&self.poll, conn.socket(), EventData::new_u64(number as u64), flags)
             .map_err(|error| format!("epoll: {error}"))?;
@@ -196,7 +197,7 @@ impl Worker<'_> {
         let done = work.is_exhausted() && work.under_way == 0;
         let running = !work.measured.is_empty() && !work.over;
         let silence = now.saturating_sub(work.tally.last.max(work.measured.start));
-        let hangs = self.config.op == Op::RangeStream && silence > SILENCE;
+        let hangs = matches!(self.config.op, Op::RangeStream | Op::Load) && silence > SILENCE;
         if running && (now >= work.measured.end || done || hangs) {
             work.over = true;
             self.stopped = now;

@@ -1,4 +1,4 @@
-//! Draws a chart with logarithmic axes, and one line for each side.
+//! Draws a chart with logarithmic or linear axes, and one line for each side.
 
 use super::svg::{Anchor, Svg};
 
@@ -60,40 +60,80 @@ impl Axis {
 
 impl Chart<'_> {
     pub fn svg(&self) -> String {
-        let mut svg = Svg::new(WIDTH, HEIGHT);
+        let mut svg = self.titled();
         let points = || self.series.iter().flat_map(|series| &series.points);
         let drawn = || points().filter(|(x, y)| *x > 0.0 && *y > 0.0);
         let x_axis = Axis::over(drawn().map(|(x, _)| *x), false, (LEFT, WIDTH - RIGHT));
         let y_axis = Axis::over(drawn().map(|(_, y)| *y), true, (HEIGHT - BOTTOM, TOP));
-        svg.words((LEFT, 20.0), Anchor::Start, 14.0, self.title);
-        svg.words((LEFT, 38.0), Anchor::Start, 11.0, self.y_label);
-        let x_middle = f64::midpoint(LEFT, WIDTH - RIGHT);
-        svg.words((x_middle, HEIGHT - 12.0), Anchor::Middle, 11.0, self.x_label);
         for power in y_axis.powers() {
-            let y = y_axis.place(power);
-            svg.line(&[(LEFT, y), (WIDTH - RIGHT, y)], "#d0d7de", 1.0);
-            svg.words((LEFT - 6.0, y + 4.0), Anchor::End, 11.0, &short(power));
+            mark_y(&mut svg, y_axis.place(power), power);
         }
         let mut ticks: Vec<f64> = drawn().map(|(x, _)| *x).collect();
         ticks.sort_by(f64::total_cmp);
         ticks.dedup();
         for tick in ticks {
-            let x = x_axis.place(tick);
-            svg.line(&[(x, HEIGHT - BOTTOM), (x, HEIGHT - BOTTOM + 5.0)], "#24292f", 1.0);
-            svg.words((x, HEIGHT - BOTTOM + 18.0), Anchor::Middle, 11.0, &short(tick));
+            mark_x(&mut svg, x_axis.place(tick), tick);
         }
-        for (nth, series) in self.series.iter().enumerate() {
+        for series in &self.series {
             let at = |(x, y): &(f64, f64)| (x_axis.place(*x), y_axis.place(*y));
             let good = series.points.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0);
             let places: Vec<_> = good.map(at).collect();
             svg.line(&places, series.colour, 2.0);
             places.iter().for_each(|place| svg.dot(*place, series.colour));
+        }
+        svg.finish()
+    }
+
+    /// The chart with linear axes that begin at zero, for many points.
+    pub(crate) fn linear_svg(&self) -> String {
+        let mut svg = self.titled();
+        let points = || self.series.iter().flat_map(|series| &series.points);
+        let (xs, ys) = (steps(points().map(|(x, _)| *x)), steps(points().map(|(_, y)| *y)));
+        let at_x = |x: f64| LEFT + x / xs[xs.len() - 1] * (WIDTH - RIGHT - LEFT);
+        let at_y = |y: f64| HEIGHT - BOTTOM - y / ys[ys.len() - 1] * (HEIGHT - BOTTOM - TOP);
+        xs.iter().for_each(|x| mark_x(&mut svg, at_x(*x), *x));
+        ys.iter().for_each(|y| mark_y(&mut svg, at_y(*y), *y));
+        for series in &self.series {
+            let places: Vec<_> = series.points.iter().map(|(x, y)| (at_x(*x), at_y(*y))).collect();
+            svg.line(&places, series.colour, 2.0);
+        }
+        svg.finish()
+    }
+
+    /// A picture with the title, the names of the axes, and the legend.
+    fn titled(&self) -> Svg {
+        let mut svg = Svg::new(WIDTH, HEIGHT);
+        svg.words((LEFT, 20.0), Anchor::Start, 14.0, self.title);
+        svg.words((LEFT, 38.0), Anchor::Start, 11.0, self.y_label);
+        let x_middle = f64::midpoint(LEFT, WIDTH - RIGHT);
+        svg.words((x_middle, HEIGHT - 12.0), Anchor::Middle, 11.0, self.x_label);
+        for (nth, series) in self.series.iter().enumerate() {
             let x = WIDTH - RIGHT - 160.0 + 80.0 * nth as f64;
             svg.bar((x, 30.0), (12.0, 8.0), series.colour);
             svg.words((x + 18.0, 38.0), Anchor::Start, 11.0, series.name);
         }
-        svg.finish()
+        svg
     }
+}
+
+fn mark_x(svg: &mut Svg, x: f64, value: f64) {
+    svg.line(&[(x, HEIGHT - BOTTOM), (x, HEIGHT - BOTTOM + 5.0)], "#24292f", 1.0);
+    svg.words((x, HEIGHT - BOTTOM + 18.0), Anchor::Middle, 11.0, &short(value));
+}
+
+fn mark_y(svg: &mut Svg, y: f64, value: f64) {
+    svg.line(&[(LEFT, y), (WIDTH - RIGHT, y)], "#d0d7de", 1.0);
+    svg.words((LEFT - 6.0, y + 4.0), Anchor::End, 11.0, &short(value));
+}
+
+/// Round numbers at equal distances, from 0 to the first one that no value exceeds.
+fn steps(values: impl Iterator<Item = f64>) -> Vec<f64> {
+    let most = values.fold(1.0, f64::max);
+    let power = 10_f64.powf((most / 10.0).log10().floor()).max(1.0);
+    let step =
+        [1.0, 2.0, 5.0].map(|factor| factor * power).into_iter().find(|step| most / step <= 10.0);
+    let step = step.unwrap_or(10.0 * power);
+    (0..=(most / step).ceil() as u32).map(|nth| f64::from(nth) * step).collect()
 }
 
 /// 1000 as 1k, a million as 1M.

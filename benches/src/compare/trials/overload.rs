@@ -6,9 +6,12 @@
 //!
 //! Worked example: `compare overload --rows large-puts --seconds 10`.
 
-use std::net::SocketAddr;
+mod floods;
+
+use std::io::Write;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,22 +21,12 @@ use crate::compare::cluster::{Cluster, Side};
 use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting};
 use crate::loadgen::bystander::{self, Experience};
-use crate::loadgen::{self, Config, Op, Usage, nuisance};
+use crate::loadgen::{self, Usage, nuisance};
+use floods::{Flood, Flooding};
 
 const BUDGET_BYTES: u64 = 256 << 20;
 const RESIDENT_MAX: u64 = 6 << 30;
 const RESIDENT_LOOK: Duration = Duration::from_millis(20);
-const PREFIX: &str = "/flood/";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flood {
-    LargePuts,
-    SmallPuts,
-    Lists,
-    Watches,
-    Logins,
-    Connections,
-}
 
 /// The floods, each with its name and its title.
 const FLOODS: [(Flood, &str, &str); 6] = [
@@ -45,13 +38,18 @@ const FLOODS: [(Flood, &str, &str); 6] = [
     (Flood::Connections, "connections", "10,000 idle connections"),
 ];
 
+/// In a control group, these run together with all of [`FLOODS`].
+const FURTHER: [Flood; 4] = [Flood::Ranges, Flood::LongLists, Flood::Deletes, Flood::ManyPuts];
+
 const HEAD: &str = "| flood | on the | server | p99 alone | p99 beside it | errors | lease | elections \
                     | failed health checks | most memory | the flood |\n\
                     |---|---|---|---|---|---|---|---|---|---|---|\n";
 
-/// One flood on one member.
+/// Floods on one member at the same time.
 struct Trial<'a> {
-    flood: Flood,
+    floods: &'a [Flood],
+    /// The folder of a control group for that member.
+    group: Option<&'a Path>,
     /// The member among the cluster's endpoints. The leader is the first.
     target: usize,
     side: (Side, &'a Path),
@@ -75,15 +73,23 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 /// Measures both sides, and prints a table. Returns whether Holdfast's quiet client was unharmed: it
 /// got no error, kept its lease, and saw no election and no failed health check.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
-    let seconds = options.seconds.unwrap_or(if options.quick { 5.0 } else { 30.0 });
+    let group = options.control_group.as_deref();
+    let usual = if group.is_some() { 600.0 } else { 30.0 };
+    let seconds = options.seconds.unwrap_or(if options.quick { usual / 6.0 } else { usual });
     let time =
         Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
-    let targets = if options.quick { &["leader"][..] } else { &["leader", "follower"] };
+    let is_short = options.quick || group.is_some();
+    let targets = if is_short { &["leader"][..] } else { &["leader", "follower"] };
+    let named = FLOODS.iter().filter(|(_, id, _)| is_named(id, &options.rows));
+    let rows = match group {
+        Some(_) => vec![(named.map(|(flood, ..)| *flood).chain(FURTHER).collect(), "all at once")],
+        None => named.map(|(flood, _, title)| (vec![*flood], *title)).collect(),
+    };
     let mut table = Table::new(HEAD, setting);
-    for (flood, _, title) in FLOODS.iter().filter(|(_, id, _)| is_named(id, &options.rows)) {
+    for (floods, title) in &rows {
         for (target, role) in targets.iter().enumerate() {
             for (side, binary) in &setting.sides {
-                let trial = Trial { flood: *flood, target, side: (*side, binary), time };
+                let trial = Trial { floods, group, target, side: (*side, binary), time };
                 let results = trial.run(setting);
                 let is_right =
                     *side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
@@ -105,77 +111,53 @@ impl Trial<'_> {
         if side == Side::Holdfast {
             flags.push(format!("--experimental-memory-bytes={BUDGET_BYTES}"));
         }
-        let cluster = Cluster::start_with(side, binary, (&setting.data, 3), (flags, None))?;
-        let (address, pids) = (cluster.endpoints()[self.target], cluster.pids());
-        let token = self.prepare(address)?;
-        let alone = bystander::watch(address, token.as_deref(), self.time / 3)?;
-        let term = loadgen::term_of(address, token.as_deref())?;
-        let is_over = AtomicBool::new(false);
-        let (beside, flood, resident) = std::thread::scope(|scope| {
-            let resident = scope.spawn(|| most_resident(&pids, &is_over));
-            let flood = scope.spawn(|| self.flood(address));
-            let beside = bystander::watch(address, token.as_deref(), self.time);
-            let flood = flood.join().unwrap_or_else(|_| Err("a panic".to_owned()));
-            is_over.store(true, Ordering::Relaxed);
-            (beside, flood, resident.join().unwrap_or_else(|_| Err("a panic".to_owned())))
-        });
-        let (resident, beside, flood) = (resident?, beside?, flood?);
-        Ok(Results {
-            alone,
-            beside,
-            elections: loadgen::term_of(address, token.as_deref())? - term,
-            resident,
-            flood,
-        })
-    }
-
-    /// Stores what the flood needs. Returns a token if the quiet client needs one.
-    fn prepare(&self, address: SocketAddr) -> Result<Option<String>, String> {
-        let (keys, val_size, batch) = match self.flood {
-            Flood::Lists => (200_000, 1_000, 100),
-            Flood::Watches => (3_000, 10_000, 8),
-            Flood::Logins => return nuisance::enable_users(address).map(Some),
-            Flood::LargePuts | Flood::SmallPuts | Flood::Connections => return Ok(None),
-        };
-        let load = Config { keys, val_size, batch, inflight: 4, ..self.load(Op::Load, address) };
-        match loadgen::run(&load)?.tally.errors.first_key_value() {
-            Some((what, count)) => Err(format!("load: {count} x {what}")),
-            None => Ok(None),
+        if self.group.is_some() {
+            // Without compaction, ten minutes of large puts would fill the disk.
+            flags.push("--auto-compaction-retention=20s".to_owned());
         }
+        let mut cluster = Cluster::start_with(side, binary, (&setting.data, 3), (flags, None))?;
+        let (address, pids) = (cluster.endpoints()[self.target], cluster.pids());
+        if let Some(list) = self.group.map(|group| group.join("cgroup.procs")) {
+            let file = std::fs::File::options().write(true).open(&list);
+            let moved = file.and_then(|mut file| {
+                file.write_all(cluster.leader_process().0.to_string().as_bytes())
+            });
+            moved.map_err(|error| format!("--control-group: {}: {error}", list.display()))?;
+        }
+        let token =
+            self.floods.contains(&Flood::Logins).then(|| nuisance::enable_users(address, None));
+        let (token, time) = (token.transpose()?, self.time);
+        let token = token.as_deref();
+        let spared = cluster.endpoints()[2];
+        let floods = self.floods.iter().map(|flood| Flooding {
+            flood: *flood,
+            address,
+            spared,
+            token,
+            time,
+        });
+        floods.clone().try_for_each(|flood| flood.prepare())?;
+        let alone = bystander::watch(address, token, (time / 3).min(Duration::from_secs(10)))?;
+        let term = loadgen::term_of(address, token)?;
+        let is_over = AtomicBool::new(false);
+        let (beside, floods, resident) = std::thread::scope(|scope| {
+            let resident = scope.spawn(|| most_resident(&pids, &is_over));
+            let floods: Vec<_> = floods.map(|flood| scope.spawn(move || flood.run())).collect();
+            let beside = bystander::watch(address, token, time);
+            let floods: Vec<_> = floods.into_iter().map(joined).collect();
+            is_over.store(true, Ordering::Relaxed);
+            (beside, floods, joined(resident))
+        });
+        cluster.check_alive()?;
+        let (resident, beside) = (resident?, beside?);
+        let flood = floods.into_iter().collect::<Result<Vec<_>, _>>()?.join("; ");
+        let elections = loadgen::term_of(address, token)? - term;
+        Ok(Results { alone, beside, elections, resident, flood })
     }
+}
 
-    /// Runs the flood, and describes its own results.
-    fn flood(&self, address: SocketAddr) -> Result<String, String> {
-        let (puts, ranges) = (self.load(Op::Put, address), self.load(Op::Range, address));
-        let hold = |_open: nuisance::Connections| {
-            std::thread::sleep(self.time);
-            "stays open".to_owned()
-        };
-        let rate = |done: u64, failed: u64| {
-            format!("{:.0} calls/s, {failed} errors", done as f64 / self.time.as_secs_f64())
-        };
-        let config = match self.flood {
-            Flood::LargePuts => {
-                Config { conns: 8, inflight: 50, val_size: 1_000_000, keys: 10, ..puts }
-            }
-            Flood::SmallPuts => Config { conns: 100, inflight: 1_000, ..puts },
-            Flood::Lists => {
-                Config { conns: 100, keys: 200_000, span: 200_000, val_size: 1_000, ..ranges }
-            }
-            Flood::Watches => return nuisance::stuck_watches(address, PREFIX, 10_000).map(hold),
-            Flood::Connections => return nuisance::idle_connections(address, 10_000).map(hold),
-            Flood::Logins => {
-                let logins = nuisance::log_in(address, 1_000, self.time)?;
-                return Ok(rate(logins.succeeded, logins.failed));
-            }
-        };
-        loadgen::run(&config).map(|report| rate(report.tally.counted, report.errors()))
-    }
-
-    fn load(&self, op: Op, address: SocketAddr) -> Config {
-        let (prefix, duration) = (PREFIX.to_owned(), self.time.as_secs_f64());
-        Config { prefix, duration, warmup: 0.0, ..Config::new(op, &[address]) }
-    }
+fn joined<T>(thread: ScopedJoinHandle<'_, Result<T, String>>) -> Result<T, String> {
+    thread.join().unwrap_or_else(|_| Err("a panic".to_owned()))
 }
 
 impl Results {

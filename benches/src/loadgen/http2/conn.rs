@@ -83,6 +83,7 @@ pub(in crate::loadgen) struct Conn {
     send_window: i64,
     unconfirmed: u32,
     settled: bool,
+    joins_messages: bool,
     /// A header block whose end has not come: its stream, the flags of its HEADERS frame, its
     /// bytes.
     partial: Option<(u32, u8, Vec<u8>)>,
@@ -126,6 +127,7 @@ impl Conn {
             send_window: frame::WINDOW,
             unconfirmed: 0,
             settled: false,
+            joins_messages: true,
             partial: None,
             joints: Vec::new(),
             decoder: Decoder::default(),
@@ -136,6 +138,11 @@ impl Conn {
     /// Lets all calls carry a token. Call this before the first call.
     pub fn set_token(&mut self, token: Option<&str>) {
         self.encoder.token = token.map(str::to_owned);
+    }
+
+    /// All answers go to [`Answers::bytes`], so their size costs no memory.
+    pub fn join_no_messages(&mut self) {
+        self.joins_messages = false;
     }
 
     pub fn number(&self) -> usize {
@@ -164,7 +171,7 @@ impl Conn {
         let state = &mut self.slots[slot];
         state.out.clear();
         state.partial.clear();
-        state.is_raw = call == Call::RangeStream;
+        state.is_raw = call == Call::RangeStream || !self.joins_messages;
         (state.sent, state.unconfirmed, state.http) = (0, 0, None);
         (state.last, state.closed) = (says == Says::Once, false);
         frame::put_grpc(&mut state.out, fill);

@@ -1,0 +1,238 @@
+//! Measures what the members of a cluster hold over a long time, at an equal rate of calls.
+//!
+//! Three members keep 10,000 pods, and compact their history every minute. Each *cycle* has 20 s of
+//! Kubernetes' calls at 300 a second, 1,000 short leases, 300 new watchers and a scrape. Every tenth cycle
+//! saves a snapshot, and every fifteenth kills a follower. Both sides run at the same time, because they
+//! need little CPU time at this rate.
+//!
+//! Law: Holdfast fails if a mean of the run's last quarter exceeds that of its second quarter by a tenth,
+//! or if it needs more memory than etcd.
+//!
+//! Worked example: `compare soak --tls --users --archive` takes 80 minutes, and draws `soak-memory.svg`.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::Table;
+use crate::compare::cluster::{Cluster, Side};
+use crate::compare::render::chart::{Chart, Series};
+use crate::compare::render::svg;
+use crate::compare::{Options, Setting, disk, write};
+use crate::loadgen::{self, Config, Footprint, Op, Report, Tls, Usage, nuisance};
+
+const PODS: u64 = 10_000;
+const SNAPSHOT_CYCLES: usize = 10;
+const KILL_CYCLES: usize = 15;
+
+/// The least growth that counts, for each quantity of a [`Sample`]. Smaller ones are noise.
+const NOISE: [f64; 5] = [2.0, 2.0, 2.0, 2.0, 1.0];
+
+const HEAD: &str = "| server | quarter | memory, MiB | disk, MiB | open files | threads | p99, ms \
+                    | memory that the metrics name |\n|---|---|---|---|---|---|---|---|\n";
+
+/// The first leader after a cycle.
+struct Sample {
+    minute: f64,
+    /// Its memory, disk space, open files and threads, and the 99th percentile of the cycle's calls.
+    values: [f64; 5],
+    /// The part of its memory that is not "other", if its metrics tell.
+    named: Option<f64>,
+}
+
+/// The cluster of one side, and what its clients need.
+struct Soak {
+    cluster: Cluster,
+    /// The leader and one follower. The other follower is killed now and then.
+    endpoints: Vec<SocketAddr>,
+    token: Option<String>,
+    calls_seconds: f64,
+}
+
+/// Measures both sides, and prints a table. Returns whether Holdfast keeps the law.
+pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
+    let time =
+        Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
+    let tls = options.tls.then(|| Tls::provide(&setting.certificates)).transpose()?;
+    let soaks = setting
+        .sides
+        .iter()
+        .map(|(side, binary)| Soak::start(*side, binary, &tls, options, setting));
+    let soaks: Vec<Soak> = soaks.collect::<Result<_, _>>()?;
+    let runs: Vec<_> = std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            soaks.into_iter().map(|soak| scope.spawn(move || soak.run(time))).collect();
+        threads
+            .into_iter()
+            .map(|run| run.join().unwrap_or_else(|_| Err("a panic".into())))
+            .collect()
+    });
+    // Only Holdfast has an archive, and it may have none.
+    let _ = std::fs::remove_dir_all(setting.data.join("archive"));
+    let (mut table, mut series, mut etcd_memory) =
+        (Table::new(HEAD, setting), Vec::new(), f64::MAX);
+    for ((side, _), run) in setting.sides.iter().zip(runs) {
+        let Ok(samples) = run.map_err(|what| table.push(&[side.name(), ""], Err(what))) else {
+            continue;
+        };
+        let [second, last] = [1, 3].map(|nth| quarter(&samples, nth));
+        let is_right =
+            *side == Side::Etcd || (is_steady(second, last) && means(last)[0] <= etcd_memory);
+        table.push(&[side.name(), "second"], Ok(cells(second)));
+        table.push_judged(&[side.name(), "last"], Ok(cells(last)), is_right);
+        etcd_memory = means(last)[0];
+        let colour = if *side == Side::Etcd { svg::ETCD } else { svg::HOLDFAST };
+        let points = samples.iter().map(|sample| (sample.minute, sample.values[0])).collect();
+        series.push(Series { name: side.name(), colour, points });
+    }
+    let title = "Memory of the leader: 10,000 pods, 300 calls a second";
+    let chart = Chart { title, x_label: "minutes", y_label: "resident MiB", series };
+    write(options, "soak-memory.svg", &chart.linear_svg())?;
+    table.finish(options, "soak.md")
+}
+
+/// The samples of a quarter of the run, counted from 0. There are at least four samples.
+fn quarter(samples: &[Sample], nth: usize) -> &[Sample] {
+    &samples[samples.len() * nth / 4..samples.len() * (nth + 1) / 4]
+}
+
+fn means(samples: &[Sample]) -> [f64; 5] {
+    let sum = |place: usize| samples.iter().map(|sample| sample.values[place]).sum::<f64>();
+    std::array::from_fn(|place| sum(place) / samples.len() as f64)
+}
+
+fn is_steady(second: &[Sample], last: &[Sample]) -> bool {
+    let mut pairs = means(second).into_iter().zip(means(last)).zip(NOISE);
+    pairs.all(|((before, after), noise)| after - before <= noise.max(before / 10.0))
+}
+
+fn cells(samples: &[Sample]) -> String {
+    let named: Option<f64> = samples.iter().map(|sample| sample.named).sum();
+    let named = named.map(|sum| format!("{:.0} %", 100.0 * sum / samples.len() as f64));
+    let means = means(samples).map(|mean| format!("{mean:.1}")).join(" | ");
+    format!("{means} | {} |", named.unwrap_or_default())
+}
+
+impl Soak {
+    fn start(
+        side: Side,
+        binary: &Path,
+        tls: &Option<Tls>,
+        options: &Options,
+        setting: &Setting,
+    ) -> Result<Soak, String> {
+        let mut flags = vec!["--auto-compaction-retention=1m".to_owned()];
+        if options.archive && side == Side::Holdfast {
+            let folder = std::path::absolute(setting.data.join("archive"));
+            flags.push(format!(
+                "--archive-url={}",
+                folder.map_err(|error| error.to_string())?.display()
+            ));
+        }
+        let cluster = Cluster::start_with(side, binary, (&setting.data, 3), (flags, tls.clone()))?;
+        let (leader, endpoints) = (cluster.endpoints()[0], cluster.endpoints());
+        let token =
+            options.users.then(|| nuisance::enable_users(leader, tls.as_ref())).transpose()?;
+        let (endpoints, calls_seconds) =
+            (vec![leader, endpoints[2]], if options.quick { 4.0 } else { 20.0 });
+        let soak = Soak { cluster, endpoints, token, calls_seconds };
+        right(&Config { batch: 50, ..soak.pods(Op::Load) })?;
+        Ok(soak)
+    }
+
+    fn run(mut self, time: Duration) -> Result<Vec<Sample>, String> {
+        let (begun, mut samples) = (Instant::now(), Vec::new());
+        while begun.elapsed() < time || samples.len() < 4 {
+            let p99 = self.cycle(samples.len() + 1)?;
+            samples.push(self.sample(begun.elapsed(), p99)?);
+        }
+        Ok(samples)
+    }
+
+    /// Returns the 99th percentile of the cycle's calls of Kubernetes.
+    fn cycle(&mut self, number: usize) -> Result<Duration, String> {
+        let (duration, seed) = (self.calls_seconds, number as u64);
+        let calls = Config { conns: 20, inflight: 8, rate: 300.0, ..self.pods(Op::Kubernetes) };
+        let report = right(&Config { watchers: 4, prev_kv: true, duration, seed, ..calls })?;
+        right(&Config { ttl: 5, calls: Some(1000), conns: 50, ..self.load(Op::LeaseGrant) })?;
+        let puts = Config { prefix: "/fan/".into(), keys: 10, rate: 10.0, ..self.load(Op::Put) };
+        right(&Config { watchers: 300, watch_conns: 30, duration: duration / 7.0, ..puts })?;
+        if number.is_multiple_of(SNAPSHOT_CYCLES) {
+            right(&self.load(Op::Snapshot))?;
+        }
+        if number.is_multiple_of(KILL_CYCLES) {
+            let (follower, members) = self.cluster.first_follower();
+            members.kill(follower)?;
+            members.start(follower)?;
+        }
+        self.cluster.check_alive().map(|()| report.quantile(0.99))
+    }
+
+    fn sample(&self, elapsed: Duration, p99: Duration) -> Result<Sample, String> {
+        let ((pid, folder), mib) = (self.cluster.leader_process(), f64::from(1 << 20));
+        let resident = Usage::of(&[pid])?.resident as f64;
+        let files = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
+        let values = [
+            resident / mib,
+            disk::bytes_below(&folder) as f64 / mib,
+            files as f64,
+            Footprint::of(&[pid])?.threads as f64,
+            p99.as_secs_f64() * 1e3,
+        ];
+        // The scrape speaks no TLS.
+        let other = self.cluster.tls().is_none().then(|| other_memory(self.endpoints[0])).flatten();
+        let named = other.map(|other| 1.0 - other / resident);
+        Ok(Sample { minute: elapsed.as_secs_f64() / 60.0, values, named })
+    }
+
+    fn load(&self, op: Op) -> Config {
+        let (tls, token) = (self.cluster.tls().cloned(), self.token.clone());
+        Config { tls, token, warmup: 0.0, ..Config::new(op, &self.endpoints) }
+    }
+
+    fn pods(&self, op: Op) -> Config {
+        let prefix = "/registry/pods/".to_owned();
+        Config { prefix, pods: true, keys: PODS, val_size: 1024, val_max: 4096, ..self.load(op) }
+    }
+}
+
+/// Runs a load in which no call may fail.
+fn right(config: &Config) -> Result<Report, String> {
+    let report = loadgen::run(config)?;
+    match report.tally.errors.first_key_value() {
+        Some((what, count)) => Err(format!("{:?}: {count} x {what}", config.op)),
+        None => Ok(report),
+    }
+}
+
+/// Scrapes a member, and returns the resident bytes whose use its metrics do not name.
+fn other_memory(address: SocketAddr) -> Option<f64> {
+    let (mut stream, mut page) = (TcpStream::connect(address).ok()?, String::new());
+    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
+    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
+    stream.read_to_string(&mut page).ok()?;
+    let other =
+        |line: &str| line.strip_prefix("holdfast_memory_used_bytes{use=\"other\"} ")?.parse().ok();
+    page.lines().find_map(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growth_counts_from_a_tenth_on() {
+        let run = |growth: f64| -> Vec<Sample> {
+            let values = |minute: f64| [100.0 + growth * minute, 500.0, 30.0, 9.0, 2.0];
+            (0..80)
+                .map(f64::from)
+                .map(|minute| Sample { minute, values: values(minute), named: None })
+                .collect()
+        };
+        let steady =
+            [0.0, 0.2, 0.3, 11.0].map(run).map(|it| is_steady(quarter(&it, 1), quarter(&it, 3)));
+        assert_eq!(steady, [true, true, false, false]);
+    }
+}
