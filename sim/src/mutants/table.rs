@@ -26,14 +26,14 @@ pub const MUTANTS: [Mutant; 177] = [
     // A leader that was cut off does not know the writes of its successor.
     row(Bug::LeaderReadsAlone, "K1", 33, "a leader answers reads without asking the other members"),
     // Like M6, one layer below.
-    row(Bug::ReadIndexWithoutHeartbeats, "K1", 3_000_000_000_054, "a leader takes its commit index as read index without a round of heartbeats"),
+    row(Bug::ReadIndexWithoutHeartbeats, "K1", 4_000_000_000_054, "a leader takes its commit index as read index without a round of heartbeats"),
     // A follower answers from a state that is older than acknowledged writes.
     row(Bug::ReadBeforeApplied, "K1", 5_000_000_000_000, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
     row(Bug::SnapshotFateNotReported, "V3", 328, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
     // off again while they install a snapshot.
-    row(Bug::TicksWhileInstalling, "P0", 2_000_000_000_116, "a member handles ticks and messages while it installs a snapshot"),
+    row(Bug::TicksWhileInstalling, "P0", 3_000_000_000_116, "a member handles ticks and messages while it installs a snapshot"),
     // Clients move the leadership. The chosen member must have started its election by the end of
     // its turn.
     row(Bug::CampaignOrderLost, "V1", 1, "an order to start an election at once is lost"),
@@ -47,10 +47,10 @@ pub const MUTANTS: [Mutant; 177] = [
     // Each run numbers its requests from the start. So an entry of an earlier run answers another
     // request. Messages of an earlier run cannot reach consensus: a connection ends with the
     // process, and followers acknowledge nothing that a crash can lose.
-    row(Bug::AnswersEarlierRun, "K1", 3_000_000_000_129, "requests of an earlier run count as requests of this run"),
+    row(Bug::AnswersEarlierRun, "K1", 4_000_000_000_129, "requests of an earlier run count as requests of this run"),
     // A copy of a member connects, with the same id and birth, but of another cluster. It sends a
     // proposal that nobody in this cluster has made.
-    row(Bug::OtherClusterAccepted, "R8", 14_000_000_000_040, "a member accepts messages of another cluster"),
+    row(Bug::OtherClusterAccepted, "R8", 20_000_000_000_040, "a member accepts messages of another cluster"),
     // A request id is applied twice.
     row(Bug::ProposedAgain, "R9", 0, "a proposal is made again when its answer is late"),
     // The log has an entry without a request id.
@@ -64,7 +64,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // A checkpoint or a long read finds other keys in it. Pages are freed by epochs, so there are
     // no reference counts that could be wrong. It imitates
     // <https://github.com/etcd-io/etcd/issues/20271>.
-    row(Bug::PublishedPageReused, "R5", 27, "a tree page that a published root still uses is overwritten"),
+    row(Bug::PublishedPageReused, "R5", 12_000_000_000_027, "a tree page that a published root still uses is overwritten"),
     // After a restart, the entries in between are never applied. Data and applied index are saved
     // together, so they can differ only between memory and disk. It imitates
     // <https://github.com/etcd-io/etcd/issues/13766>.
@@ -77,10 +77,10 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
     // Compactions run in slices of one record, and members crash between them. It imitates
     // <https://github.com/etcd-io/etcd/issues/17780>.
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 68_000_000_000_616, "a crash during a compaction takes the newest revision back"),
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 72_000_000_000_616, "a crash during a compaction takes the newest revision back"),
     // Watchers start exactly at the compacted revision, where the deletion is. It imitates
     // <https://github.com/etcd-io/etcd/issues/18089>.
-    row(Bug::LastTombstoneDropped, "W3", 2_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
+    row(Bug::LastTombstoneDropped, "W3", 8_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
     // Like M41. It imitates <https://github.com/etcd-io/etcd/issues/19179>.
     row(Bug::CompactedRevisionMissed, "W3", 8, "a watch that starts at the compacted revision misses that revision"),
     // Transactions write several keys. It imitates <https://github.com/etcd-io/etcd/issues/17247>.
@@ -93,7 +93,7 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
     // Members install snapshots while watch streams are open. It imitates
     // <https://github.com/etcd-io/etcd/issues/15271>.
-    row(Bug::ResumedWatchGoesBack, "W1", 60, "after a jump of the store, a watch goes back to earlier revisions"),
+    row(Bug::ResumedWatchGoesBack, "W1", 6_000_000_000_060, "after a jump of the store, a watch goes back to earlier revisions"),
     // Watchers resume on members that are behind. It imitates
     // <https://github.com/etcd-io/etcd/issues/20221>.
     row(Bug::FutureWatchTooEarly, "W9", 1_000_000_000_006, "a watch from a future revision gets earlier events"),
@@ -111,14 +111,14 @@ pub const MUTANTS: [Mutant; 177] = [
     // Clients that use HTTP/2 send it.
     row(Bug::ZeroEndIsOrdinary, "K3", 1, "a range end of one zero byte counts as an ordinary end"),
     // Members compact at different times, and report different data although the data are equal.
-    row(Bug::DigestHasMember, "A2", 5_000_000_000_052, "the digest of applied entries contains something that differs between members"),
+    row(Bug::DigestHasMember, "A2", 9_000_000_000_052, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
     row(Bug::RevocationOrderDiffers, "R5", 47_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
-    row(Bug::DeposedLeaderExpires, "L1", 18_000_000_000_106, "a deposed leader goes on expiring leases"),
+    row(Bug::DeposedLeaderExpires, "L1", 31_000_000_000_106, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the question.
     row(Bug::FollowerRenewsLease, "L5", 19_000_000_000_055, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
@@ -130,7 +130,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // The members' tables differ.
     row(Bug::AuthAppliedByOne, "R5", 2, "only one member applies a change of users"),
     // Two followers are behind at the same time.
-    row(Bug::SnapshotOfOtherPages, "R5", 7_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
+    row(Bug::SnapshotOfOtherPages, "R5", 10_000_000_000_577, "of two snapshots that are sent at once, the second has the files of the first"),
     // The simulated disk checks all files behind a superblock when it is written, even without a
     // power failure. Files are never rewritten in place, so this is the only way in which
     // reclaiming space could lose a page. It imitates
@@ -138,7 +138,7 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::SuperblockTooEarly, "D1", 0, "a superblock names files that are not durable"),
     // The reads of a paused or slow member are answered by a confirmation that is older than they
     // are. It imitates <https://github.com/etcd-io/etcd/issues/20418>.
-    row(Bug::ReadJoinsEarlierRound, "K1", 16_000_000_000_122, "a read is served by a round of heartbeats that began before it"),
+    row(Bug::ReadJoinsEarlierRound, "K1", 17_000_000_000_122, "a read is served by a round of heartbeats that began before it"),
     // An operator adds a removed member with its old URLs.
     row(Bug::MemberIdReused, "R10", 2_000_000_000_022, "the id of a removed member is used again"),
     // The member that raised it refuses commands in the log, long after it has room again.
@@ -167,11 +167,11 @@ pub const MUTANTS: [Mutant; 177] = [
     // Half of a deletion and the whole deletion have the same log entry.
     row(Bug::PublishedWithinCommand, "R5", 1, "the state is published in the middle of a command"),
     // The next leader gives the lease only the time in the note.
-    row(Bug::RenewedDespiteNote, "L1", 6_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
+    row(Bug::RenewedDespiteNote, "L1", 7_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
     // Watching clients have tokens of users whose permissions change.
     row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without checking permissions"),
     // Members lose their disks and come back under their old ids.
-    row(Bug::BirthIgnored, "R12", 1_000_000_000_035, "a member that comes back with another birth is accepted"),
+    row(Bug::BirthIgnored, "R12", 2_000_000_000_035, "a member that comes back with another birth is accepted"),
     // Only an operator may ask for that.
     row(Bug::RestartGivesOthersUp, "R13", 0, "a member that restarts removes all others"),
     // The last member has entries that others have applied, and need not know that they are
@@ -195,20 +195,20 @@ pub const MUTANTS: [Mutant; 177] = [
     // A user who logs in after a restart is refused at once.
     row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
     // The next list has an old value of another key in that piece.
-    row(Bug::ListPieceMistaken, "K1", 3, "a cached piece of a list is identified by its first change alone"),
+    row(Bug::ListPieceMistaken, "K1", 1_000_000_000_003, "a cached piece of a list is identified by its first change alone"),
     // Like M65. In most seeds a piece has one or two pages, so many files end that way.
     row(Bug::WholePieceNotSynced, "D1", 3, "a file that ends with a full piece is not synced"),
     // The next batch says that it was durable, and a start finds that it is missing.
     row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 7_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 13_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
     row(Bug::ReadIndexTwice, "K1", 2_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies as soon as it has told the member, and the third member lacks the same
     // entries.
-    row(Bug::VoteDespiteLostEntry, "R7", 210_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 216_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
     row(Bug::LeaseListAtNewestRevision, "K9", 1_000_000_000_052, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes the hash of the same history.
@@ -230,7 +230,7 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 437, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 3_000_000_000_437, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send one every second once the faults have stopped.
@@ -247,9 +247,9 @@ pub const MUTANTS: [Mutant; 177] = [
     // The pairs are in key order, and those of Range are not.
     row(Bug::SortTargetIgnored, "K3", 1, "RangeStream ignores a sort target that comes without a sort order"),
     // An entry has several changes, and the revision of the first one is restored.
-    row(Bug::RestoreGoesTooFar, "B1", 8_000_000_000_012, "a restore applies the whole log entry that contains the wanted revision"),
+    row(Bug::RestoreGoesTooFar, "B1", 13, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
-    row(Bug::ArchiveChecksumsIgnored, "B2", 7_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
+    row(Bug::ArchiveChecksumsIgnored, "B2", 10_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
     row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
@@ -261,16 +261,16 @@ pub const MUTANTS: [Mutant; 177] = [
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 3_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 55_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 56_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
     row(Bug::SegmentNotWitnessed, "D2", 16_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 198_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 228_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
-    row(Bug::LostLogBegunAnew, "D2", 25_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::LostLogBegunAnew, "D2", 26_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     // It starts again while no peer can reach it.
@@ -291,14 +291,14 @@ pub const MUTANTS: [Mutant; 177] = [
     // The checkpoint has merged or reclaimed a file that the edge's state still has.
     row(Bug::IdleEdgeKeepsFiles, "E2", 1, "a checkpoint does not wake an idle edge"),
     // Like M210, in the turn in which the term changes.
-    row(Bug::TermNotStaged, "E1", 5_000_000_000_009, "the edges learn a new term one after the other"),
+    row(Bug::TermNotStaged, "E1", 8_000_000_000_009, "the edges learn a new term one after the other"),
     // A member that catches up applies entries faster than its checkpoints save them.
-    row(Bug::AppliedBeyondUnsavedLimit, "U1", 4_000_000_000_000, "entries are applied although the unsaved records have reached their limit"),
+    row(Bug::AppliedBeyondUnsavedLimit, "U1", 9, "entries are applied although the unsaved records have reached their limit"),
     // The member counts too few bytes, and applies entries beyond the limit.
-    row(Bug::LaterRecordsCountAsSaved, "U1", 21_000_000_000_000, "records that were applied during a checkpoint count as saved by it"),
+    row(Bug::LaterRecordsCountAsSaved, "U1", 9, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
-    row(Bug::EntriesUndated, "B1", 32_000_000_000_007, "an entry is dated when a member applies it"),
+    row(Bug::EntriesUndated, "B1", 35_000_000_000_007, "an entry is dated when a member applies it"),
     // A copy of the archive lacks the last writes, and does not refuse their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
     // The wall clock is right again, and a restore to a later time is refused.
@@ -318,7 +318,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // The archive is emptied and begins again, but the metric stays 0.
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
     // A copy of the disk loses its newest segment, and starts as if the log had ended before it.
-    row(Bug::DamagedLogCut, "D2", 4_000_000_000_002, "a damaged log is cut, and the lost entries are forgotten"),
+    row(Bug::DamagedLogCut, "D2", 5_000_000_000_002, "a damaged log is cut, and the lost entries are forgotten"),
     // One follower lags, the other loses the end of its log, and the leader crashes.
     row(Bug::ShortLogVotes, "D3", 41_000_000_000_002, "a member with a damaged log votes as its short log allows"),
     // A member with damage that it has not found yet sends a snapshot.
@@ -332,7 +332,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
     row(Bug::VoteNotWitnessed, "D2", 23, "a vote is sent before the witness has it"),
     // The power fails after the files of a damaged log are removed.
-    row(Bug::UnfinishedRebuildIgnored, "D7", 6, "a start does not finish the rebuild of a log that an earlier start has begun"),
+    row(Bug::UnfinishedRebuildIgnored, "D7", 18, "a start does not finish the rebuild of a log that an earlier start has begun"),
     // The whole flood is proposed before the quiet client's write.
     row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
     // A write below another prefix waits behind the flood of its connection.
@@ -352,9 +352,9 @@ pub const MUTANTS: [Mutant; 177] = [
     // A lease expires under a leader of Holdfast. The entry would end each etcd.
     row(Bug::OwnRequestSentToEtcd, "T1", 0, "the expiry of a lease goes to etcd as a request that etcd does not know"),
     // A run ends with a mixed cluster that Holdfast leads, and leases are left (L2).
-    row(Bug::MixedLeaderKeepsLeases, "T3", 8, "the leader of a mixed cluster revokes no leases"),
+    row(Bug::MixedLeaderKeepsLeases, "T3", 1_000_000_000_008, "the leader of a mixed cluster revokes no leases"),
     // The addition of an etcd comes just before the switch in the log.
-    row(Bug::SwitchIgnoresMembers, "T2", 2_000_000_000_007, "the switch takes effect although the members have changed"),
+    row(Bug::SwitchIgnoresMembers, "T2", 11_000_000_000_007, "the switch takes effect although the members have changed"),
     // A lone member is rolled back, and passes the archive's end while the store is away.
     row(Bug::ArchiveTrustsTerms, "O6", 5, "a member continues a timeline that ends with the same index and term"),
     // The other two voters have room, and refuse puts because of the alarm.
@@ -368,7 +368,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // The original stops, and its peers send to the clone over the connections that the clone has dialled.
     row(Bug::CloneHidesDoubt, "N3", 5, "a process that may be a clone says in its Hello that it is none"),
     // The leader sends a snapshot to the member that has the only copy of some writes.
-    row(Bug::ContradictedMemberFollows, "O3", 43, "a member takes a snapshot from a peer that contradicts it"),
+    row(Bug::ContradictedMemberFollows, "O3", 167, "a member takes a snapshot from a peer that contradicts it"),
     // The operator chooses that member, and no remedy keeps its data.
     row(Bug::LastCopyToldToGo, "O4", 11, "a member of another history is only advised to replace itself"),
     // Two wiped members serve an empty store beside the member with the keys.
