@@ -337,7 +337,7 @@ impl Stream {
         self.control.len()
     }
 
-    /// About the memory of the watchers and of these answers.
+    /// About the memory of the watchers, and of the unsent answers to their requests.
     pub fn held_bytes(&self) -> usize {
         self.watchers.bytes() + self.control.len() * size_of::<WatchResponse>()
     }

@@ -42,7 +42,7 @@ struct OldState {
 }
 
 impl CallContext {
-    /// Follows the laws. Call it once a second.
+    /// Moves messages to the newest state, and ends the calls that exceed a limit. Call it once a second.
     pub(super) fn leave_old_states(&mut self, now: Instant) {
         let newest: SharedView = Arc::new(self.edge.snapshot().clone());
         let (mark, mut ended) = (newest.mark(), Vec::new());
