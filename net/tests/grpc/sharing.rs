@@ -351,7 +351,7 @@ fn thousands_of_large_requests_wait_in_their_client_without_their_first_windows(
             responses.extend((0..50).map(|_| ask(&mut sender, PUT, &[], &large)));
             rest().await;
         }
-        // The first windows of all requests would be 62 MiB.
+        // With the usual window of 64 KiB for each request, the server would hold 62 MiB.
         assert!(ceiling.used() < 16 << 20, "{} bytes", ceiling.used());
         responses.push(ask(&mut sender, PUT, &[], &large[..5_000]));
         serve_all(&keeper, 1001).await;

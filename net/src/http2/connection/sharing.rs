@@ -85,7 +85,7 @@ pub(super) struct Sharing {
     pub settings_open: u32,
     /// The calls that were refused since the last count.
     pub refusals: u32,
-    /// Whether any stream has sent bytes since the last look for stalled ones.
+    /// Whether any stream has sent bytes since the last check for stalled streams.
     pub has_sent: bool,
     /// When stalled streams are looked for next, and how many were reset since the last count.
     pub stalls_at: Option<Instant>,

@@ -26,8 +26,8 @@
 //!     for each damaged place for half the time of a request, so that a client with the usual deadline
 //!     still gets the error. The answer of an applied write is a timeout then, as in law 5.
 //!  8. A long answer to a client has unread pairs, and leaves its snapshot for the services. They ask for
-//!     its pieces when the stream has room. A piece never waits for the memory for answers, which a client
-//!     that does not read may hold. Once it is read, it counts against the connections' ceiling.
+//!     its pieces when the stream has room. A stalled client may hold all memory for answers, so a piece
+//!     never waits for that memory. The bytes of a piece count against the connections' ceiling instead.
 //!
 //! Worked example: a list of a million keys does its first piece here and continues outside. A get
 //! that arrives meanwhile is answered.
