@@ -19,8 +19,8 @@
 //! refused. A fifth connection renews a lease, and notices nothing.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use crate::http2::Pressure;
 
@@ -42,12 +42,14 @@ struct Account {
     used: AtomicUsize,
     /// The number of connections that are not light.
     heavy: AtomicUsize,
+    is_process_over_budget: AtomicBool,
 }
 
 impl Ceiling {
     pub fn new(bytes: usize) -> Ceiling {
         let [used, heavy] = Default::default();
-        Ceiling(Arc::new(Account { bytes_max: bytes, bytes: bytes.into(), used, heavy }))
+        let (bytes_max, bytes, is_process_over_budget) = (bytes, bytes.into(), false.into());
+        Ceiling(Arc::new(Account { bytes_max, bytes, used, heavy, is_process_over_budget }))
     }
 
     /// The memory that all connections hold.
@@ -70,6 +72,15 @@ impl Ceiling {
     pub fn leave(&self, bytes: usize, answers: usize) {
         let least = (self.0.bytes_max / 4).saturating_add(answers);
         self.0.bytes.store(bytes.min(self.0.bytes_max).max(least), Relaxed);
+    }
+
+    /// Says whether the process is so far above its budget that the system may soon kill it.
+    pub fn set_over_budget(&self, is_over: bool) {
+        self.0.is_process_over_budget.store(is_over, Relaxed);
+    }
+
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.0.is_process_over_budget.load(Relaxed)
     }
 
     /// Counts that a connection holds `bytes` now. Returns what is counted for it, which the next call

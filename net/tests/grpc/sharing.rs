@@ -404,6 +404,28 @@ fn a_client_that_does_not_read_is_reset_only_when_memory_is_scarce() {
 }
 
 #[test]
+fn watches_behind_a_full_socket_are_reset_only_above_the_ceiling() {
+    run(async {
+        for (bytes, stalled) in [(usize::MAX, 0), (128 << 10, 100)] {
+            let ceiling = Ceiling::new(bytes);
+            let keeper = keeper_below(&ceiling);
+            let (ours, theirs) = tokio::io::duplex(64 << 10);
+            serve_on(&keeper, theirs);
+            let mut client = h2::client::Builder::new();
+            client.initial_window_size(1 << 30).initial_connection_window_size(1 << 30);
+            let (_unread, writer) = tokio::io::split(ours);
+            let (_silent, never_readable) = tokio::io::duplex(1);
+            let deaf = client.handshake(tokio::io::join(never_readable, writer));
+            let (mut sender, connection) = deaf.await.expect("it only writes");
+            tokio::task::spawn_local(connection);
+            let _watches: Vec<_> = (0..100).map(|_| open(&mut sender, WATCH, &[])).collect();
+            tokio::time::sleep(Duration::from_secs(25)).await;
+            assert_eq!(keeper.borrow().streams.delays().stalled, stalled);
+        }
+    });
+}
+
+#[test]
 fn a_client_that_repeats_refused_calls_is_slowed_down_and_keeps_its_connection() {
     run(async {
         let keeper = keeper_below(&Ceiling::new(64 << 10));

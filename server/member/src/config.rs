@@ -98,6 +98,8 @@ pub(crate) fn edge_config(
         hub: HubOptions {
             progress_interval: config.progress_interval,
             fragment_bytes: limits.message_bytes_max(),
+            // A small budget shrinks both. The log may keep as much again for previous pairs.
+            log_bytes: limits.log_cache_bytes / 2,
             ageing_period: limits.ageing_period,
             seed: config.boot.seed ^ number as u64,
             ..HubOptions::default()

@@ -42,6 +42,12 @@ impl Streams {
         self.with_owner(stream, |shared, _| shared.connection.borrow().is_refused()) == Some(true)
     }
 
+    /// See [`Ceiling::set_over_budget`].
+    #[doc(hidden)]
+    pub fn is_over_budget(&self) -> bool {
+        self.ceiling.is_over_budget()
+    }
+
     /// Sets the memory that the services hold for a call, beyond that of any call.
     #[doc(hidden)]
     pub fn set_held(&self, stream: StreamId, bytes: usize) {

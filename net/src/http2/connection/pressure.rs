@@ -4,7 +4,9 @@
 //!  1. A client may send a whole window on each new stream without asking. So while many requests
 //!     are incomplete, new streams get a *narrow* window. Their requests then wait in the client.
 //!  2. Under [`Pressure::Tight`], a stream is reset if its client has taken none of its waiting bytes
-//!     for [`STALL_PERIOD`]. A stream that only waits for its turn behind others is not reset.
+//!     for [`STALL_PERIOD`]. A stream that only waits for its turn behind others is not reset. A watch
+//!     holds memory without any waiting bytes. So it is also reset if the socket has taken none, and the
+//!     connection is refused.
 //!  3. Under [`Pressure::Refused`], new calls and incomplete requests are refused. The services have not
 //!     got these, so they have had no effect. The open streams get new messages only after the client
 //!     has taken all waiting ones.
@@ -115,17 +117,22 @@ impl Connection {
     /// Follows law 2.
     pub(super) fn reset_stalled(&mut self) {
         let now = self.now;
-        if self.sharing.stalls_at.take_if(|at| *at <= now).is_none() || self.unsent == 0 {
+        let is_waiting = self.unsent > 0 || self.sharing.is_blocked;
+        if self.sharing.stalls_at.take_if(|at| *at <= now).is_none() || !is_waiting {
             return;
         }
         self.expect_progress();
         let has_sent = std::mem::take(&mut self.sharing.has_sent);
+        let has_written = std::mem::take(&mut self.sharing.has_written);
+        let ends_watches = self.sharing.is_blocked && !has_written && self.is_refused();
         for slot in self.slab.slots() {
             let Some(stream) = self.slab.get(slot) else { continue };
             let is_stalled = !std::mem::take(&mut stream.has_moved)
                 && stream.queued > 0
                 && (stream.send_window <= 0 || !has_sent);
-            if is_stalled && self.sharing.pressure != Pressure::None {
+            if is_stalled && self.sharing.pressure != Pressure::None
+                || ends_watches && stream.uses_credit
+            {
                 // gRPC's clients report this reason as Internal, after which they resume a watch.
                 frame::put_reset(&mut self.out.bytes, stream.id, Reason::Protocol);
                 self.cancel(slot, true);

@@ -87,6 +87,8 @@ pub(super) struct Sharing {
     pub refusals: u32,
     /// Whether any stream has sent bytes since the last check for stalled streams.
     pub has_sent: bool,
+    /// Whether the socket has taken any bytes since then.
+    pub has_written: bool,
     /// When stalled streams are looked for next, and how many were reset since the last count.
     pub stalls_at: Option<Instant>,
     pub stalled: u64,
@@ -107,7 +109,7 @@ pub(super) struct Sharing {
     /// Parked streams that wait for the connection, not for their own window.
     parked: Vec<u32>,
     /// Whether the socket has refused the last write.
-    is_blocked: bool,
+    pub is_blocked: bool,
     credit: i64,
 }
 
@@ -341,6 +343,10 @@ impl Connection {
     /// Records whether the socket has refused a write.
     pub(crate) fn set_blocked(&mut self, is_blocked: bool) {
         self.sharing.is_blocked = is_blocked;
+        match is_blocked {
+            true => self.expect_progress(),
+            false => self.sharing.has_written = true,
+        }
     }
 
     pub(super) fn can_unpark(&self) -> bool {

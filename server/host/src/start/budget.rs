@@ -166,7 +166,9 @@ impl Budget {
             cache.set_limit(self.cache_limit(resident, cached).min(self.beside(answers)));
             ceiling.leave((self.0 + cached + ceiling.used()).saturating_sub(resident), answers);
         }
-        if resident > self.0 + self.0 / 4 {
+        let is_over = resident > self.0.saturating_add(self.0 / 4);
+        ceiling.set_over_budget(is_over);
+        if is_over {
             release_free_memory();
         }
         *exceeded = if resident > self.0 { exceeded.saturating_add(1) } else { 0 };

@@ -7,6 +7,7 @@
 //!     after [`OLD_MAX`].
 //!  3. Old states keep the values that were unsaved at their time. If these exceed a limit, the calls of
 //!     one state after the other end. The state whose clients have read last is kept.
+//!  4. While the process is far above its budget, that limit is an eighth, and holds for this state, too.
 //!
 //! Worked example: a client stops reading a list at r8. The list keeps no old file until the store is
 //! compacted at r9. A minute later the call ends with a timeout.
@@ -65,7 +66,9 @@ impl CallContext {
                 }
             }
         }
-        ended.extend(beyond(old.into_values().collect(), self.edge.old_states_bytes_max()));
+        let (bytes_max, is_over) =
+            (self.edge.old_states_bytes_max(), self.calls.streams().is_over_budget());
+        ended.extend(beyond(old.into_values().collect(), bytes_max, is_over));
         ended.sort_unstable();
         ended.dedup();
         self.end_stalled(&ended);
@@ -86,15 +89,16 @@ impl CallContext {
     }
 }
 
-/// The streams that must end by law 3.
-fn beyond(mut states: Vec<OldState>, bytes_max: u64) -> Vec<StreamId> {
+/// The streams that must end by laws 3 and 4.
+fn beyond(mut states: Vec<OldState>, bytes_max: u64, is_over_budget: bool) -> Vec<StreamId> {
+    let (bytes_max, states_min) = if is_over_budget { (bytes_max / 8, 0) } else { (bytes_max, 1) };
     states.sort_by_key(|state| Reverse(state.moved_at));
     let mut bytes = 0;
     let fitting = states.iter().take_while(|state| {
         bytes += state.bytes;
         bytes <= bytes_max
     });
-    let kept = fitting.count().clamp(1, STATES_MAX);
+    let kept = fitting.count().clamp(states_min, STATES_MAX);
     states.into_iter().skip(kept).flat_map(|state| state.streams).collect()
 }
 
@@ -104,14 +108,15 @@ mod tests {
 
     #[test]
     fn the_states_whose_clients_read_are_kept_within_the_limits() {
-        let ended = |count: u64, bytes: u64| {
+        let ended = |count: u64, bytes: u64, is_over_budget| {
             let state =
                 |nth| OldState { bytes, moved_at: Instant(nth), streams: vec![StreamId(nth)] };
-            let ended = beyond((0..count).map(state).collect(), 100);
+            let ended = beyond((0..count).map(state).collect(), 100, is_over_budget);
             ended.into_iter().map(|stream| stream.0).collect::<Vec<_>>()
         };
-        assert_eq!(ended(4, 40), [1, 0]);
-        assert_eq!(ended(2, 400), [0], "one state may have any size");
-        assert_eq!(ended(17, 0), [0]);
+        assert_eq!(ended(4, 40, false), [1, 0]);
+        assert_eq!(ended(2, 400, false), [0], "one state may have any size");
+        assert_eq!(ended(17, 0, false), [0]);
+        assert_eq!([ended(2, 10, true), ended(1, 40, true)], [[0], [0]], "law 4");
     }
 }
