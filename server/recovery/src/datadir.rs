@@ -427,20 +427,32 @@ fn within(folder: &OpenFolder, work: impl FnOnce(&Path) -> Result<(), Cause>) ->
 }
 
 /// Makes a folder if it is missing, and takes the lock that [`FileDisk`] takes there.
-fn lock(folder: &Path) -> Result<File, Obstacle> {
+fn lock(folder: &Path) -> Result<Lock, Obstacle> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).mode(0o600);
     let made = if folder.is_dir() { Ok(()) } else { make_folder(folder) };
     exclusive(made.and_then(|()| options.open(folder.join("lock"))), folder)
 }
 
+/// An exclusive lock on a file, until it is dropped.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    /// Closing is not enough. A child process that another thread is starting has a copy of each
+    /// descriptor, and that copy would keep the lock.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 /// Locks a file that stands for a folder.
-fn exclusive(file: io::Result<File>, folder: &Path) -> Result<File, Obstacle> {
+fn exclusive(file: io::Result<File>, folder: &Path) -> Result<Lock, Obstacle> {
     let place = folder.display();
     let refused = |error: io::Error| failed("lock", folder, &error);
     let file = file.map_err(refused)?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(TryLockError::WouldBlock) => Err(Obstacle::Busy(format!(
             "the directory {place} is in use by another process: stop it, or use another directory"
         ))),

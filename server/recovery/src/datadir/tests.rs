@@ -17,6 +17,16 @@ fn a_new_directory_is_private() {
 }
 
 #[test]
+fn a_lock_ends_although_a_child_process_has_its_descriptor() {
+    let scratch = Scratch::new("inherited");
+    let first = lock(scratch.path()).expect("is free");
+    let _inherited = first.0.try_clone().expect("is copied");
+    assert!(matches!(lock(scratch.path()), Err(Obstacle::Busy(_))));
+    drop(first);
+    lock(scratch.path()).expect("is free again");
+}
+
+#[test]
 fn one_in_use_is_waited_for() {
     let scratch = Scratch::new("busy");
     let dir = DataDir::prepare(scratch.path()).expect("is usable");
