@@ -126,6 +126,24 @@ fn large_requests_wait_in_their_clients_and_others_pass_them() {
 }
 
 #[test]
+fn a_write_gives_up_its_grant_when_its_long_answer_begins() {
+    run(async {
+        let keeper = keeper();
+        let mut sender = connect(&keeper).await;
+        let _unread: Vec<_> = (0..4).map(|_| ask(&mut sender, PUT, &[], &[7; 600_000])).collect();
+        for _ in 0..2 {
+            rest().await;
+            let puts = std::mem::take(&mut keeper.borrow_mut().puts);
+            assert_eq!(puts.len(), 2);
+            for (stream, _) in puts {
+                let first = Reply::Part { stream, part: "a".into(), rest: 5 << 20, last: false };
+                keeper.borrow().streams.reply(first);
+            }
+        }
+    });
+}
+
+#[test]
 fn a_client_that_stalls_or_leaves_gives_up_its_grants() {
     run(async {
         let keeper = keeper();

@@ -138,6 +138,9 @@ impl Connection {
     fn part(&mut self, slot: u32, part: Payload, rest: usize, last: bool) -> Taken {
         if last {
             self.stop_hearing(slot);
+        } else if self.slab.get(slot).is_some_and(|stream| !stream.client_stream) {
+            // The request's memory is free now, and the client may never read the rest.
+            self.return_grant(slot);
         }
         let Some(stream) = self.slab.get(slot) else { return Taken::Gone };
         let is_first = !std::mem::replace(&mut stream.is_within_message, rest > 0);
