@@ -58,7 +58,9 @@ impl State {
     /// Publishes the current state for readers.
     pub(super) fn publish(&mut self) -> Snapshot {
         self.free_stale(1);
-        Snapshot::new(self.mark, self.tree.publish(), self.values.clone())
+        let snapshot = Snapshot::new(self.mark, self.tree.publish(), self.values.clone());
+        self.values.source.cache.set_index_bytes(snapshot.index_bytes());
+        snapshot
     }
 
     /// The logical bytes of all records, readable or not.

@@ -76,6 +76,8 @@ impl History {
 /// The cache for values from files. Its limit can change while it is used.
 pub struct ValueCache {
     limit: AtomicUsize,
+    /// The memory of the engine's key index. It shares a budget with the cache.
+    index_bytes: AtomicUsize,
     /// The bytes of written items that may still be cached before the next read of a value (law 2).
     wanted: AtomicUsize,
     histories: AtomicU32,
@@ -110,6 +112,7 @@ impl ValueCache {
         let shards = (limit / SHARD_BYTES).clamp(1, SHARDS_MAX);
         ValueCache {
             limit: AtomicUsize::new(limit),
+            index_bytes: AtomicUsize::new(0),
             wanted: AtomicUsize::new(0),
             histories: AtomicU32::new(0),
             has_records: AtomicBool::new(false),
@@ -123,6 +126,16 @@ impl ValueCache {
         if self.limit.swap(limit, Relaxed) > limit {
             self.shards.iter().for_each(|shard| lock(shard).trim(self.shard_limit()));
         }
+    }
+
+    /// The memory of the key index in the last published state. Any thread may ask for it here.
+    #[doc(hidden)]
+    pub fn index_bytes(&self) -> usize {
+        self.index_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn set_index_bytes(&self, bytes: u64) {
+        self.index_bytes.store(bytes as usize, Relaxed);
     }
 
     pub fn counts(&self) -> CacheCounts {

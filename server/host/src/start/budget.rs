@@ -12,7 +12,8 @@
 //!  1. The cache grows freely until the process has 7/8 of the budget, and slowly up to 15/16.
 //!     Above that it shrinks.
 //!  2. The cache may always have a sixteenth of the budget. A member whose index does not fit
-//!     exceeds the budget and warns, and never refuses a request for that reason.
+//!     exceeds the budget and warns, and never refuses a request for that reason. So for law 5, the
+//!     index counts with half of the budget at most.
 //!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
 //!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
 //!  4. While the process has less than an eighth of the budget, the thread looks once a second, which
@@ -161,12 +162,13 @@ impl Budget {
     ) -> Duration {
         // The reading fails while the process has no file descriptor left.
         let resident = resident_bytes().map_or(0, |bytes| bytes as usize);
+        let counted = self.counted(resident, cache.index_bytes());
         if resident > 0 {
             let cached = cache.counts().bytes;
             cache.set_limit(self.cache_limit(resident, cached).min(self.beside(answers)));
-            ceiling.leave((self.0 + cached + ceiling.used()).saturating_sub(resident), answers);
+            ceiling.leave((self.0 + cached + ceiling.used()).saturating_sub(counted), answers);
         }
-        let is_over = resident > self.0.saturating_add(self.0 / 4);
+        let is_over = counted > self.0.saturating_add(self.0 / 4);
         ceiling.set_over_budget(is_over);
         if is_over {
             release_free_memory();
@@ -181,6 +183,11 @@ impl Budget {
             );
         }
         if self.is_far_above(resident) { SLOW_PERIOD } else { PERIOD }
+    }
+
+    /// The part of the resident memory that counts against the clients (law 2).
+    fn counted(self, resident: usize, index_bytes: usize) -> usize {
+        resident.saturating_sub(index_bytes.saturating_sub(self.0 / 2))
     }
 
     fn is_far_above(self, resident: usize) -> bool {
@@ -224,6 +231,12 @@ mod tests {
         let chosen = |mebibytes: u64| Budget::chosen(Some(mebibytes << 20)).0 >> 20;
         assert_eq!([16 << 10, 1 << 10, 100].map(chosen), [4 << 10, 512, 50]);
         assert_eq!(Budget::chosen(None), Budget(CHOSEN_MIN));
+    }
+
+    #[test]
+    fn an_index_that_exceeds_the_budget_leaves_half_of_it_to_the_clients() {
+        let counted = |index| Budget(1600).counted(index + 100, index);
+        assert_eq!([0, 800, 9000].map(counted), [100, 900, 900]);
     }
 
     #[test]
