@@ -23,7 +23,7 @@
 //!  7. A large answer takes its expected size at once, and holds nothing while it waits. Large answers
 //!     begin in the order of their tickets. The oldest may also grow while its lane stays within max/2.
 //!
-//! Buffers of sent answers are kept for other answers, up to max/64 in addition to the budget. A
+//! Buffers of sent answers are kept for other answers, up to max/64 or 32 MiB beside the budget. A
 //! large list takes thousands of buffers. The sending thread would free them while the reading
 //! thread allocates, and both would wait for the allocator's locks. Puts would wait, too.
 //!
@@ -100,6 +100,12 @@ impl AnswerMemory {
         }))
     }
 
+    /// A budget that lets no answer wait. It only keeps buffers for reuse.
+    #[doc(hidden)]
+    pub fn unlimited() -> AnswerMemory {
+        AnswerMemory::new(usize::MAX)
+    }
+
     /// A hold for one answer. It has taken nothing yet.
     pub fn hold(&self) -> Hold {
         let memory = self.clone();
@@ -143,7 +149,7 @@ impl AnswerMemory {
         let buffer = Vec::from(bytes);
         let mut buffers = self.buffers();
         if buffer.capacity() == BUFFER_BYTES
-            && (buffers.len() + 1) * BUFFER_BYTES <= self.0.max / 64
+            && (buffers.len() + 1) * BUFFER_BYTES <= self.0.max.min(ANSWER_BYTES_MAX) / 64
         {
             buffers.push(buffer);
         }
@@ -356,6 +362,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn without_a_limit_no_answer_waits_for_unsent_ones() {
+        let memory = AnswerMemory::unlimited();
+        let complete =
+            |_| Some(memory.hold()).and_then(|mut it| it.cover(1 << 30).then(|| it.seal()));
+        let unsent: Option<Vec<Sealed>> = (0..100).map(complete).collect();
+        assert!(unsent.is_some() && memory.used() == 100 << 30);
+    }
 
     #[test]
     fn the_oldest_goes_on_and_one_larger_than_all_is_served_alone() {

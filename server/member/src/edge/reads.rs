@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::{ANSWER_BYTES_MAX, AnswerMemory, Hold, LARGE_TICKETS};
+use holdfast_core::api::answer_memory::{AnswerMemory, Hold, LARGE_TICKETS};
 use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Range, Txn};
@@ -176,7 +176,7 @@ impl Reads {
             waiting_for_repair: Vec::new(),
             retry_at: Instant(0),
             memory: config.answers.clone(),
-            piece_memory: AnswerMemory::new(ANSWER_BYTES_MAX),
+            piece_memory: AnswerMemory::unlimited(),
             takes_pieces: |_| false,
             whole_bytes_max: limits.whole_answer_bytes_max,
             long_sources: BTreeMap::new(),
