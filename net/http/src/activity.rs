@@ -5,7 +5,9 @@
 //! nothing more loses its connection after at most two head timeouts.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::Poll;
 
 /// The activity on one connection.
 #[derive(Debug, Default)]
@@ -16,12 +18,24 @@ pub struct Activity {
     steps: Cell<u64>,
     /// The number of requests that are being answered, and of answers that can take any time.
     busy: Cell<usize>,
+    is_broken_off: Cell<bool>,
 }
 
 impl Activity {
     /// Records that the connection is in use.
     pub fn advance(&self) {
         self.steps.set(self.steps.get() + 1);
+    }
+
+    /// Records that an answer cannot be completed.
+    pub(crate) fn break_off(&self) {
+        self.is_broken_off.set(true);
+    }
+
+    /// Returns when an answer has broken off, so that the connection must be closed. It wakes no task:
+    /// poll it right after the connection.
+    pub async fn broken_off(&self) {
+        poll_fn(|_| if self.is_broken_off.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     /// Returns when the connection has been without a whole request for too long. `period` waits for one

@@ -1,5 +1,6 @@
 //! The body of a response: either complete bytes, or a stream.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -24,7 +25,7 @@ pub struct Body {
 enum Kind {
     Whole(Bytes),
     Talk(LocalBoxStream<'static, Bytes>, Option<Busy>),
-    Pieces(LocalBoxStream<'static, Bytes>),
+    Pieces(LocalBoxStream<'static, Bytes>, Rc<Cell<bool>>),
 }
 
 impl Body {
@@ -39,8 +40,14 @@ impl Body {
     }
 
     /// One long answer in pieces. Unlike a talk, it does not keep a connection whose client does not read.
-    pub fn pieces(pieces: impl Stream<Item = Bytes> + 'static) -> Body {
-        Body { kind: Kind::Pieces(pieces.boxed_local()), activity: None }
+    /// If `has_failed` is set when the pieces end, the transfer is aborted.
+    pub fn pieces(pieces: impl Stream<Item = Bytes> + 'static, has_failed: Rc<Cell<bool>>) -> Body {
+        Body { kind: Kind::Pieces(pieces.boxed_local(), has_failed), activity: None }
+    }
+
+    /// Whether the client must not take the pieces for a complete answer.
+    pub fn has_failed(&self) -> bool {
+        matches!(&self.kind, Kind::Pieces(_, has_failed) if has_failed.get())
     }
 
     /// Whether the body was complete from its beginning.
@@ -52,7 +59,7 @@ impl Body {
     pub async fn line(&mut self) -> Option<Bytes> {
         match &mut self.kind {
             Kind::Whole(bytes) => Some(std::mem::take(bytes)).filter(|bytes| !bytes.is_empty()),
-            Kind::Talk(talk, _) | Kind::Pieces(talk) => talk.next().await,
+            Kind::Talk(talk, _) | Kind::Pieces(talk, _) => talk.next().await,
         }
     }
 
@@ -82,8 +89,15 @@ impl hyper::body::Body for Body {
                 let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
                 Some(piece).filter(|piece| !piece.is_empty())
             }
-            Kind::Talk(talk, _) | Kind::Pieces(talk) => ready!(talk.poll_next_unpin(cx)),
+            Kind::Talk(talk, _) | Kind::Pieces(talk, _) => ready!(talk.poll_next_unpin(cx)),
         };
+        if piece.is_none()
+            && self.has_failed()
+            && let Some(activity) = &self.activity
+        {
+            activity.break_off();
+            return Poll::Pending;
+        }
         Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }
 
@@ -94,7 +108,26 @@ impl hyper::body::Body for Body {
     fn size_hint(&self) -> SizeHint {
         match &self.kind {
             Kind::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Kind::Talk(..) | Kind::Pieces(_) => SizeHint::default(),
+            Kind::Talk(..) | Kind::Pieces(..) => SizeHint::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    #[test]
+    fn pieces_that_have_failed_close_the_connection_instead_of_ending() {
+        for has_failed in [false, true] {
+            let activity = Rc::new(Activity::default());
+            let pieces = futures_util::stream::iter([Bytes::from("{")]);
+            let body = Body::pieces(pieces, Rc::new(Cell::new(has_failed))).noted(&activity);
+            assert_eq!(BodyExt::collect(body).now_or_never().is_none(), has_failed);
+            assert_eq!(activity.broken_off().now_or_never().is_some(), has_failed);
         }
     }
 }

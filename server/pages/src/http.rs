@@ -271,6 +271,7 @@ async fn serve_visitor<T, P>(
     let ended = tokio::select! {
         biased;
         ended = connection => ended,
+        () = activity.broken_off() => return,
         () = activity.watch(|| (options.sleep)(options.head_timeout), options.idle_head_timeouts) => return,
     };
     // An error of the connection concerns only its client.

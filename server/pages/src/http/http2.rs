@@ -130,6 +130,10 @@ async fn send(
             within(patience(), writer.write(Bytes::copy_from_slice(piece))).await??;
         }
     }
+    if response.body().has_failed() {
+        // The dropped writer resets the stream.
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
     within(patience(), writer.end()).await
 }
 

@@ -3,14 +3,17 @@
 //! Watch and LeaseKeepAlive also have many requests. The call makes progress only while the
 //! response's body is polled, so it ends with the response. Law: at most one line waits to be sent,
 //! and until then no further answer is read. A long answer is sent in pieces. If it breaks off, its
-//! line ends with incomplete JSON, and the line with the error follows.
+//! line ends with incomplete JSON, and the line with the error follows. The transfer of a single answer
+//! is then aborted, because its status 200 is already sent.
 //!
 //! Worked example: a watch is answered with `{"result":{"header":{…},"created":true}}`, and then
 //! with a line for each batch of events. If the member stops, the last line is
 //! `{"error":{"code":14,"message":"etcdserver: server stopped"}}`.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -182,12 +185,15 @@ pub async fn ask_once(
         return write(route, answers.whole(length, room).await?).await.map(Body::whole);
     }
     let ((lines, taken), room) = (mpsc::channel(1), room.clone());
+    let has_failed = Rc::new(Cell::new(false));
+    let failure = has_failed.clone();
     let run = async move {
         if let Err(status) = write_in_pieces(route, (&mut answers, length), &room, &lines).await {
+            failure.set(true);
             // The client may have gone.
             drop(lines.send(Err(status)).await);
         }
     };
     let mut pieces = StreamingCall::new(Box::pin(run), taken);
-    pieces.first().await.map(|()| Body::pieces(pieces))
+    pieces.first().await.map(|()| Body::pieces(pieces, has_failed))
 }
