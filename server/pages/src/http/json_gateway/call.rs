@@ -247,7 +247,10 @@ fn ended(fields: &HeaderMap) -> Result<Option<usize>, Status> {
 /// The services end a connection only when the member stops. They reset a call that ends within an answer.
 fn broken(error: &h2::Error) -> Status {
     match error.is_reset() {
-        true => Status::unavailable(format!("the member has broken off a long answer: {error}")),
+        true => Status::unavailable(
+            "the member has broken off a long answer, for example because it was read too slowly; \
+             the member's log has the reason",
+        ),
         false => Status::unavailable(format!("the member's services are gone: {error}")),
     }
 }
