@@ -34,7 +34,8 @@ unsafe extern "C" {
 pub fn register() {
     let used_bytes = || USED_BYTES.load(Relaxed).max(0) as u64;
     // mimalloc returns memory only while further memory is freed, so an idle member would keep it.
-    HEAP.get_or_init(|| Heap { used_bytes, release: || mi_collect(true) });
+    let (release, collect) = (|| mi_collect(true), || mi_collect(false));
+    HEAP.get_or_init(|| Heap { used_bytes, release, collect });
 }
 
 struct Counting;

@@ -187,11 +187,7 @@ impl EdgeThreads {
             });
         })?;
         // The event loop is made after the thread, because tokio panics if a task drops one.
-        let tokio = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            // As on the driver's thread.
-            .event_interval(31)
-            .build()?;
+        let tokio = crate::event_loop::new()?;
         assert!(start.send((tokio, seed())).is_ok(), "the thread waits for its edge");
         Ok(Running { orders, handle })
     }

@@ -6,6 +6,7 @@
 
 pub mod discovery;
 pub mod edge_threads;
+mod event_loop;
 mod features;
 mod old_paths;
 pub mod start;

@@ -76,12 +76,7 @@ pub fn run(task: impl AsyncFnOnce(Signals) -> Result<Ended, Fault>) -> Result<En
 /// The system gives none.
 #[doc(hidden)]
 pub fn event_loop() -> Result<Runtime, Fault> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        // Lower than tokio's default of 61, because connections read many frames between two checks
-        // of timers and sockets.
-        .event_interval(31)
-        .build()
+    crate::event_loop::new()
         .map_err(|error| Fault::system("cannot start the event loop", "the process", error))
 }
 

@@ -30,6 +30,8 @@ pub struct Heap {
     pub used_bytes: fn() -> u64,
     /// Returns free memory to the system.
     pub release: fn(),
+    /// Frees those pages of the calling thread that have become empty.
+    pub collect: fn(),
 }
 
 /// It is not set in a program that only embeds a member.
