@@ -6,7 +6,7 @@
 //! need little CPU time at this rate.
 //!
 //! Law: Holdfast fails if a mean of the run's last quarter exceeds that of its second quarter by a tenth,
-//! or if it needs more memory than etcd.
+//! or if it needs more memory than etcd. A short run skips the check of growth, and says so.
 //!
 //! Worked example: `compare soak --tls --users --archive` takes 80 minutes, and draws `soak-memory.svg`.
 
@@ -25,6 +25,9 @@ use crate::loadgen::{self, Config, Footprint, Op, Report, Tls, Usage, nuisance};
 const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
+
+/// The shortest run whose growth is checked. The history and the log grow during the first minutes of any run.
+const CHECKED_MINUTES_MIN: u64 = 20;
 
 /// The least growth that counts, for each quantity of a [`Sample`]. Smaller ones are noise.
 const NOISE: [f64; 5] = [2.0, 2.0, 2.0, 2.0, 1.0];
@@ -55,6 +58,10 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
     let time =
         Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
+    let checks_growth = time >= Duration::from_mins(CHECKED_MINUTES_MIN);
+    if !checks_growth {
+        println!("skipped: the check of growth needs a run of {CHECKED_MINUTES_MIN} minutes");
+    }
     let tls = options.tls.then(|| Tls::provide(&setting.certificates)).transpose()?;
     let soaks = setting
         .sides
@@ -78,8 +85,8 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
             continue;
         };
         let [second, last] = [1, 3].map(|nth| quarter(&samples, nth));
-        let is_right =
-            *side == Side::Etcd || (is_steady(second, last) && means(last)[0] <= etcd_memory);
+        let grows = checks_growth && !is_steady(second, last);
+        let is_right = *side == Side::Etcd || (!grows && means(last)[0] <= etcd_memory);
         table.push(&[side.name(), "second"], Ok(cells(second)));
         table.push_judged(&[side.name(), "last"], Ok(cells(last)), is_right);
         etcd_memory = means(last)[0];
