@@ -26,8 +26,9 @@ const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
 
-/// The shortest run whose growth is checked. The history and the log grow during the first minutes of any run.
-const CHECKED_MINUTES_MIN: u64 = 20;
+/// The length of a full run. The disk space rises and falls about every twelve minutes, when the log drops old files.
+/// So the quarters of a shorter run differ although nothing grows.
+const FULL_MINUTES: u32 = 80;
 
 /// The least growth that counts, for each quantity of a [`Sample`]. Smaller ones are noise.
 const NOISE: [f64; 5] = [2.0, 2.0, 2.0, 2.0, 1.0];
@@ -55,12 +56,13 @@ struct Soak {
 
 /// Measures both sides, and prints a table. Returns whether Holdfast keeps the law.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
-    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
+    let full_seconds = f64::from(FULL_MINUTES * 60);
+    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { full_seconds });
     let time =
         Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
-    let checks_growth = time >= Duration::from_mins(CHECKED_MINUTES_MIN);
+    let checks_growth = seconds >= full_seconds;
     if !checks_growth {
-        println!("skipped: the check of growth needs a run of {CHECKED_MINUTES_MIN} minutes");
+        println!("skipped: the check of growth needs a run of {FULL_MINUTES} minutes");
     }
     let tls = options.tls.then(|| Tls::provide(&setting.certificates)).transpose()?;
     let soaks = setting
