@@ -26,7 +26,7 @@ const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
 
-/// The length of a full run. The disk space rises and falls about every twelve minutes, when the log drops old files.
+/// The length of a full run. The disk space rises and falls about every twelve minutes.
 /// So the quarters of a shorter run differ although nothing grows.
 const FULL_MINUTES: u32 = 80;
 
