@@ -6,7 +6,7 @@
 //! need little CPU time at this rate.
 //!
 //! Law: Holdfast fails if a mean of the run's last quarter exceeds that of its second quarter by a tenth,
-//! or if it needs more memory than etcd. A short run skips the check of growth, and says so.
+//! or if it needs more memory than etcd. A shorter run skips some checks of growth, and names them.
 //!
 //! Worked example: `compare soak --tls --users --archive` takes 80 minutes, and draws `soak-memory.svg`.
 
@@ -26,9 +26,15 @@ const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
 
-/// The length of a full run. The disk space rises and falls about every twelve minutes.
-/// So the quarters of a shorter run differ although nothing grows.
-const FULL_MINUTES: u32 = 80;
+/// The quantities of a [`Sample`], and the seconds that a run needs to show their growth. A new member grows during
+/// its first minutes. Its disk space also rises and falls about every twelve minutes, which short quarters take for growth.
+const CHECKS: [(&str, f64); 5] = [
+    ("memory", 1200.0),
+    ("disk space", 4800.0),
+    ("open files", 1200.0),
+    ("threads", 1200.0),
+    ("p99", 1200.0),
+];
 
 /// The least growth that counts, for each quantity of a [`Sample`]. Smaller ones are noise.
 const NOISE: [f64; 5] = [2.0, 2.0, 2.0, 2.0, 1.0];
@@ -56,13 +62,11 @@ struct Soak {
 
 /// Measures both sides, and prints a table. Returns whether Holdfast keeps the law.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
-    let full_seconds = f64::from(FULL_MINUTES * 60);
-    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { full_seconds });
+    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
     let time =
         Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
-    let checks_growth = seconds >= full_seconds;
-    if !checks_growth {
-        println!("skipped: the check of growth needs a run of {FULL_MINUTES} minutes");
+    for (quantity, needed) in CHECKS.into_iter().filter(|(_, needed)| seconds < *needed) {
+        println!("skipped: the check for growth of {quantity} needs --seconds {needed}");
     }
     let tls = options.tls.then(|| Tls::provide(&setting.certificates)).transpose()?;
     let soaks = setting
@@ -87,8 +91,8 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
             continue;
         };
         let [second, last] = [1, 3].map(|nth| quarter(&samples, nth));
-        let grows = checks_growth && !is_steady(second, last);
-        let is_right = *side == Side::Etcd || (!grows && means(last)[0] <= etcd_memory);
+        let is_right = *side == Side::Etcd
+            || (is_steady(second, last, seconds) && means(last)[0] <= etcd_memory);
         table.push(&[side.name(), "second"], Ok(cells(second)));
         table.push_judged(&[side.name(), "last"], Ok(cells(last)), is_right);
         etcd_memory = means(last)[0];
@@ -112,9 +116,10 @@ fn means(samples: &[Sample]) -> [f64; 5] {
     std::array::from_fn(|place| sum(place) / samples.len() as f64)
 }
 
-fn is_steady(second: &[Sample], last: &[Sample]) -> bool {
-    let mut pairs = means(second).into_iter().zip(means(last)).zip(NOISE);
-    pairs.all(|((before, after), noise)| after - before <= noise.max(before / 10.0))
+fn is_steady(second: &[Sample], last: &[Sample], seconds: f64) -> bool {
+    let (before, after) = (means(second), means(last));
+    let mut checked = (0..CHECKS.len()).filter(|nth| seconds >= CHECKS[*nth].1);
+    checked.all(|nth| after[nth] - before[nth] <= NOISE[nth].max(before[nth] / 10.0))
 }
 
 fn cells(samples: &[Sample]) -> String {
@@ -240,8 +245,20 @@ mod tests {
                 .map(|minute| Sample { minute, values: values(minute), named: None })
                 .collect()
         };
-        let steady =
-            [0.0, 0.2, 0.3, 11.0].map(run).map(|it| is_steady(quarter(&it, 1), quarter(&it, 3)));
+        let steady = [0.0, 0.2, 0.3, 11.0]
+            .map(run)
+            .map(|it| is_steady(quarter(&it, 1), quarter(&it, 3), 4800.0));
         assert_eq!(steady, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_run_of_forty_minutes_skips_only_the_disk_space() {
+        let doubled = |nth: usize| {
+            let mut values = [100.0; 5];
+            let before = [Sample { minute: 15.0, values, named: None }];
+            values[nth] *= 2.0;
+            is_steady(&before, &[Sample { minute: 35.0, values, named: None }], 2400.0)
+        };
+        assert_eq!([0, 1, 2, 3, 4].map(doubled), [false, true, false, false, false]);
     }
 }
