@@ -43,6 +43,8 @@ pub const SETTING_WINDOW: u16 = 4;
 /// The setting SETTINGS_MAX_CONCURRENT_STREAMS.
 pub const SETTING_STREAMS: u16 = 3;
 
+/// The reason of a reset that gRPC's clients report as Internal.
+pub(crate) const PROTOCOL_ERROR: u32 = 1;
 /// The reason of a reset if the server has not processed the stream.
 pub const REFUSED_STREAM: u32 = 7;
 /// The reason of a reset if the stream is not needed any more.

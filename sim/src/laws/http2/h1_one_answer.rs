@@ -1,8 +1,8 @@
 //! H1: each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form.
 //!
 //! This form is a head, whole messages, and trailers with a status. A successful unary call has
-//! exactly one message. A deadline within a message resets the stream instead. H3 checks that
-//! each call gets an answer at all.
+//! exactly one message. No status can follow a part of a message. So a deadline or a damaged value
+//! within a message resets the stream instead. H3 checks that each call gets an answer at all.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,17 @@ use crate::clients::wire::hpack::Field;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The streams of each connection, with the parts of their answers that have arrived.
 #[derive(Default)]
-pub(in crate::laws) struct OneAnswer(BTreeMap<u64, BTreeMap<u32, Stream>>);
+pub(in crate::laws) struct OneAnswer {
+    /// The streams of each connection, with the parts of their answers that have arrived.
+    connections: BTreeMap<u64, BTreeMap<u32, Stream>>,
+    /// When each member with a damaged disk has healed; `NEVER` while the damage lasts.
+    healed: BTreeMap<usize, Moment>,
+}
 
 struct Stream {
     kind: Kind,
+    opened: Moment,
     /// The earliest moment at which the member's clock can show the call's deadline.
     deadline: Moment,
     /// The client has cancelled the call.
@@ -35,15 +40,20 @@ impl Checker for OneAnswer {
     }
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
-        let Seen::Line { connection, note, .. } = seen else { return Ok(()) };
+        match seen {
+            Seen::Damaged { member } => drop(self.healed.insert(*member, Moment::NEVER)),
+            Seen::Healed { member } => drop(self.healed.insert(*member, scene.now)),
+            _ => {}
+        }
+        let Seen::Line { connection, member, note } = seen else { return Ok(()) };
         if **note == Note::Closed {
-            self.0.remove(connection);
+            self.connections.remove(connection);
             return Ok(());
         }
-        let streams = self.0.entry(*connection).or_default();
+        let streams = self.connections.entry(*connection).or_default();
         match note {
             Note::Opened(stream, kind) => {
-                streams.insert(*stream, Stream::new(*kind));
+                streams.insert(*stream, Stream::new(*kind, scene.now));
             }
             Note::Timeout(stream, timeout) => {
                 let shortest = *timeout * RATE_TRUE as u32 / scene.swarm.rate_max() as u32;
@@ -65,7 +75,7 @@ impl Checker for OneAnswer {
                     return Err(format!("stream {stream} was never opened, and gets {frame:?}"));
                 };
                 let was_over = answer.over;
-                let taken = answer.take(frame, scene.now);
+                let taken = answer.take(frame, scene.now, self.healed.get(member).copied());
                 taken.map_err(|what| format!("stream {stream} of {connection}: {what}"))?;
                 if answer.over && !was_over {
                     scene.compared();
@@ -78,9 +88,10 @@ impl Checker for OneAnswer {
 }
 
 impl Stream {
-    fn new(kind: Kind) -> Stream {
+    fn new(kind: Kind, opened: Moment) -> Stream {
         Stream {
             kind,
+            opened,
             deadline: Moment::NEVER,
             given_up: false,
             head: false,
@@ -90,7 +101,8 @@ impl Stream {
         }
     }
 
-    fn take(&mut self, frame: &Frame, now: Moment) -> Result<(), String> {
+    /// `healed` is the end of the member's last damage, if it has had any.
+    fn take(&mut self, frame: &Frame, now: Moment, healed: Option<Moment>) -> Result<(), String> {
         match frame {
             // After the end of an answer, the server may ask the client to stop sending.
             Frame::Reset { reason: 0, .. } if self.over => Ok(()),
@@ -101,6 +113,12 @@ impl Stream {
             }
             Frame::Reset { reason: frame::CANCEL, .. }
                 if !self.bytes.is_empty() && now >= self.deadline =>
+            {
+                self.over = true;
+                Ok(())
+            }
+            Frame::Reset { reason: frame::PROTOCOL_ERROR, .. }
+                if !self.bytes.is_empty() && healed.is_some_and(|at| at >= self.opened) =>
             {
                 self.over = true;
                 Ok(())
@@ -177,13 +195,34 @@ impl Stream {
 mod tests {
     use super::*;
 
+    /// A stream that was opened at the moment 3, and has got these bytes of a message.
+    fn begun(bytes: &[u8]) -> Stream {
+        Stream { head: true, bytes: bytes.to_vec(), ..Stream::new(Kind::Unary, Moment(3)) }
+    }
+
+    fn allows_reset(mut stream: Stream, reason: u32, healed: Option<Moment>) -> bool {
+        stream.take(&Frame::Reset { stream: 1, reason }, Moment(5), healed).is_ok()
+    }
+
+    #[test]
+    fn a_protocol_error_within_a_message_needs_damage_during_the_call() {
+        let reset = |healed| allows_reset(begun(&[0]), frame::PROTOCOL_ERROR, healed);
+        let healed = [Some(Moment::NEVER), Some(Moment(3)), Some(Moment(2)), None];
+        assert_eq!(healed.map(reset), [true, true, false, false]);
+    }
+
+    #[test]
+    fn damage_excuses_no_other_reset() {
+        let damaged = Some(Moment::NEVER);
+        assert!(!allows_reset(begun(&[]), frame::PROTOCOL_ERROR, damaged));
+        assert!(!allows_reset(begun(&[0]), frame::REFUSED_STREAM, damaged));
+        assert!(!allows_reset(begun(&[0]), frame::CANCEL, damaged));
+    }
+
     #[test]
     fn a_cancel_within_a_message_needs_a_deadline_that_has_passed() {
-        let cancel = |deadline| {
-            let mut stream =
-                Stream { deadline, head: true, bytes: vec![0], ..Stream::new(Kind::Unary) };
-            stream.take(&Frame::Reset { stream: 1, reason: frame::CANCEL }, Moment(5)).is_ok()
-        };
+        let cancel =
+            |deadline| allows_reset(Stream { deadline, ..begun(&[0]) }, frame::CANCEL, None);
         assert_eq!([Moment(5), Moment(6), Moment::NEVER].map(cancel), [true, false, false]);
     }
 }
