@@ -387,7 +387,11 @@ impl Cluster {
         let Some(completion) = slot.disk.finish(token) else { return };
         if slot.disk.failures() > failures {
             slot.failed_writes += u64::from(token.owner == Owner::Engine);
-            slot.failed_log = slot.failed_log.or((token.owner == Owner::Wal).then_some(false));
+            if token.owner == Owner::Wal {
+                slot.failed_log.get_or_insert(false);
+                // D6 forbids every later write of this log.
+                slot.shown.hindered(Moment::NEVER);
+            }
         }
         if slot.failed_writes > FAILED_WRITES_MAX {
             cx.broke("D6", format!("member {member} goes on, although its disk keeps failing"));

@@ -2,7 +2,7 @@
 //!
 //! The loss of whole files must always be noticed. The loss of an end must be noticed for entries
 //! older than a second. That time counts only while the member could write: it was not paused,
-//! and its disk was neither slow nor full.
+//! its disk was neither slow nor full, and no write of its log had failed.
 //!
 //! Worked example: m1 has published the state after entry 40, and crashes. The copy of its disk
 //! loses the file that was written last. A start with the entries up to 37 breaks D2.
