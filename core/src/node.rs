@@ -626,6 +626,9 @@ impl Node {
         {
             return self.take_summary(now, (from, summary), out);
         }
+        if !is_ignored {
+            self.overhear_verdict(now, &message);
+        }
         if !self.listens_to(from) || !self.disputes.heard(now, from, &message) || is_ignored {
             return;
         }

@@ -15,7 +15,7 @@
 //!     it could serve nobody. The same holds beside an etcd (`takeover/yielding.rs`).
 //!  3. After its trouble has ended, a member stays away until it is at most an election timeout behind,
 //!     and for [`CALM_TIMEOUTS`]. A nearly full disk fills and frees itself every second, and each
-//!     withdrawal fails the open calls.
+//!     withdrawal fails the open calls. After a fence, a member only has to catch up.
 //!  4. A member that is only cut off has no trouble, and behaves as in etcd.
 //!
 //! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 serve, and n3 sends its
@@ -114,7 +114,8 @@ impl Node {
         let waits_since = self.appends.oldest().map(|batch| batch.since.max(health.resumed_at));
         // Clients that wait longer for the disk would have no time left to try another member.
         let patience = self.config.limits.request_timeout / 2;
-        let is_behind = matches!(health.withdrawal, Some(Withdrawal::Trouble(_)))
+        let is_behind = (matches!(health.withdrawal, Some(Withdrawal::Trouble(_)))
+            || health.told.trouble == Some(Trouble::Fenced))
             && now < health.confirmed_until
             && (now < health.calm_from || self.applier.published().applied.index < health.goal.0);
         let troubles = [
@@ -125,7 +126,7 @@ impl Node {
             (Trouble::DiskHangs, waits_since.is_some_and(|since| now.since(since) > patience)),
         ];
         let trouble = troubles.into_iter().find_map(|(trouble, holds)| holds.then_some(trouble));
-        if trouble.is_some() {
+        if trouble.is_some_and(|trouble| trouble != Trouble::Fenced) {
             self.health.calm_from = now + self.config.limits.election_timeout * CALM_TIMEOUTS;
         }
         trouble.or(is_behind.then_some(Trouble::CatchesUp))
@@ -190,6 +191,16 @@ impl Node {
             }
             HealthNote::AskWhole { .. } => {}
             HealthNote::MayDiscard { number } => self.health.discarding.permit(number),
+        }
+    }
+
+    /// A fenced member follows no leader. If its data directory can come back, it must still know how far
+    /// behind it is (law 3). Only leaders send verdicts.
+    pub(in crate::node) fn overhear_verdict(&mut self, now: Instant, message: &Message) {
+        if let Message::Health(HealthNote::Verdict { has_majority, commit }) = message
+            && self.fence() == Some(Finding::Misplaced)
+        {
+            self.take_verdict(now, *has_majority, *commit);
         }
     }
 
