@@ -15,7 +15,7 @@
 //!     it could serve nobody. The same holds beside an etcd (`takeover/yielding.rs`).
 //!  3. After its trouble has ended, a member stays away until it is at most an election timeout behind,
 //!     and for [`CALM_TIMEOUTS`]. A nearly full disk fills and frees itself every second, and each
-//!     withdrawal fails the open calls. After a fence, a member only has to catch up.
+//!     withdrawal fails the open calls. A member whose data directory has come back only has to catch up.
 //!  4. A member that is only cut off has no trouble, and behaves as in etcd.
 //!
 //! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 serve, and n3 sends its
@@ -195,7 +195,7 @@ impl Node {
     }
 
     /// A fenced member follows no leader. If its data directory can come back, it must still know how far
-    /// behind it is (law 3). Only leaders send verdicts.
+    /// behind it is (law 3). The sender is not checked, because only leaders send verdicts.
     pub(in crate::node) fn overhear_verdict(&mut self, now: Instant, message: &Message) {
         if let Message::Health(HealthNote::Verdict { has_majority, commit }) = message
             && self.fence() == Some(Finding::Misplaced)
