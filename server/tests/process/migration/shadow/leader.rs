@@ -96,7 +96,13 @@ impl State {
 
 impl Leader {
     pub fn start(port: u16) -> Leader {
-        let listener = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
+        // The harness has just probed this port. A process that another test is starting may still
+        // have a copy of that socket.
+        let attempt = |_| {
+            let bound = TcpListener::bind(("127.0.0.1", port));
+            bound.inspect_err(|_| std::thread::sleep(std::time::Duration::from_millis(20))).ok()
+        };
+        let listener = (0..250).find_map(attempt).expect("the port is free");
         let leader = Leader(Arc::new(Mutex::new(State { release: "3.7.1", ..State::default() })));
         let shared = leader.clone();
         std::thread::spawn(move || {
