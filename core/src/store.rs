@@ -148,6 +148,22 @@ pub trait View {
     /// The number of rows of `keys` that are not tombstones, in O(log n).
     fn count(&self, keys: &KeyRange) -> u64;
 
+    /// The key at `place`, counted from 0, among the rows of `keys` that are not tombstones. A
+    /// published snapshot finds it in O(log n).
+    #[doc(hidden)]
+    fn nth_key(&self, keys: &KeyRange, place: u64) -> Option<Bytes> {
+        let (mut passed, mut found) = (0, None);
+        self.scan(keys, &mut |key, row| {
+            passed += u64::from(!row.is_tombstone());
+            if passed <= place {
+                return ControlFlow::Continue(());
+            }
+            found = Some(Bytes::copy_from_slice(key));
+            ControlFlow::Break(())
+        });
+        found
+    }
+
     /// Visits the tombstones among the rows from the key `from` on, in key order. A step visits one
     /// of them, or passes some other rows. Returns the key to continue with if the steps run out.
     fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {

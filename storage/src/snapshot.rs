@@ -110,6 +110,11 @@ impl View for Snapshot {
         self.0.root.count_live(&from, Some(&below))
     }
 
+    fn nth_key(&self, keys: &KeyRange, place: u64) -> Option<Bytes> {
+        let (from, below) = TreeKey::bounds(keys);
+        self.0.root.nth_live(&from, &below, place).map(|key| Bytes::from(key).slice(1..))
+    }
+
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         self.0.values.find(at)
     }

@@ -29,9 +29,14 @@ pub fn is_newest(range: &Range) -> bool {
 
 /// Whether a read is of one key and of no more than its pair.
 pub(super) fn is_point(range: &Range) -> bool {
-    let Range { keys_only, count_only, mod_min, mod_max, create_min, create_max, .. } = *range;
-    let filters = [mod_min, mod_max, create_min, create_max] != [0; 4];
-    range.keys.end == RangeEnd::Single && !keys_only && !count_only && !filters
+    range.keys.end == RangeEnd::Single
+        && !range.keys_only
+        && !range.count_only
+        && !has_filters(range)
+}
+
+pub(super) fn has_filters(range: &Range) -> bool {
+    [range.mod_min, range.mod_max, range.create_min, range.create_max] != [0; 4]
 }
 
 /// Calls `visit` with the place of each key and its answer, in any order. A large answer is not

@@ -8,7 +8,7 @@
 //!  2. With the default order and no filter a read stops after limit + 1 keys, *then* sorts them by
 //!     the target, and then cuts. With an order or a filter it reads everything, filters, sorts and
 //!     cuts. If that order is the keys', stopping after limit + 1 keys that pass gives the same
-//!     answer.
+//!     answer. So does reading only the last limit + 1 keys for a descending order.
 //!  3. `more` says whether the limit has cut off anything.
 //!  4. keys_only answers from the index, and so without the lease, unless the target is the value.
 //!  5. Equal results have no defined order in etcd. Here they are in key order.
@@ -38,7 +38,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::fetch::Fetch;
 use super::list_cache::{ListCache, Piece};
-use super::point::is_point;
+use super::point::{has_filters, is_point};
 use crate::api::answer_memory::Hold;
 use crate::api::key_range::KeyRange;
 use crate::api::kv::KeyValue;
@@ -49,6 +49,7 @@ use crate::id::{LeaseId, RevSub, Revision};
 use crate::mvcc::{Budget, Pairs, ReadError, VersionSearch, decode_pair};
 use crate::store::{Fault, Mark, Pair, Row, View};
 use crate::support::arena::Arena;
+use rows::last_keys;
 use sorted::Sorted;
 
 /// Answers `range` on `view`. `below` is the bound of a range inside a transaction, whose revision
@@ -210,7 +211,7 @@ impl RangeScan {
         RangeScan {
             below,
             pinned: false,
-            rest: range.keys.clone(),
+            rest: if newest { last_keys(view, range, count) } else { range.keys.clone() },
             exhausted: false,
             rows: VecDeque::new(),
             keys: Arena::default(),
@@ -322,7 +323,8 @@ impl RangeScan {
 
     /// Number of keys to find before the search stops (law 2).
     fn wanted(&self) -> usize {
-        let stops = self.in_order() || self.range.order == SortOrder::None && !self.filters();
+        let stops =
+            self.in_order() || self.range.order == SortOrder::None && !has_filters(&self.range);
         match self.limit().filter(|_| stops) {
             Some(_) if self.more => 0,
             Some(limit) => (limit + 1).saturating_sub(self.answered + self.found.len()),
@@ -333,11 +335,6 @@ impl RangeScan {
     /// Whether the answer has the keys in the order in which they are found.
     fn in_order(&self) -> bool {
         self.range.target == SortTarget::Key && self.range.order != SortOrder::Descend
-    }
-
-    fn filters(&self) -> bool {
-        let Range { mod_min, mod_max, create_min, create_max, .. } = self.range;
-        [mod_min, mod_max, create_min, create_max] != [0; 4]
     }
 
     /// Whether the rows are enough for the answer (law 4).

@@ -58,6 +58,11 @@ impl View for Watched {
         self.inner.count(keys)
     }
 
+    /// A snapshot answers this from the counts in its branches.
+    fn nth_key(&self, keys: &KeyRange, place: u64) -> Option<Bytes> {
+        self.inner.nth_key(keys, place)
+    }
+
     fn record(&self, at: RevSub) -> Result<Record, Fault> {
         if self.broken {
             return Err(Fault::new("read a block", "segment 7 at 4096", "checksum"));
@@ -131,6 +136,12 @@ impl World {
         self.machine.apply(at, &command, &mut self.store, &mut out).map(|()| out)
     }
 
+    fn delete(&mut self, keys: std::ops::Range<usize>) {
+        let keys = KeyRange::from_wire(put(keys.start).key, put(keys.end).key);
+        let delete = DeleteRange { keys, prev_kv: false };
+        self.apply(Op::DeleteRange(delete)).expect("memory does not fail");
+    }
+
     /// Rows and records looked at by a read.
     fn cost(&self, asked: &Range) -> (usize, usize) {
         self.store.rows.set(0);
@@ -149,6 +160,11 @@ fn put(key: usize) -> Put {
         ignore_value: false,
         ignore_lease: false,
     }
+}
+
+fn keys_of(answer: &RangeAnswer) -> Vec<Bytes> {
+    let key = |kv| Bytes::copy_from_slice(KeyValue::decode(kv).expect("a pair").key);
+    answer.kvs.iter().map(key).collect()
 }
 
 fn all() -> Range {
@@ -170,9 +186,41 @@ fn a_read_costs_what_it_returns() {
         "keys come from the index"
     );
     let last = Range { order: SortOrder::Descend, limit: 1, ..all() };
-    assert_eq!(world.cost(&last), (5000, 1), "an order looks at all keys, but at one value");
+    assert_eq!(world.cost(&last), (2, 1), "the index knows where the last keys begin");
+    let newest = Range { target: SortTarget::Mod, ..last };
+    assert_eq!(world.cost(&newest), (5000, 1), "an order looks at all keys, but at one value");
     let recent = Range { mod_min: 4999, ..all() };
     assert_eq!(world.cost(&recent), (5000, 3), "a filter likewise");
+}
+
+#[test]
+fn the_first_and_the_last_key_cost_the_same_among_ten_times_the_deleted_ones() {
+    let costs = [1500, 15_000].map(|deleted| {
+        let mut world = World::with_keys(2 * deleted + 3);
+        world.delete(0..deleted);
+        world.delete(deleted + 3..2 * deleted + 3);
+        [(SortOrder::None, deleted), (SortOrder::Descend, deleted + 2)].map(|(order, key)| {
+            let asked = Range { order, limit: 1, ..all() };
+            let answer = range(&world.store, &asked, None).expect("memory does not fail");
+            assert_eq!(
+                (keys_of(&answer), answer.count, answer.more),
+                (vec![put(key).key], 3, true)
+            );
+            world.cost(&asked)
+        })
+    });
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[test]
+fn a_scan_that_goes_on_a_newer_view_finds_keys_that_were_deleted_meanwhile() {
+    let mut world = World::with_keys(30);
+    world.delete(0..10);
+    let expected = range(&world.store, &all(), None);
+    let mut scan = RangeScan::new(&world.store, &all()).expect("a valid read");
+    world.delete(10..20);
+    while !scan.step(&world.store, &mut Budget::new(3, 1000)).expect("readable") {}
+    assert_eq!(Ok(scan.into_answer()), expected);
 }
 
 #[test]

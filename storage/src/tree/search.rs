@@ -4,7 +4,7 @@
 //!  1. In a branch, a search follows the last child whose separator is at most the key. For keys
 //!     below every separator it follows the first child.
 //!  2. `rank(k)` is the number of live entries with keys below `k`. A count is the difference of
-//!     two ranks.
+//!     two ranks. The live counts of the branches also lead to the live entry with a given rank.
 //!
 //! Worked example: the separators are the empty key, `f` and `m`. A search for `g` follows the
 //! second child. Its rank includes the live count of the first child, and continues below.
@@ -139,6 +139,33 @@ pub(super) fn value_of<'a>(view: View<'a>, entry: &Entry<'a>) -> Cow<'a, [u8]> {
 pub(super) fn count_live(view: View<'_>, top: Top, from: &[u8], below: Option<&[u8]>) -> u64 {
     let end = below.map_or(top.live, |below| rank(view, top, below));
     if end == 0 { 0 } else { end.saturating_sub(rank(view, top, from)) }
+}
+
+/// The key at `place`, counted from 0, among the live entries in `from .. below` (law 2).
+pub(super) fn nth_live(
+    view: View<'_>,
+    top: Top,
+    (from, below): (&[u8], &[u8]),
+    place: u64,
+) -> Option<Vec<u8>> {
+    let mut left = rank(view, top, from).checked_add(place)?;
+    if left >= rank(view, top, below) {
+        return None;
+    }
+    let mut page = Page(view.image(top.root));
+    while !page.is_leaf() {
+        let mut children = (0..page.count()).map(|index| page.child(index));
+        let mut child = children.next()?;
+        while left >= child.live {
+            left -= child.live;
+            child = children.next()?;
+        }
+        page = Page(view.image(child.frame));
+    }
+    let index = (0..page.count()).filter(|index| page.entry_is_live(*index)).nth(left as usize)?;
+    let mut key = Vec::new();
+    push_key(view, page, index, &mut key);
+    Some(key)
 }
 
 /// The number of live entries below `key` (law 2).

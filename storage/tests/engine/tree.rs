@@ -108,6 +108,16 @@ fn assert_same(read: &impl Read, twin: &Twin, probes: &[Vec<u8>]) {
     }
 }
 
+fn assert_same_places(root: &Root, twin: &Twin, probes: &[Vec<u8>]) {
+    for (from, below) in probes.iter().zip(probes.iter().skip(1)) {
+        let live = between(twin, from, Some(below)).into_iter().filter(|(_, (_, live))| *live);
+        let expected: Vec<_> = live.map(|(key, _)| Some(key)).chain([None]).collect();
+        let found = (0..expected.len() as u64).map(|place| root.nth_live(from, below, place));
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+        assert_eq!(root.nth_live(from, below, u64::MAX), None);
+    }
+}
+
 /// Reads the key that is about to change, a key beside it, or none, because the tree remembers the
 /// last path.
 fn look(tree: &mut Tree, twin: &Twin, key: &[u8], how: usize) {
@@ -172,6 +182,7 @@ fn run(ops: Vec<Op>, probes: &[Vec<u8>]) {
     }
     tree.check().expect("invariants hold");
     assert_same(&tree, &twin, probes);
+    assert_same_places(&tree.publish(), &twin, probes);
     for (root, twin) in &roots {
         assert_same(root, twin, probes);
     }

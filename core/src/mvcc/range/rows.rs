@@ -3,6 +3,9 @@
 //! A row describes the newest version of its key. A read at an older revision follows the key's
 //! records back from there. Leaves out sorting, and the values of the answer.
 //!
+//! Law: at the newest revision, a run of deleted keys costs at most one batch of rows and one
+//! look-up.
+//!
 //! Worked example: a was put at r2, and b at r3 and r5. A read at r4 takes a from its row. The row
 //! of b names r5.0, and that record names r3.0.
 
@@ -10,9 +13,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Found, Phase, RangeScan, after, index_only_pair, passes_filters, row_kv};
-use crate::api::key_range::RangeEnd;
-use crate::api::request::SortTarget;
+use super::{
+    Found, Phase, RangeScan, after, has_filters, index_only_pair, limit_of, passes_filters, row_kv,
+};
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::api::request::{Range, SortOrder, SortTarget};
 use crate::id::{RevSub, Revision};
 use crate::mvcc::{Budget, VersionSearch, decode};
 use crate::store::{Fault, Row, View};
@@ -81,37 +86,46 @@ impl RangeScan {
     /// newest version is visible is found at once, unless a row before it must be examined first.
     fn read_rows(&mut self, view: &dyn View, budget: &mut Budget) {
         let batch = budget.keys().min(SLICE_KEYS);
-        let all = self.counting && self.counts_all || self.filters();
-        let batch = batch.min(if all { usize::MAX } else { self.wanted() });
         let only_counts = self.counting && (self.range.count_only || self.wanted() == 0);
-        let with_keys = self.index_only() && !only_counts;
-        let plain = !self.counting && !with_keys && !self.filters();
+        let filters = has_filters(&self.range);
+        let needed = if only_counts || filters { batch } else { self.wanted().min(batch) };
+        let plain = !self.counting && !self.index_only() && !filters;
         if plain {
             let left = (self.count as usize).saturating_sub(self.answered + self.found.len());
-            self.found.reserve(batch.min(left));
+            self.found.reserve(needed.min(left));
         }
-        let (mut seen, mut bytes, below, rest) = (0, 0, self.below, self.rest.clone());
-        let (RangeScan { found, rows, keys, count, .. }, mut last) = (&mut *self, None);
+        let (mut seen, mut taken, mut bytes, mut is_deleted) = (0, 0, 0, false);
+        let (below, rest) = (self.below, self.rest.clone());
+        let (RangeScan { found, rows, keys, count, .. }, mut next) = (&mut *self, None);
         view.scan(&rest, &mut |key, row| {
             (seen, bytes) = (seen + 1, bytes + key.len());
-            if plain && rows.is_empty() && row.modified < below {
-                found.extend((!row.is_tombstone()).then(|| Found::newest(key, row, None)));
-            } else if only_counts && !row.is_tombstone() && row.created.after() <= below {
-                // The key was created before the bound and still exists, so no record is needed.
-                *count += 1;
-            } else {
-                rows.push_back((if only_counts { Bytes::new() } else { keys.copy(key) }, *row));
+            is_deleted = row.is_tombstone() && row.modified < below;
+            if !is_deleted {
+                taken += 1;
+                if plain && rows.is_empty() && row.modified < below {
+                    found.push(Found::newest(key, row, None));
+                } else if only_counts && !row.is_tombstone() && row.created.after() <= below {
+                    // The key was created before the bound and still exists, so no record is needed.
+                    *count += 1;
+                } else {
+                    rows.push_back((if only_counts { Bytes::new() } else { keys.copy(key) }, *row));
+                }
             }
-            if seen < batch {
+            if seen < batch && taken < needed {
                 return ControlFlow::Continue(());
             }
-            last = Some(after(key));
+            next = Some(after(key));
             ControlFlow::Break(())
         });
         budget.spend(seen.max(1), bytes);
-        match last {
-            Some(start) if self.range.keys.end != RangeEnd::Single => self.rest.start = start,
-            _ => self.exhausted = true,
+        let mut next = next.filter(|_| rest.end != RangeEnd::Single);
+        // In a newer view, a tombstone may be of a key that the read sees.
+        if is_deleted && below >= view.mark().revision.after() {
+            next = next.and_then(|start| view.nth_key(&KeyRange { start, ..rest }, 0));
+        }
+        match next {
+            Some(start) => self.rest.start = start,
+            None => self.exhausted = true,
         }
     }
 
@@ -132,7 +146,7 @@ impl RangeScan {
                 &row,
                 self.index_only().then(|| index_only_pair(&row_kv(&key, &row))),
             )
-        } else if self.filters() || self.range.target != SortTarget::Key {
+        } else if has_filters(&self.range) || self.range.target != SortTarget::Key {
             // The row goes back, so that the step can be repeated on another thread, or after a repair.
             if !budget.reaches(view, at) {
                 self.rows.push_front((key, row));
@@ -158,4 +172,14 @@ impl RangeScan {
     fn passes(&self, found: &Found) -> bool {
         passes_filters(&self.range, found.at.main, found.created)
     }
+}
+
+/// The keys that a read of the newest revision must examine. Its range has `count` keys. A descending
+/// page needs only the last ones.
+pub(super) fn last_keys(view: &dyn View, range: &Range, count: i64) -> KeyRange {
+    let descends = range.target == SortTarget::Key && range.order == SortOrder::Descend;
+    let limit = limit_of(range).filter(|_| descends && !has_filters(range));
+    let passed = limit.and_then(|limit| (count as u64).checked_sub(limit as u64 + 1));
+    let start = passed.and_then(|passed| view.nth_key(&range.keys, passed));
+    KeyRange { start: start.unwrap_or_else(|| range.keys.start.clone()), ..range.keys.clone() }
 }
