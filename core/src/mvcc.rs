@@ -25,6 +25,7 @@ pub mod hash;
 pub mod kept;
 pub mod list_cache;
 pub mod memory_store;
+mod page_counts;
 pub mod point;
 pub mod preload;
 pub mod range;

@@ -32,6 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
+use super::page_counts::PageCounts;
 use crate::id::RevSub;
 
 /// Number of places to remember pieces that were answered once.
@@ -46,6 +47,7 @@ struct Shared {
     bytes_max: usize,
     piece_bytes: usize,
     pieces: Mutex<Pieces>,
+    counts: PageCounts,
 }
 
 #[derive(Debug, Default)]
@@ -79,12 +81,18 @@ pub(super) struct Piece {
 impl ListCache {
     /// An empty cache of at most `bytes_max`, with pieces of `piece_bytes` on average.
     pub fn new(bytes_max: usize, piece_bytes: usize) -> ListCache {
-        ListCache(Arc::new(Shared { bytes_max, piece_bytes, pieces: Mutex::default() }))
+        let (pieces, counts) = (Mutex::default(), PageCounts::default());
+        ListCache(Arc::new(Shared { bytes_max, piece_bytes, pieces, counts }))
     }
 
     /// An empty cache with the same bounds. Users of this one go on with it.
     pub fn anew(&self) -> ListCache {
         ListCache::new(self.0.bytes_max, self.0.piece_bytes)
+    }
+
+    /// The counts of earlier pages. They are of the same state as the pieces.
+    pub(super) fn counts(&self) -> &PageCounts {
+        &self.0.counts
     }
 
     /// Forgets the pieces that were not answered since the last call. Returns whether any may be left.

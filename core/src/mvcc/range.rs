@@ -28,6 +28,7 @@
 
 mod estimate;
 mod long;
+mod paging;
 mod rows;
 mod sorted;
 
@@ -38,6 +39,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::fetch::Fetch;
 use super::list_cache::{ListCache, Piece};
+use super::page_counts::PageCounts;
 use super::point::{has_filters, is_point};
 use crate::api::answer_memory::Hold;
 use crate::api::key_range::KeyRange;
@@ -49,6 +51,7 @@ use crate::id::{LeaseId, RevSub, Revision};
 use crate::mvcc::{Budget, Pairs, ReadError, VersionSearch, decode_pair};
 use crate::store::{Fault, Mark, Pair, Row, View};
 use crate::support::arena::Arena;
+use paging::EarlierPage;
 use rows::last_keys;
 use sorted::Sorted;
 
@@ -101,6 +104,9 @@ pub struct RangeScan {
     /// Whether the keys behind the limit are counted, too.
     counts_all: bool,
     count: i64,
+    /// The counts of earlier pages, if this is a page of an older revision.
+    counts: Option<PageCounts>,
+    earlier_page: Option<Box<EarlierPage>>,
     /// Found keys that are not in the answer yet, or are being copied into it.
     found: Vec<Found>,
     /// Number of keys that were found before those, and are in the answer.
@@ -134,6 +140,8 @@ pub struct RangeScan {
 enum Phase {
     /// Looking up the only row that there can be.
     Point,
+    /// Deriving the count from that of an earlier page.
+    DeriveCount,
     /// Examining rows.
     Scan,
     /// Reading the values to sort by. This many keys have theirs, or will have with this step.
@@ -220,6 +228,8 @@ impl RangeScan {
             counting: !newest,
             counts_all: true,
             count,
+            counts: None,
+            earlier_page: None,
             found: Vec::new(),
             answered: 0,
             scanned: false,
@@ -243,7 +253,7 @@ impl RangeScan {
     /// The caller needs `count` only if the answer has all keys. A page of an older revision then
     /// does not examine the keys behind it.
     pub fn without_count(self) -> RangeScan {
-        RangeScan { counts_all: false, ..self }
+        RangeScan { counts_all: false, counts: None, ..self }
     }
 
     pub fn with_memory(mut self, hold: Option<Hold>) -> RangeScan {
@@ -254,8 +264,11 @@ impl RangeScan {
         self
     }
 
-    /// The answer shares pieces of earlier lists in `lists`, and adds new ones.
-    pub fn with_lists(self, lists: &ListCache) -> RangeScan {
+    /// The answer uses the pieces and the counts of earlier lists in `lists`, and adds new ones.
+    pub fn with_lists(mut self, lists: &ListCache) -> RangeScan {
+        if self.is_older_page() {
+            (self.counts, self.phase) = (Some(lists.counts().clone()), Phase::DeriveCount);
+        }
         RangeScan { lists: Some(lists.clone()), ..self }
     }
 
@@ -283,6 +296,7 @@ impl RangeScan {
         while self.cover(view) && self.phase != Phase::Done {
             match self.phase {
                 Phase::Point => self.point(view, budget),
+                Phase::DeriveCount => self.derive_count(view, budget),
                 Phase::Scan => self.scan(view, budget)?,
                 Phase::Values(next) => self.read_values(view, next, budget)?,
                 Phase::SortIn => self.sort_in(budget),
@@ -316,6 +330,9 @@ impl RangeScan {
     /// The same, together with the hold, which still covers the answer.
     pub(super) fn into_parts(mut self) -> (RangeAnswer, Option<Hold>) {
         assert!(self.phase == Phase::Done, "step said that the scan is complete");
+        if let Some(counts) = self.counts.as_ref().filter(|_| self.more) {
+            counts.keep(self.below, &self.range.keys, self.count);
+        }
         self.pairs.finish();
         self.describe_counted();
         (RangeAnswer { kvs: self.pairs, more: self.more, count: self.count }, self.hold)

@@ -142,6 +142,14 @@ impl World {
         self.apply(Op::DeleteRange(delete)).expect("memory does not fail");
     }
 
+    /// The sum of the rows and records that `work` looks at.
+    fn work(&self, work: impl FnOnce(&Watched)) -> usize {
+        let sum = || self.store.rows.get() + self.store.records.get();
+        let before = sum();
+        work(&self.store);
+        sum() - before
+    }
+
     /// Rows and records looked at by a read.
     fn cost(&self, asked: &Range) -> (usize, usize) {
         self.store.rows.set(0);
@@ -221,6 +229,49 @@ fn a_scan_that_goes_on_a_newer_view_finds_keys_that_were_deleted_meanwhile() {
     world.delete(10..20);
     while !scan.step(&world.store, &mut Budget::new(3, 1000)).expect("readable") {}
     assert_eq!(Ok(scan.into_answer()), expected);
+}
+
+/// The pages go to three members in turn, and keys are deleted and created meanwhile.
+#[test]
+fn a_paged_list_at_one_revision_costs_the_same_for_each_key_at_ten_times_the_size() {
+    let costs = [600, 6000].map(|keys| {
+        let mut world = World::with_keys(keys);
+        let revision = world.store.mark().revision.0;
+        let members = [0; 3].map(|_| ListCache::new(0, 1));
+        let mut cost = 0;
+        for page in 0..keys / 20 {
+            let (changed, first) = (page * 7919 % keys, page * 20);
+            world.delete(changed..changed + 1);
+            let key = format!("{changed:05}.new").into();
+            world.apply(Op::Put(Put { key, ..put(0) })).expect("memory does not fail");
+            let rest = KeyRange { start: put(first).key, end: RangeEnd::Open };
+            let asked = Range { revision, limit: 20, ..Range::of(rest) };
+            let scan = RangeScan::new(&world.store, &asked).expect("a valid read");
+            let mut scan = scan.with_lists(&members[page % 3]);
+            cost +=
+                world.work(
+                    |store| while !scan.step(store, &mut Budget::new(7, 999)).expect("readable") {},
+                );
+            let answer = scan.into_answer();
+            assert_eq!((answer.count as usize, answer.more), (keys - first, first + 20 < keys));
+            assert!(keys_of(&answer).into_iter().eq((first..first + 20).map(|key| put(key).key)));
+        }
+        cost / keys
+    });
+    assert!(costs[1] <= costs[0] + 1 && costs[1] < 10, "rows and records for each key: {costs:?}");
+}
+
+#[test]
+fn a_page_of_an_older_revision_reads_only_the_versions_of_its_own_keys() {
+    let records = [100, 1000].map(|keys| {
+        let mut world = World::with_keys(keys);
+        let revision = world.store.mark().revision.0;
+        for key in (0..keys).cycle().take(5 * keys) {
+            world.apply(Op::Put(put(key))).expect("memory does not fail");
+        }
+        world.cost(&Range { revision, limit: 10, ..all() }).1
+    });
+    assert_eq!(records, [11 * 5 + 10; 2]);
 }
 
 #[test]
