@@ -31,6 +31,7 @@ pub mod preload;
 pub mod range;
 pub mod resolve;
 pub mod state_hash;
+mod version_search;
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -42,8 +43,9 @@ pub use crate::api::pairs::Pairs;
 use crate::api::rejection::Rejection;
 use crate::api::request::Range;
 use crate::id::RevSub;
-use crate::store::{Fault, Pair, Record, Row, View};
+use crate::store::{Fault, Pair, Record, View};
 pub use budget::Budget;
+pub(crate) use version_search::VersionSearch;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
@@ -75,52 +77,6 @@ impl fmt::Display for ReadError {
 }
 
 impl std::error::Error for ReadError {}
-
-/// Looks for the version of a key that a read strictly below a bound sees. It can stop in between.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct VersionSearch {
-    /// The change to continue with; `None` before the first step.
-    next: Option<RevSub>,
-}
-
-impl VersionSearch {
-    /// The position of the version of `row`'s key that a read strictly below `below` sees.
-    /// `Some(None)` if the key did not exist there. `None` if the budget is spent before that is
-    /// known.
-    ///
-    /// Never reads the record at the answer, nor a tombstone below the bound, since compaction may
-    /// have removed them. A put of version 1 shows that the change before it deleted the key.
-    pub(crate) fn visible(
-        &mut self,
-        view: &dyn View,
-        row: &Row,
-        below: RevSub,
-        budget: &mut Budget,
-    ) -> Result<Option<Option<RevSub>>, Fault> {
-        if row.modified < below {
-            return Ok(Some((!row.is_tombstone()).then_some(row.modified)));
-        }
-        let mut at = self.next.unwrap_or(row.modified);
-        loop {
-            if !budget.reaches(view, at) {
-                self.next = Some(at);
-                return Ok(None);
-            }
-            let record = view.passed_record(at)?;
-            budget.spend(1, record.kv.len());
-            let Some(prev) = record.prev else { return Ok(Some(None)) };
-            if prev < below {
-                let lived = record.tombstone || decode(&record)?.version > 1;
-                return Ok(Some(lived.then_some(prev)));
-            }
-            at = prev;
-            if budget.is_spent() {
-                self.next = Some(at);
-                return Ok(None);
-            }
-        }
-    }
-}
 
 /// In a transaction a negative revision is not the newest one, as it is in other ranges. It is
 /// refused if it is below the compacted revision, which is -1 before the first compaction.

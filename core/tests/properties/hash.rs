@@ -229,9 +229,9 @@ fn a_key_of_many_versions_is_looked_through_once_and_in_steps() {
             break;
         }
     }
-    // 2,000 records, and 1,000 younger versions: once to see that the key lives, once for its old
-    // records.
-    assert!((40..=45).contains(&steps), "{steps} steps of {STEP}");
+    // 2,000 records, and two searches of 128 younger versions: one to see that the key lives, one for
+    // its old records.
+    assert!((22..=25).contains(&steps), "{steps} steps of {STEP}");
 }
 
 #[test]

@@ -76,7 +76,10 @@ impl View for Watched {
         from: RevSub,
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        self.inner.records(from, visit)
+        self.inner.records(from, &mut |record| {
+            self.records.set(self.records.get() + 1);
+            visit(record)
+        })
     }
 
     /// One in 64 revisions is not in memory.
@@ -134,6 +137,10 @@ impl World {
         let at = Position::new(self.store.mark().applied.index.0 + 1, 1);
         let mut out = Applied::default();
         self.machine.apply(at, &command, &mut self.store, &mut out).map(|()| out)
+    }
+
+    fn put(&mut self, key: usize) {
+        self.apply(Op::Put(put(key))).expect("memory does not fail");
     }
 
     fn delete(&mut self, keys: std::ops::Range<usize>) {
@@ -272,6 +279,38 @@ fn a_page_of_an_older_revision_reads_only_the_versions_of_its_own_keys() {
         world.cost(&Range { revision, limit: 10, ..all() }).1
     });
     assert_eq!(records, [11 * 5 + 10; 2]);
+}
+
+#[test]
+fn an_old_version_of_a_key_costs_the_same_behind_ten_times_the_later_ones() {
+    let costs = [500, 5000].map(|later| {
+        let mut world = World::with_keys(200);
+        (0..later).for_each(|_| world.put(0));
+        world.cost(&Range { revision: 2, ..Range::of(KeyRange::single(put(0).key)) })
+    });
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[test]
+fn every_revision_of_a_key_with_a_long_history_is_read_right() {
+    let mut world = World::with_keys(0);
+    let one = Range::of(KeyRange::single(put(0).key));
+    let mut expected = Vec::new();
+    for step in 0..900 {
+        match step {
+            300..450 => world.put(1),
+            _ if step % 37 == 36 => world.delete(0..1),
+            _ => world.put(step % 3 / 2),
+        }
+        expected.push((world.store.mark().revision.0, range(&world.store, &one, None)));
+    }
+    for (revision, expected) in expected {
+        let mut scan =
+            RangeScan::new(&world.store, &Range { revision, ..one.clone() }).expect("readable");
+        let keys = 1 + revision as usize % 200;
+        while !scan.step(&world.store, &mut Budget::new(keys, usize::MAX)).expect("readable") {}
+        assert_eq!(Ok(scan.into_answer()), expected, "r{revision}");
+    }
 }
 
 #[test]
