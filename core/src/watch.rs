@@ -3,7 +3,8 @@
 //! Each publication enters [`Hub::published`] once. The key index finds the watchers that it
 //! concerns, and they note the places of their events in the list of recent events. Polling their
 //! stream turns these into responses. A watcher that starts in the past, or is too slow for that
-//! list, reads the store's records instead, a bounded page in each poll. [`hub`] has the laws.
+//! list, reads the store's records instead, a bounded page in each poll. If its keys have few changes,
+//! the store's key index finds these. [`hub`] has the laws.
 //!
 //! Leaves out permissions, encoding and transport.
 //!
@@ -20,6 +21,7 @@ mod interval;
 mod load;
 mod log;
 pub(crate) mod long_revision;
+mod own_changes;
 mod ready;
 mod send;
 mod stream;

@@ -2,7 +2,7 @@
 //!
 //! One pass serves all of them. It starts at the smallest revision that one of them needs, and asks
 //! of every change which of them want it. Recent history comes from the shared log, older history
-//! from the records of the store.
+//! from the records of the store. If the watchers' own changes are known, it reads only these.
 //!
 //! Laws:
 //!  1. A page ends between two revisions. If its first revision alone is too large, it ends
@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::log::EventLog;
+use super::own_changes::OwnChanges;
 use crate::api::kv::KeyValue;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
@@ -98,6 +99,27 @@ pub(super) fn read(
         Some(fault) => Err(fault),
         None => Ok(pass.finish()),
     }
+}
+
+/// Like [`read`], but reads only the changes that the watchers may want. `to` is one of their revisions.
+pub(super) fn read_own(
+    from: RevSub,
+    to: Revision,
+    (own, view): (&OwnChanges, &dyn View),
+    bounds: Bounds,
+    wanted: &Wanted<'_>,
+) -> Result<HistoryPage, Fault> {
+    let mut pass = Pass::new(from, to, bounds);
+    for at in own.since(from) {
+        if at.main > to || !pass.admits(*at) {
+            break;
+        }
+        let record = view.record(*at)?;
+        let kv = KeyValue::decode(&record.kv).ok_or_else(|| unreadable(&record))?;
+        pass.take(kv.key, at.main, record.tombstone, wanted);
+        pass.hand_out(record.kv.len(), || event_of(&record, &kv));
+    }
+    Ok(pass.finish())
 }
 
 struct Pass {

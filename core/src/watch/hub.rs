@@ -34,6 +34,7 @@ use super::history::{History, SharedView};
 use super::index::KeyIndex;
 use super::load::HistoryLoad;
 use super::log::EventLog;
+use super::own_changes::ChangeRoom;
 use super::ready::ReadyStreams;
 use super::stream::{PollContext, Stream};
 use super::{WatchRequest, WatchResponse, WatchStreamId, send};
@@ -68,7 +69,11 @@ pub struct HubOptions {
     pub catchup_bytes: usize,
     /// Most watchers of a stream that read history together.
     pub catchup_watchers: usize,
-    /// Bytes of recent events kept in memory for all watchers.
+    /// The rows of the key index that a search for the watchers' own changes may examine, for each
+    /// revision that it saves them. With 0 they read all history.
+    #[doc(hidden)]
+    pub search_rows: usize,
+    /// Bytes of recent events kept in memory for all watchers. Searches may keep a quarter as much.
     pub log_bytes: usize,
     /// Most responses made in one poll. A stream with as many unsent answers is congested.
     pub stream_responses_max: usize,
@@ -90,6 +95,7 @@ impl Default for HubOptions {
             catchup_revisions: 1000,
             catchup_bytes: 1 << 20,
             catchup_watchers: 512,
+            search_rows: 8,
             log_bytes: 16 << 20,
             stream_responses_max: 128,
             queue_runs_max: 1024,
@@ -145,6 +151,7 @@ pub struct Hub {
     log_ageing: Ageing<Revision>,
     /// States with compacted changes that watchers may still read.
     history: History,
+    change_room: ChangeRoom,
     streams: BTreeMap<WatchStreamId, Stream>,
     /// Synced watchers by their keys.
     routes: KeyIndex<Target>,
@@ -183,6 +190,7 @@ impl Hub {
             log: EventLog::new(at.revision.next(), options.log_bytes),
             log_ageing: Ageing::new(options.ageing_period / 4),
             history: History::new(),
+            change_room: ChangeRoom::new(options.log_bytes / 4),
             announced: at,
             published: at,
             announcing: None,
@@ -371,10 +379,10 @@ impl Hub {
 
     /// Takes a load that has ended.
     #[doc(hidden)]
-    pub fn history_loaded(&mut self, load: &HistoryLoad) {
+    pub fn history_loaded(&mut self, load: HistoryLoad) {
         self.history_loads_running -= 1;
         if let Some(stream) = self.streams.get_mut(&load.stream) {
-            stream.loads().ended(load);
+            stream.load_ended(load);
             stream.enqueue(&mut self.ready);
         }
     }
@@ -481,6 +489,7 @@ impl Hub {
             loads_history: self.loads_history,
             log: &self.log,
             history: &mut self.history,
+            change_room: &self.change_room,
             options: &self.options,
             view,
             routes: &mut self.routes,
@@ -492,7 +501,7 @@ impl Hub {
         let polled = state.poll(&mut turn);
         // A failed poll may have read a whole page.
         turn.budget.spend(1, if polled.is_ok() { 0 } else { self.options.catchup_bytes });
-        self.history_loads.extend(state.loads().take_wanted());
+        self.history_loads.extend(state.take_wanted_load());
         if state.is_held() {
             self.held.insert(stream);
         }
@@ -690,7 +699,7 @@ mod tests {
                 if closes {
                     hub.close(load.stream);
                 }
-                hub.history_loaded(&load);
+                hub.history_loaded(load);
             }
         }
         assert!(hub.next_history_load().is_none());

@@ -3,7 +3,7 @@
 //! Watchers are served on a thread that may also run consensus. So a [`HistoryLoad`] reads their next
 //! revisions first, and the previous pairs that they want. The stream then finds the records in the
 //! system's page cache, and the pairs in the store's cache. Leaves out faults: the stream reports them
-//! when it reads the same records.
+//! when it reads the same records. A long search for the watchers' own changes is a load, too.
 //!
 //! Laws:
 //!  1. A stream has at most one load, and reads no history until that load has ended.
@@ -19,6 +19,7 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use super::WatchStreamId;
+use super::own_changes::ChangeSearch;
 use crate::api::key_range::KeyRange;
 use crate::api::kv::KeyValue;
 use crate::id::{RevSub, Revision};
@@ -31,6 +32,28 @@ use crate::store::{Record, View};
 #[doc(hidden)]
 pub struct HistoryLoad {
     pub(super) stream: WatchStreamId,
+    work: Work,
+}
+
+#[derive(Debug)]
+enum Work {
+    Records(RecordsLoad),
+    Search(ChangeSearch),
+}
+
+impl HistoryLoad {
+    /// Continues until the budget is spent. Returns true when nothing is left to do.
+    pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
+        match &mut self.work {
+            Work::Records(load) => load.step(view, budget),
+            Work::Search(search) => search.step(view, budget),
+        }
+    }
+}
+
+/// The load of all records of some revisions.
+#[derive(Debug)]
+struct RecordsLoad {
     first: Revision,
     /// The first unread change. `None` when the load has reached the newest one.
     next: Option<RevSub>,
@@ -46,9 +69,8 @@ pub struct HistoryLoad {
     is_cut: bool,
 }
 
-impl HistoryLoad {
-    /// Continues until the budget is spent. Returns true when nothing is left to do.
-    pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
+impl RecordsLoad {
+    fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
         if self.previous.is_none() {
             self.read_records(view, budget);
         } else {
@@ -132,9 +154,7 @@ impl Loads {
         page: usize,
     ) {
         self.bytes = self.bytes.saturating_mul(2).clamp(page.div_ceil(8), page.saturating_mul(4));
-        self.is_waiting = true;
-        self.wanted = Some(HistoryLoad {
-            stream,
+        let load = RecordsLoad {
             first,
             next: Some(RevSub { main: first, sub: 0 }),
             bytes_left: self.bytes,
@@ -142,7 +162,15 @@ impl Loads {
             previous: None,
             last: None,
             is_cut: false,
-        });
+        };
+        (self.wanted, self.is_waiting) =
+            (Some(HistoryLoad { stream, work: Work::Records(load) }), true);
+    }
+
+    /// Asks for the rest of a search.
+    pub fn want_search(&mut self, stream: WatchStreamId, search: ChangeSearch) {
+        (self.wanted, self.is_waiting) =
+            (Some(HistoryLoad { stream, work: Work::Search(search) }), true);
     }
 
     /// The load that the last poll has asked for.
@@ -150,8 +178,15 @@ impl Loads {
         self.wanted.take()
     }
 
-    pub fn ended(&mut self, load: &HistoryLoad) {
-        self.loaded = load.last.map(|last| load.first..=last);
-        (self.is_cut, self.is_waiting) = (load.is_cut, false);
+    /// Returns the search, if the load was one.
+    pub fn ended(&mut self, load: HistoryLoad) -> Option<ChangeSearch> {
+        self.is_waiting = false;
+        match load.work {
+            Work::Search(search) => return Some(search),
+            Work::Records(RecordsLoad { first, last, is_cut, .. }) => {
+                (self.loaded, self.is_cut) = (last.map(|last| first..=last), is_cut);
+            }
+        }
+        None
     }
 }

@@ -26,8 +26,9 @@ use std::time::Duration;
 use super::history::History;
 use super::hub::{HubOptions, Target};
 use super::index::KeyIndex;
-use super::load::Loads;
+use super::load::HistoryLoad;
 use super::log::EventLog;
+use super::own_changes::ChangeRoom;
 use super::ready::ReadyStreams;
 use super::watcher::{Phase, Watcher};
 use super::watchers::Watchers;
@@ -40,6 +41,7 @@ use crate::store::{Fault, Mark, View};
 use crate::support::rng::Rng;
 use crate::time::Instant;
 
+mod approach;
 mod gathered;
 mod large_revisions;
 mod progress;
@@ -82,6 +84,7 @@ pub(super) struct PollContext<'a> {
     pub log: &'a EventLog,
     /// States with compacted changes, for spared watchers.
     pub history: &'a mut History,
+    pub change_room: &'a ChangeRoom,
     pub options: &'a HubOptions,
     /// The store, for history and previous pairs.
     pub view: &'a dyn View,
@@ -313,8 +316,13 @@ impl Stream {
             || (self.progress.is_requested() && self.unsynced.is_empty())
     }
 
-    pub fn loads(&mut self) -> &mut Loads {
-        &mut self.unsynced.loads
+    /// The load that the last poll has asked for.
+    pub fn take_wanted_load(&mut self) -> Option<HistoryLoad> {
+        self.unsynced.loads.take_wanted()
+    }
+
+    pub fn load_ended(&mut self, load: HistoryLoad) {
+        self.unsynced.load_ended(load);
     }
 
     /// Whether watchers wait for previous pairs.

@@ -3,6 +3,7 @@
 //! Reading a record that compaction removed is a fault here, so a watch that does it fails its
 //! test.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -120,14 +121,25 @@ impl View for NaiveStore {
         Mark { applied, revision, compacted: self.compacted }
     }
 
-    fn row(&self, _key: &[u8]) -> Option<Row> {
-        None
+    fn row(&self, key: &[u8]) -> Option<Row> {
+        let last = self.last(key)?;
+        if last.tombstone {
+            return (last.at.main > self.compacted).then_some(Row::tombstone(last.at));
+        }
+        let kv = KeyValue::decode(&last.kv).expect("this store has written it");
+        let (created, version, value_len) = (kv.create_revision, kv.version, kv.value.len() as u32);
+        Some(Row { modified: last.at, created, version, lease: kv.lease, value_len })
     }
 
-    fn scan(&self, _keys: &KeyRange, _visit: &mut dyn FnMut(&[u8], &Row) -> ControlFlow<()>) {}
+    fn scan(&self, keys: &KeyRange, visit: &mut dyn FnMut(&[u8], &Row) -> ControlFlow<()>) {
+        let changed = self.history.iter().map(|(_, event)| &event.key);
+        let within: BTreeSet<_> = changed.filter(|key| keys.contains(key)).collect();
+        let mut rows = within.into_iter().filter_map(|key| Some((key, self.row(key)?)));
+        let _ = rows.try_for_each(|(key, row)| visit(key, &row));
+    }
 
-    fn count(&self, _keys: &KeyRange) -> u64 {
-        0
+    fn count(&self, keys: &KeyRange) -> u64 {
+        self.live_keys(keys).len() as u64
     }
 
     fn record(&self, at: RevSub) -> Result<Record, Fault> {

@@ -27,6 +27,8 @@ use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitPair, VisitTable,
 };
+use holdfast_core::time::Instant;
+use holdfast_core::watch::{Hub, HubOptions, WatchCreate, WatchRequest, WatchStreamId};
 
 /// Counts the rows and records that go through it, and breaks its disk on request.
 #[derive(Default)]
@@ -311,6 +313,60 @@ fn every_revision_of_a_key_with_a_long_history_is_read_right() {
         while !scan.step(&world.store, &mut Budget::new(keys, usize::MAX)).expect("readable") {}
         assert_eq!(Ok(scan.into_answer()), expected, "r{revision}");
     }
+}
+
+/// The rows and records that a watcher of `keys` costs until it has all events from r2 on, and the
+/// number of these events.
+fn resume(world: &World, keys: KeyRange, has_loads: bool) -> (usize, usize) {
+    let (stream, hub) = (WatchStreamId(1), Hub::new(HubOptions::default(), world.store.mark()));
+    let mut hub = if has_loads { hub.with_history_loads() } else { hub };
+    let [progress_notify, no_put, no_delete, fragment] = [false; 4];
+    let create = WatchCreate {
+        id: 0,
+        keys,
+        start: 2,
+        prev_kv: true,
+        progress_notify,
+        no_put,
+        no_delete,
+        fragment,
+    };
+    hub.open(stream, Instant(0));
+    hub.request(stream, WatchRequest::Create(create), &world.store);
+    let (mut out, budget) = (Vec::new(), || Budget::new(256, 1 << 20));
+    let cost = world.work(|store| {
+        while let Some(stream) = hub.next_ready() {
+            hub.poll(stream, store, &mut budget(), &mut out).expect("memory does not fail");
+            while let Some(mut load) = hub.next_history_load() {
+                while !load.step(store, &mut budget()) {}
+                hub.history_loaded(load);
+            }
+        }
+    });
+    assert_eq!(hub.counts().behind, 0);
+    (cost, out.iter().map(|response| response.events.len()).sum())
+}
+
+#[test]
+fn a_watcher_of_quiet_keys_resumes_at_the_same_cost_behind_ten_times_the_history() {
+    let costs = [1000, 10_000].map(|keys| {
+        let mut world = World::with_keys(keys);
+        [60, 61, 60].into_iter().for_each(|key| world.put(key));
+        world.delete(62..63);
+        [false, true].map(|has_loads| {
+            resume(&world, KeyRange::from_wire(put(60).key, put(70).key), has_loads)
+        })
+    });
+    assert_eq!(costs[0], costs[1]);
+    assert!(costs[0].iter().all(|(cost, events)| *cost < 60 && *events == 14), "{costs:?}");
+}
+
+#[test]
+fn a_watcher_of_busy_keys_pays_little_for_the_search_that_gives_up() {
+    let world = World::with_keys(5000);
+    let (cost, events) = resume(&world, all().keys, false);
+    assert_eq!(events, 5000);
+    assert!(cost < 2 * events, "{cost} rows and records");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use holdfast_core::mvcc::Budget;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{
-    Hub, HubOptions, WatchCreate, WatchRequest, WatchResponse, WatchStreamId,
+    HistoryLoad, Hub, HubOptions, WatchCreate, WatchRequest, WatchResponse, WatchStreamId,
 };
 use proptest::prelude::*;
 
@@ -263,6 +263,8 @@ enum Step {
     Cancel(u64, i64),
     Progress(u64),
     Poll(u64),
+    /// Does a step of the oldest load of history.
+    Load,
     Wait(u64),
     Reopen(u64),
 }
@@ -311,18 +313,24 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (stream(), 0..6i64).prop_map(|(stream, id)| Step::Cancel(stream, id)),
         2 => stream().prop_map(Step::Progress),
         6 => stream().prop_map(Step::Poll),
+        3 => Just(Step::Load),
         1 => (1..400u64).prop_map(Step::Wait),
         1 => stream().prop_map(Step::Reopen),
     ]
 }
 
-/// Options of the hub, and the budget of each poll.
-fn options() -> impl Strategy<Value = (HubOptions, Budget)> {
+/// Options of the hub, the budget of each poll, and whether history is loaded outside of polls.
+type Setting = (HubOptions, Budget, bool);
+
+fn options() -> impl Strategy<Value = Setting> {
     let bounds = (1..5usize, 1..400usize, 0..2000usize, 1..6usize, 1..4usize, 20..200usize);
     let budget = (1..40usize, 1..800usize).prop_map(|(keys, bytes)| Budget::new(keys, bytes));
-    (bounds.prop_map(hub_options), 1..4usize, budget).prop_map(|(options, together, budget)| {
-        (HubOptions { catchup_watchers: together, ..options }, budget)
-    })
+    let catchup = (1..4usize, prop::sample::select(&[0, 8, 1000]), any::<bool>());
+    (bounds.prop_map(hub_options), catchup, budget).prop_map(
+        |(options, (catchup_watchers, search_rows, has_loads), budget)| {
+            (HubOptions { catchup_watchers, search_rows, ..options }, budget, has_loads)
+        },
+    )
 }
 
 fn hub_options(
@@ -348,6 +356,7 @@ struct World {
     budget: Budget,
     twins: BTreeMap<u64, Twin>,
     held: Vec<Event>,
+    loads: VecDeque<HistoryLoad>,
     /// Streams that the hub has called ready, and that were not polled since.
     ready: BTreeSet<WatchStreamId>,
     now: Instant,
@@ -359,17 +368,23 @@ fn ready(hub: &mut Hub) -> BTreeSet<WatchStreamId> {
 }
 
 impl World {
-    fn new((options, budget): (HubOptions, Budget)) -> World {
+    fn new((options, budget, has_loads): Setting) -> World {
         let store = NaiveStore::new();
         let hub = Hub::new(options, store.mark());
+        let hub = if has_loads { hub.with_history_loads() } else { hub };
+        let loads = VecDeque::new();
         let (twins, held, ready) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
-        let mut world = World { store, hub, budget, twins, held, ready, now: Instant(0) };
+        let mut world = World { store, hub, budget, twins, held, loads, ready, now: Instant(0) };
         (1..=STREAMS).for_each(|stream| world.reopen(stream));
         world
     }
 
     fn reopen(&mut self, stream: u64) {
         self.hub.close(WatchStreamId(stream));
+        // A member never uses an id again, so no load outlives its stream's id.
+        while !self.loads.is_empty() {
+            self.load();
+        }
         self.hub.open(WatchStreamId(stream), self.now);
         self.ready.remove(&WatchStreamId(stream));
         self.twins.insert(stream, Twin::default());
@@ -406,6 +421,7 @@ impl World {
             Step::Cancel(stream, id) => self.request(stream, WatchRequest::Cancel { id }),
             Step::Progress(stream) => self.request(stream, WatchRequest::Progress),
             Step::Poll(stream) => self.poll(WatchStreamId(stream)),
+            Step::Load => self.load(),
             Step::Wait(seconds) => {
                 self.now = self.now + Duration::from_secs(seconds);
                 self.hub.tick(self.now);
@@ -422,6 +438,14 @@ impl World {
     fn announce(&mut self) {
         let mut budget = self.budget;
         self.hub.announce(&self.store, &mut budget).expect("the store is healthy");
+        self.ready_again();
+    }
+
+    fn load(&mut self) {
+        let mut budget = self.budget;
+        if let Some(load) = self.loads.pop_front_if(|load| load.step(&self.store, &mut budget)) {
+            self.hub.history_loaded(load);
+        }
         self.ready_again();
     }
 
@@ -446,7 +470,7 @@ impl World {
 
     fn request(&mut self, stream: u64, request: WatchRequest) {
         let id = WatchStreamId(stream);
-        let idle = !self.ready.contains(&id);
+        let idle = !self.ready.contains(&id) && self.loads.is_empty();
         let twin = self.twins.get_mut(&stream).expect("all streams are open");
         twin.request(&request, (self.hub.revision(), self.hub.published_revision()), idle);
         self.hub.request(id, request, &self.store);
@@ -463,7 +487,8 @@ impl World {
         let twin = self.twins.get_mut(&stream.0).expect("all streams are open");
         out.into_iter().for_each(|response| twin.receive(response, hub, &self.store));
         self.ready.extend(ready(&mut self.hub));
-        if !self.ready.contains(&stream) && !self.hub.is_announcing() {
+        self.loads.extend(std::iter::from_fn(|| self.hub.next_history_load()));
+        if !self.ready.contains(&stream) && !self.hub.is_announcing() && self.loads.is_empty() {
             twin.check_idle(hub, &self.store);
         }
     }
@@ -474,8 +499,11 @@ impl World {
             self.announce();
         }
         let mut rounds = 0;
-        while let Some(stream) = self.ready.first().copied() {
-            self.poll(stream);
+        while !self.ready.is_empty() || !self.loads.is_empty() {
+            match self.ready.first() {
+                Some(stream) => self.poll(*stream),
+                None => self.load(),
+            }
             rounds += 1;
             assert!(rounds < 100_000, "streams stay ready for ever");
         }
@@ -499,7 +527,7 @@ proptest! {
     }
 }
 
-fn live(options: (HubOptions, Budget), steps: Vec<Step>) {
+fn live(options: Setting, steps: Vec<Step>) {
     let mut world = World::new(options);
     for step in steps {
         world.step(step);

@@ -203,6 +203,8 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
             catchup_bytes: 8 << 10,
             log_bytes: 16 << 10,
             catchup_watchers: 2,
+            // Watchers resume from all history, from their own changes, or in both ways.
+            search_rows: [0, 8, 1000][(config.seed % 3) as usize],
             fragment_bytes: 400,
             stream_responses_max: 4,
             queue_runs_max: 8,

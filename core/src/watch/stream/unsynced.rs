@@ -9,21 +9,23 @@
 //!     state has that revision ([`crate::watch::history`]). A watcher is spared from the time when
 //!     it falls behind because events were left out of a publication, until it is synced again.
 //!
-//! Leaves out how a page is read ([`catchup`]).
+//! Leaves out how a page is read ([`catchup`]), and from which changes ([`Approach`]).
 
 use std::collections::BTreeSet;
 
 use super::PollContext;
+use super::approach::Approach;
 use super::gathered::Gathered;
 use super::large_revisions::LargeRevisions;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::store::{Fault, View};
 use crate::support::rng::Rng;
-use crate::watch::catchup::{self, Bounds, HistoryPage};
+use crate::watch::catchup::{self, Bounds, HistoryPage, Wanted};
 use crate::watch::hub::Target;
 use crate::watch::index::KeyIndex;
-use crate::watch::load::Loads;
+use crate::watch::load::{HistoryLoad, Loads};
+use crate::watch::own_changes::{ChangeSearch, WatchedKeys};
 use crate::watch::watcher::{Phase, Queue, Watcher};
 use crate::watch::watchers::Watchers;
 use crate::watch::{WatchStreamId, send};
@@ -38,6 +40,7 @@ pub(super) struct Unsynced {
     /// The watchers that will read later, by the revision that each needs next.
     waiting: BTreeSet<(Revision, i64)>,
     spared: BTreeSet<i64>,
+    approach: Approach,
     pub large: LargeRevisions,
     pub loads: Loads,
 }
@@ -50,6 +53,7 @@ impl Unsynced {
             reading_keys: KeyIndex::new(rng),
             waiting: BTreeSet::new(),
             spared: BTreeSet::new(),
+            approach: Approach::default(),
             large: LargeRevisions::default(),
             loads: Loads::default(),
         }
@@ -119,6 +123,12 @@ impl Unsynced {
         self.spared.iter().copied()
     }
 
+    pub fn load_ended(&mut self, load: HistoryLoad) {
+        if let Some(search) = self.loads.ended(load) {
+            self.approach = Approach::after(search);
+        }
+    }
+
     /// Cancels the watchers whose history was compacted, and sends a page to the others.
     pub fn poll(
         &mut self,
@@ -166,8 +176,10 @@ impl Unsynced {
         are_all_cancelled: bool,
         turn: &mut PollContext<'_>,
     ) -> Result<Option<HistoryPage>, Fault> {
-        self.large.drop_unneeded(self.reading.first().map(|(next, _)| *next));
-        if self.large.resume_at().is_none() {
+        let needed = self.reading.first().map(|(next, _)| *next);
+        self.large.drop_unneeded(needed);
+        self.approach.follow(needed, turn.mark.compacted);
+        if self.large.resume_at().is_none() && self.approach.admits_watchers() {
             self.fill_reading(watchers, turn);
         }
         let Some(&(from, _)) = self.reading.first() else { return Ok(None) };
@@ -175,7 +187,13 @@ impl Unsynced {
         if turn.room() == 0 || from < turn.mark.compacted && !are_all_cancelled || is_future {
             return Ok(None);
         }
-        let Some(last) = self.last_readable(from, watchers, turn) else { return Ok(None) };
+        self.search(from, watchers, turn);
+        let last = match &self.approach {
+            Approach::Own(own) => Some(*own.revisions.end()),
+            Approach::Searching(_) | Approach::Loading => None,
+            Approach::Undecided | Approach::All(_) => self.last_readable(from, watchers, turn),
+        };
+        let Some(last) = last else { return Ok(None) };
         let half = turn.budget.divided(2);
         let bounds = Bounds {
             revisions: turn.options.catchup_revisions,
@@ -190,7 +208,7 @@ impl Unsynced {
         };
         let log = turn.log;
         let Some((view, to)) = source(from, to, turn) else { return Ok(None) };
-        let page = catchup::read(from, to, (log, view), bounds, &|key, at, delete, ids| {
+        let wanted: &Wanted<'_> = &|key, at, delete, ids| {
             let mut asked = 0;
             self.reading_keys.find(key, &mut |id| {
                 asked += 1;
@@ -200,9 +218,30 @@ impl Unsynced {
                 }
             });
             asked
-        })?;
+        };
+        let page = match &self.approach {
+            Approach::Own(own) => catchup::read_own(from, to, (own, view), bounds, wanted)?,
+            _ => catchup::read(from, to, (log, view), bounds, wanted)?,
+        };
         turn.budget.spend(page.changes, page.bytes);
         Ok(Some(page))
+    }
+
+    /// Begins or continues the search for the reading watchers' own changes from `from` on.
+    fn search(&mut self, from: Revision, watchers: &Watchers, turn: &mut PollContext<'_>) {
+        let is_due = matches!(self.approach, Approach::Undecided) && !self.loads.is_waiting();
+        if is_due && from > turn.mark.compacted {
+            let watched = self.reading.iter().map(|&(next, id)| {
+                let Watcher { keys, prev_kv, .. } = &watchers[id];
+                WatchedKeys { keys: keys.clone(), next, prev_kv: *prev_kv }
+            });
+            let (revisions, rows) = (from..=turn.mark.revision, turn.options.search_rows);
+            let search = ChangeSearch::new(watched.collect(), revisions, rows, turn.change_room);
+            self.approach = Approach::Searching(Box::new(search));
+        }
+        if let Some(search) = self.approach.search(turn) {
+            self.loads.want_search(self.stream, search);
+        }
     }
 
     /// The last revision that a page from `from` on can have without waiting for the disk. Asks for

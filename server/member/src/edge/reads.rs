@@ -228,7 +228,7 @@ impl Reads {
     /// that its streams wait for to the reader threads.
     pub(super) fn exchange_loads(&mut self, hub: &mut Hub, source: &Source) {
         self.preloaded.drain(..).for_each(|from| hub.preloaded(from));
-        self.loaded_histories.drain(..).for_each(|load| hub.history_loaded(&load));
+        self.loaded_histories.drain(..).for_each(|load| hub.history_loaded(load));
         while let Some(load) = hub.next_history_load() {
             self.submit_unawaited(ReadWork::History(load), source);
         }

@@ -1,0 +1,198 @@
+//! Finds the changes of some watchers' keys from the key index, without reading other history.
+//!
+//! A row names the newest change of its key, and each record names the change before it. A
+//! [`ChangeSearch`] follows these links from the rows that have changed since a watcher's revision. So
+//! a quiet key resumes at the cost of one row, however far back its watcher starts.
+//!
+//! Laws:
+//!  1. A search finds all changes of its keys up to its last revision, or gives up.
+//!  2. It gives up when reading all history would cost less, when it meets a fault, and when a
+//!     compaction reaches its first revision. A compaction removes the rows of deleted keys.
+//!  3. The searches of a hub share one limit on the changes that they keep. A stream whose client does
+//!     not read keeps its changes.
+//!
+//! Worked example: at r9000 a watcher of `a` needs r10. The row of `a` names r70.0, that record names
+//! r12.0, and that one names r3.0. The watcher's changes are r12.0 and r70.0.
+
+use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::catchup::event_of;
+use crate::api::key_range::{KeyRange, RangeEnd};
+use crate::id::{RevSub, Revision};
+use crate::mvcc::range::after;
+use crate::mvcc::{Budget, decode};
+use crate::store::View;
+
+/// Following a link costs about as much as examining this many rows.
+const ROWS_PER_LINK: usize = 32;
+
+/// The number of changes that the searches of a hub may still keep (law 3). Clones share it.
+#[derive(Clone, Debug)]
+pub(super) struct ChangeRoom(Arc<AtomicUsize>);
+
+impl ChangeRoom {
+    pub fn new(bytes: usize) -> ChangeRoom {
+        // A growing list has up to twice the memory of its content.
+        ChangeRoom(Arc::new(AtomicUsize::new(bytes / (2 * size_of::<RevSub>()))))
+    }
+}
+
+/// The keys of one watcher, and the first revision that it needs.
+#[derive(Debug)]
+pub(super) struct WatchedKeys {
+    pub keys: KeyRange,
+    pub next: Revision,
+    /// Whether the search also brings the previous pairs into the store's cache.
+    pub prev_kv: bool,
+}
+
+/// The changes of some keys within some revisions.
+#[derive(Debug)]
+pub(super) struct OwnChanges {
+    pub revisions: RangeInclusive<Revision>,
+    /// In order once the search is complete.
+    changes: Vec<RevSub>,
+    room: ChangeRoom,
+    /// The room that was taken for them.
+    taken: usize,
+}
+
+impl OwnChanges {
+    /// The changes from `from` on. Those at the end may be behind the last revision.
+    pub fn since(&self, from: RevSub) -> &[RevSub] {
+        &self.changes[self.changes.partition_point(|at| *at < from)..]
+    }
+
+    /// `None` if there is no room.
+    fn push(&mut self, at: RevSub) -> Option<()> {
+        let take = |left: usize| left.checked_sub(1);
+        self.room.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        self.taken += 1;
+        self.changes.push(at);
+        Some(())
+    }
+}
+
+impl Drop for OwnChanges {
+    fn drop(&mut self) {
+        self.room.0.fetch_add(self.taken, Ordering::Relaxed);
+    }
+}
+
+/// A search in progress. Each step may get a newer view.
+#[derive(Debug)]
+pub(super) struct ChangeSearch {
+    /// The last of them is being searched. Its keys are those whose rows were not examined yet.
+    watched: Vec<WatchedKeys>,
+    /// Whether all rows of that watcher were examined.
+    is_scanned: bool,
+    found: OwnChanges,
+    /// The number of found changes whose links were followed.
+    followed: usize,
+    /// The work that the search may still do, in rows.
+    rows_left: usize,
+    has_given_up: bool,
+}
+
+impl ChangeSearch {
+    /// A search that may do the work of `rows_per_revision` rows for each of `revisions`.
+    pub fn new(
+        watched: Vec<WatchedKeys>,
+        revisions: RangeInclusive<Revision>,
+        rows_per_revision: usize,
+        room: &ChangeRoom,
+    ) -> ChangeSearch {
+        let count = usize::try_from(revisions.end().0 - revisions.start().0 + 1).unwrap_or(0);
+        ChangeSearch {
+            watched,
+            is_scanned: false,
+            found: OwnChanges { revisions, changes: Vec::new(), room: room.clone(), taken: 0 },
+            followed: 0,
+            rows_left: count.saturating_mul(rows_per_revision),
+            has_given_up: false,
+        }
+    }
+
+    /// Continues until the budget is spent. Returns true when the search has ended.
+    pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
+        let (mark, revisions) = (view.mark(), &self.found.revisions);
+        self.has_given_up |=
+            mark.compacted >= *revisions.start() || mark.revision < *revisions.end();
+        while !self.has_given_up && !self.watched.is_empty() {
+            if self.followed < self.found.changes.len() {
+                self.has_given_up = self.follow(view, budget).is_none();
+            } else if !self.is_scanned {
+                self.has_given_up = self.scan(view, budget).is_none();
+            }
+            if self.is_scanned && self.followed == self.found.changes.len() {
+                self.watched.pop();
+                self.is_scanned = false;
+            }
+            if budget.is_spent() {
+                break;
+            }
+        }
+        self.has_given_up || self.watched.is_empty()
+    }
+
+    /// The result of a search that has ended. The error is its last revision, if it has given up.
+    pub fn into_changes(mut self) -> Result<OwnChanges, Revision> {
+        if self.has_given_up {
+            return Err(*self.found.revisions.end());
+        }
+        self.found.changes.sort_unstable();
+        self.found.changes.dedup();
+        Ok(self.found)
+    }
+
+    /// Examines rows of the present watcher. `None` gives up.
+    fn scan(&mut self, view: &dyn View, budget: &mut Budget) -> Option<()> {
+        let WatchedKeys { keys, next, .. } = self.watched.last_mut()?;
+        // Tombstones are not counted, so this only ends a hopeless search early.
+        self.rows_left.checked_sub(view.count(keys) as usize)?;
+        let (mut rows, mut rest, mut has_room) = (0, None, true);
+        view.scan(keys, &mut |key, row| {
+            rows += 1;
+            has_room = row.modified.main < *next || self.found.push(row.modified).is_some();
+            if has_room && rows < budget.keys().min(self.rows_left.saturating_add(1)) {
+                return ControlFlow::Continue(());
+            }
+            rest = Some(after(key)).filter(|_| keys.end != RangeEnd::Single);
+            ControlFlow::Break(())
+        });
+        budget.spend(rows.max(1), 0);
+        self.rows_left = self.rows_left.checked_sub(rows.max(1)).filter(|_| has_room)?;
+        match rest {
+            Some(start) => keys.start = start,
+            None => self.is_scanned = true,
+        }
+        let links = self.found.changes.len() - self.followed;
+        (links.saturating_mul(ROWS_PER_LINK) <= self.rows_left).then_some(())
+    }
+
+    /// Reads the next found change, and adds the one before it if the watcher needs that. `None`
+    /// gives up.
+    fn follow(&mut self, view: &dyn View, budget: &mut Budget) -> Option<()> {
+        let (watched, at) = (self.watched.last()?, self.found.changes[self.followed]);
+        if !budget.reaches(view, at) {
+            return Some(());
+        }
+        let record = view.record(at).ok()?;
+        budget.spend(1, record.kv.len());
+        if let Some(prev) = record.prev.filter(|prev| prev.main >= watched.next) {
+            self.found.push(prev)?;
+        } else if watched.prev_kv
+            && let Some(prev) = event_of(&record, &decode(&record).ok()?).prev
+        {
+            if !budget.reaches(view, prev) {
+                return Some(());
+            }
+            budget.spend(1, view.record(prev).ok()?.kv.len());
+        }
+        self.followed += 1;
+        self.rows_left = self.rows_left.checked_sub(ROWS_PER_LINK)?;
+        Some(())
+    }
+}
