@@ -3,12 +3,14 @@
 //! `etcdctl snapshot save` writes the database as it receives it, and then the SHA-256 of all that,
 //! in 32 bytes. The length of a database is a multiple of 512, so the length of the file tells
 //! whether it has a checksum. A copy of etcd's own file has none.
+//!
+//! AWS-LC computes the checksum. It has vector code for processors without SHA instructions.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use holdfast_bolt::ReadAt;
-use sha2::{Digest, Sha256};
 
 use crate::error::Error;
 
@@ -44,23 +46,23 @@ pub fn check_sum(
     if end == size {
         return Ok(Sum::Missing);
     }
-    let mut sum = Sha256::new();
+    let mut sum = Context::new(&SHA256);
     let mut part = vec![0; end.min(PART) as usize];
     let mut offset = 0;
     while offset < end {
         let part = &mut part[..(end - offset).min(PART) as usize];
         source.fill(part, offset).map_err(read_error(offset))?;
-        sum.update(&*part);
+        sum.update(part);
         offset += part.len() as u64;
         progress(offset);
     }
     let mut stored = [0; SUM_BYTES as usize];
     source.fill(&mut stored, end).map_err(read_error(end))?;
-    let found = sum.finalize();
-    if found[..] == stored {
+    let found = sum.finish();
+    if found.as_ref() == stored {
         return Ok(Sum::Right);
     }
-    Err(Error::Sum { stored: hex(&stored), found: hex(&found) })
+    Err(Error::Sum { stored: hex(&stored), found: hex(found.as_ref()) })
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -73,13 +75,13 @@ fn hex(bytes: &[u8]) -> String {
 /// Passes bytes on, and adds their checksum at the end.
 pub struct Summed<W> {
     sink: W,
-    sum: Sha256,
+    sum: Context,
 }
 
 impl<W: Write> Summed<W> {
     /// Creates a writer. Its checksum begins with the next byte.
     pub fn new(sink: W) -> Self {
-        Self { sink, sum: Sha256::new() }
+        Self { sink, sum: Context::new(&SHA256) }
     }
 
     /// The sink that gets the bytes.
@@ -92,7 +94,7 @@ impl<W: Write> Summed<W> {
     /// # Errors
     /// The sink does not take it.
     pub fn finish(mut self) -> io::Result<W> {
-        self.sink.write_all(&self.sum.finalize())?;
+        self.sink.write_all(self.sum.finish().as_ref())?;
         Ok(self.sink)
     }
 }

@@ -18,6 +18,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Budget;
@@ -26,7 +27,6 @@ use holdfast_core::store::{Fault, Record, View};
 use holdfast_core::time::Instant;
 use holdfast_etcdfile::{Plan, RecordKey, Writer};
 use holdfast_storage::snapshot::Snapshot;
-use sha2::{Digest, Sha256};
 use tracing::error;
 
 use super::state;
@@ -48,7 +48,7 @@ pub struct Piece {
 pub struct Making {
     snapshot: Snapshot,
     stage: Stage,
-    hash: Sha256,
+    hash: Context,
     /// Bytes of the whole file. 0 until they are known.
     total: u64,
     sent: u64,
@@ -88,7 +88,7 @@ impl Making {
         Ok(Making {
             snapshot,
             stage,
-            hash: Sha256::new(),
+            hash: Context::new(&SHA256),
             total: 0,
             sent: 0,
             patience: Duration::ZERO,
@@ -147,8 +147,7 @@ impl Making {
                     return Ok(Some(piece));
                 }
                 Stage::Written(_) => {
-                    let hash = std::mem::take(&mut self.hash).finalize();
-                    let blob = Bytes::copy_from_slice(&hash);
+                    let blob = Bytes::copy_from_slice(self.hash.clone().finish().as_ref());
                     return Ok(Some(Piece { blob, remaining_bytes: 0, is_last: true }));
                 }
                 Stage::Failed => return Err(Rejection::Corrupt),

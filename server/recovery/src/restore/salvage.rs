@@ -39,11 +39,10 @@ use holdfast_core::machine::takeover;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
 use holdfast_core::store::{Batch, Change, Mark, Record, Row, Store, View};
-use holdfast_etcdfile::{Lease, Plan, RecordKey, State, Writer};
+use holdfast_etcdfile::{Lease, Plan, RecordKey, State, Summed, Writer};
 use holdfast_member::backup;
 use holdfast_storage::disk::sync_name;
 use holdfast_storage::engine::Inspection;
-use sha2::{Digest, Sha256};
 
 use super::stopped::MemberFiles;
 use crate::datadir::link;
@@ -316,11 +315,10 @@ fn write_snapshot(state: &Inspection, tables: &State, file: &File) -> Result<(),
     let text = |error: holdfast_bolt::WriteError| error.to_string();
     let mut plan = Plan::new(tables).map_err(text)?;
     each_record(state, &mut |key, record| plan.record(key, record.kv.len()).map_err(text))?;
-    let sink = Summed { file: BufWriter::with_capacity(1 << 20, file), sum: Sha256::new() };
+    let sink = Summed::new(BufWriter::with_capacity(1 << 20, file));
     let mut writer = Writer::new(plan.finish().map_err(text)?, sink).map_err(text)?;
     each_record(state, &mut |key, record| writer.record(key, &record.kv).map_err(text))?;
-    let Summed { file: mut buffered, sum } = writer.finish().map_err(text)?;
-    let written = buffered.write_all(&sum.finalize()).and_then(|()| buffered.flush());
+    let written = writer.finish().map_err(text)?.finish().and_then(|mut buffered| buffered.flush());
     written.and_then(|()| file.sync_all()).map_err(|error| error.to_string())
 }
 
@@ -336,20 +334,4 @@ fn each_record(state: &Inspection, visit: &mut VisitRecord<'_>) -> Result<(), St
     });
     read.map_err(|fault| format!("the member's disk has failed during the salvage: {fault}"))?;
     visited
-}
-
-/// A file, and the SHA-256 of the bytes that are written to it.
-struct Summed<'f> {
-    file: BufWriter<&'f File>,
-    sum: Sha256,
-}
-
-impl Write for Summed<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write(bytes).inspect(|written| self.sum.update(&bytes[..*written]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
 }

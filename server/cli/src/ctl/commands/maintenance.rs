@@ -18,6 +18,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use holdfast_client::client::{Answers, DEADLINE, Failure, error_text, text};
 use holdfast_client::exit::Exit;
@@ -30,7 +31,6 @@ use holdfast_settings::log_options::Format;
 use holdfast_storage::disk::rename_file;
 use pb::downgrade_request::DowngradeAction;
 use rustix::fs::{Advice, fadvise};
-use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tonic::codegen::tokio_stream;
@@ -255,7 +255,7 @@ async fn receive(
     mut stream: Answers<pb::SnapshotResponse>,
     write: impl FnOnce(mpsc::Receiver<Bytes>) -> Result<(), Exit> + Send + 'static,
 ) -> Result<(String, u64), Exit> {
-    let (mut hash, mut held, mut bytes) = (Sha256::new(), Vec::new(), 0_u64);
+    let (mut hash, mut held, mut bytes) = (Context::new(&SHA256), Vec::new(), 0_u64);
     let (mut version, mut progress) = (String::new(), Progress::start());
     let (to_writer, pieces) = mpsc::channel(WAITING_PIECES);
     let writer =
@@ -268,7 +268,7 @@ async fn receive(
         progress.update(bytes, piece.remaining_bytes);
         // The last 32 bytes are the hash of all bytes before them.
         let (early, last) = piece.blob.split_at(piece.blob.len().saturating_sub(HASH_BYTES));
-        hash.update(held.drain(..(held.len() + last.len()).saturating_sub(HASH_BYTES)));
+        hash.update(held.drain(..(held.len() + last.len()).saturating_sub(HASH_BYTES)).as_slice());
         hash.update(early);
         held.extend_from_slice(last);
         if to_writer.send(piece.blob).await.is_err() {
@@ -282,8 +282,7 @@ async fn receive(
         let text = format!("sha256 checksum not found [bytes: {bytes}]");
         return Err(Exit::new(Exit::INTERRUPTED, text));
     }
-    let expected = hash.finalize();
-    if held[..] != expected[..] {
+    if held != hash.finish().as_ref() {
         let text = "expected sha256 differs from that of the snapshot";
         return Err(Exit::new(Exit::INTERRUPTED, text));
     }
