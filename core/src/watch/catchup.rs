@@ -101,7 +101,8 @@ pub(super) fn read(
     }
 }
 
-/// Like [`read`], but reads only the changes that the watchers may want. `to` is one of their revisions.
+/// Like [`read`], but reads only the changes that the watchers may want. `to` must lie within
+/// the revisions of `own`.
 pub(super) fn read_own(
     from: RevSub,
     to: Revision,

@@ -69,11 +69,12 @@ pub struct HubOptions {
     pub catchup_bytes: usize,
     /// Most watchers of a stream that read history together.
     pub catchup_watchers: usize,
-    /// The rows of the key index that a search for the watchers' own changes may examine, for each
-    /// revision that it saves them. With 0 they read all history.
+    /// A search for the watchers' own changes may examine this many rows of the key index for each
+    /// revision that they are behind. With 0 they read all history.
     #[doc(hidden)]
     pub search_rows: usize,
-    /// Bytes of recent events kept in memory for all watchers. Searches may keep a quarter as much.
+    /// Bytes of recent events kept in memory for all watchers. The positions of the changes that
+    /// searches have found may take a quarter as much.
     pub log_bytes: usize,
     /// Most responses made in one poll. A stream with as many unsent answers is congested.
     pub stream_responses_max: usize,

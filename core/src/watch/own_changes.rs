@@ -6,8 +6,9 @@
 //!
 //! Laws:
 //!  1. A search finds all changes of its keys up to its last revision, or gives up.
-//!  2. It gives up when reading all history would cost less, when it meets a fault, and when a
-//!     compaction reaches its first revision. A compaction removes the rows of deleted keys.
+//!  2. It gives up when reading all history would cost less, when it meets a fault or a missing link,
+//!     and when a compaction reaches its first revision. A compaction removes the rows of deleted keys.
+//!     It also gives up after the bytes of [`PAGES_MAX`] pages, because it reads ahead of its client.
 //!  3. The searches of a hub share one limit on the changes that they keep. A stream whose client does
 //!     not read keeps its changes.
 //!
@@ -18,6 +19,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::HubOptions;
 use super::catchup::event_of;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::id::{RevSub, Revision};
@@ -27,6 +29,9 @@ use crate::store::View;
 
 /// Following a link costs about as much as examining this many rows.
 const ROWS_PER_LINK: usize = 32;
+
+/// As much as the largest load of records reads.
+const PAGES_MAX: usize = 4;
 
 /// The number of changes that the searches of a hub may still keep (law 3). Clones share it.
 #[derive(Clone, Debug)]
@@ -60,7 +65,7 @@ pub(super) struct OwnChanges {
 }
 
 impl OwnChanges {
-    /// The changes from `from` on. Those at the end may be behind the last revision.
+    /// The changes from `from` on. Those at the end may be newer than the last revision.
     pub fn since(&self, from: RevSub) -> &[RevSub] {
         &self.changes[self.changes.partition_point(|at| *at < from)..]
     }
@@ -93,15 +98,15 @@ pub(super) struct ChangeSearch {
     followed: usize,
     /// The work that the search may still do, in rows.
     rows_left: usize,
+    bytes_left: usize,
     has_given_up: bool,
 }
 
 impl ChangeSearch {
-    /// A search that may do the work of `rows_per_revision` rows for each of `revisions`.
     pub fn new(
         watched: Vec<WatchedKeys>,
         revisions: RangeInclusive<Revision>,
-        rows_per_revision: usize,
+        options: &HubOptions,
         room: &ChangeRoom,
     ) -> ChangeSearch {
         let count = usize::try_from(revisions.end().0 - revisions.start().0 + 1).unwrap_or(0);
@@ -110,7 +115,8 @@ impl ChangeSearch {
             is_scanned: false,
             found: OwnChanges { revisions, changes: Vec::new(), room: room.clone(), taken: 0 },
             followed: 0,
-            rows_left: count.saturating_mul(rows_per_revision),
+            rows_left: count.saturating_mul(options.search_rows),
+            bytes_left: options.catchup_bytes.saturating_mul(PAGES_MAX),
             has_given_up: false,
         }
     }
@@ -150,7 +156,7 @@ impl ChangeSearch {
     /// Examines rows of the present watcher. `None` gives up.
     fn scan(&mut self, view: &dyn View, budget: &mut Budget) -> Option<()> {
         let WatchedKeys { keys, next, .. } = self.watched.last_mut()?;
-        // Tombstones are not counted, so this only ends a hopeless search early.
+        // The range has at least as many rows as live keys.
         self.rows_left.checked_sub(view.count(keys) as usize)?;
         let (mut rows, mut rest, mut has_room) = (0, None, true);
         view.scan(keys, &mut |key, row| {
@@ -181,6 +187,11 @@ impl ChangeSearch {
         }
         let record = view.record(at).ok()?;
         budget.spend(1, record.kv.len());
+        self.bytes_left = self.bytes_left.checked_sub(record.kv.len())?;
+        // A repair can invent a deletion, and does not know the change before it.
+        if record.tombstone && record.prev.is_none() {
+            return None;
+        }
         if let Some(prev) = record.prev.filter(|prev| prev.main >= watched.next) {
             self.found.push(prev)?;
         } else if watched.prev_kv

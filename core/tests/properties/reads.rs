@@ -315,9 +315,8 @@ fn every_revision_of_a_key_with_a_long_history_is_read_right() {
     }
 }
 
-/// The rows and records that a watcher of `keys` costs until it has all events from r2 on, and the
-/// number of these events.
-fn resume(world: &World, keys: KeyRange, has_loads: bool) -> (usize, usize) {
+/// A hub with one watcher of `keys` that starts at r2.
+fn resuming(world: &World, keys: KeyRange, has_loads: bool) -> Hub {
     let (stream, hub) = (WatchStreamId(1), Hub::new(HubOptions::default(), world.store.mark()));
     let mut hub = if has_loads { hub.with_history_loads() } else { hub };
     let [progress_notify, no_put, no_delete, fragment] = [false; 4];
@@ -333,6 +332,12 @@ fn resume(world: &World, keys: KeyRange, has_loads: bool) -> (usize, usize) {
     };
     hub.open(stream, Instant(0));
     hub.request(stream, WatchRequest::Create(create), &world.store);
+    hub
+}
+
+/// The rows and records that such a watcher costs until it has all events, and the number of these.
+fn resume(world: &World, keys: KeyRange, has_loads: bool) -> (usize, usize) {
+    let mut hub = resuming(world, keys, has_loads);
     let (mut out, budget) = (Vec::new(), || Budget::new(256, 1 << 20));
     let cost = world.work(|store| {
         while let Some(stream) = hub.next_ready() {
@@ -359,6 +364,48 @@ fn a_watcher_of_quiet_keys_resumes_at_the_same_cost_behind_ten_times_the_history
     });
     assert_eq!(costs[0], costs[1]);
     assert!(costs[0].iter().all(|(cost, events)| *cost < 60 && *events == 14), "{costs:?}");
+}
+
+/// Each search for the watcher's changes needs a load, and would be worth it again after that load.
+#[test]
+fn a_watcher_gets_synced_although_writes_arrive_during_each_load() {
+    let mut world = World::with_keys(200);
+    (0..1000).for_each(|_| world.put(199));
+    let mut hub = resuming(&world, KeyRange::from_wire(put(0).key, put(150).key), true);
+    let (mut out, mut loads) = (Vec::new(), 0);
+    while let Some(stream) = hub.next_ready() {
+        hub.poll(stream, &world.store, &mut Budget::new(256, 1 << 20), &mut out).expect("readable");
+        while let Some(mut load) = hub.next_history_load() {
+            loads += 1;
+            assert!(loads < 5, "the watcher stays behind");
+            for _ in 0..30 {
+                let applied = world.apply(Op::Put(put(199))).expect("memory does not fail");
+                hub.published(applied.events, world.store.mark());
+            }
+            while !load.step(&world.store, &mut Budget::unbounded()) {}
+            hub.history_loaded(load);
+        }
+    }
+    assert_eq!((hub.counts().behind, loads > 0), (0, true));
+    assert_eq!(out.iter().map(|response| response.events.len()).sum::<usize>(), 150);
+}
+
+#[test]
+fn a_search_reads_only_a_few_pages_of_large_values_before_the_first_event() {
+    let mut world = World::with_keys(0);
+    for _ in 0..40 {
+        let value = vec![0; 1 << 20].into();
+        world.apply(Op::Put(Put { value, ..put(0) })).expect("memory does not fail");
+        (0..10).for_each(|_| world.put(1));
+    }
+    let (mut hub, mut out) = (resuming(&world, KeyRange::single(put(0).key), false), Vec::new());
+    let cost = world.work(|store| {
+        while out.len() < 2 {
+            let stream = hub.next_ready().expect("the watcher is behind");
+            hub.poll(stream, store, &mut Budget::new(256, 1 << 20), &mut out).expect("readable");
+        }
+    });
+    assert!(cost < 20, "{cost} rows and records");
 }
 
 #[test]

@@ -4,10 +4,12 @@
 //! If that search gives up, they read all history. Leaves out the reading itself (`unsynced.rs`).
 //!
 //! Laws:
-//!  1. No watcher joins the reading ones while these search, or read what they have found. The found
-//!     changes would lack those of its keys.
-//!  2. After a search has given up, the next one begins behind its revisions, or for other watchers.
-//!  3. The first step of a search is part of a poll. A hub with loads does the others in a load.
+//!  1. No watcher joins the reading ones from the start of a search until they have read its changes
+//!     and the rest (law 3). The found changes would lack those of its keys.
+//!  2. After a search has given up, the same watchers search again only for later revisions.
+//!  3. The revisions that arrive during a search are read without another one. Otherwise steady writes
+//!     would keep the watchers behind for ever.
+//!  4. The first step of a search is part of a poll. A hub with loads does the others in a load.
 //!
 //! Worked example: at r90 a watcher of all keys needs r10. The search gives up, and the stream reads all
 //! history up to r90. If the watcher is behind then, it searches again.
@@ -15,6 +17,7 @@
 use super::PollContext;
 use crate::id::Revision;
 use crate::mvcc::Budget;
+use crate::store::Mark;
 use crate::watch::own_changes::{ChangeSearch, OwnChanges};
 
 #[derive(Debug, Default)]
@@ -27,25 +30,27 @@ pub(super) enum Approach {
     Loading,
     /// The watchers read only these changes.
     Own(Box<OwnChanges>),
-    /// The watchers read all history up to this revision.
+    /// They have read these, and read all history up to this revision (law 3).
+    Rest(Revision),
+    /// The search has given up. The watchers read all history up to this revision.
     All(Revision),
 }
 
 impl Approach {
-    /// Ends an approach that the reading watchers have passed. `needed` is the oldest revision that
-    /// one of them needs.
-    pub fn follow(&mut self, needed: Option<Revision>, compacted: Revision) {
-        let lasts = match self {
-            Approach::Undecided | Approach::Loading => true,
-            Approach::Searching(_) => needed.is_some(),
-            Approach::Own(own) => {
-                needed.is_some_and(|at| at > compacted && at <= *own.revisions.end())
+    /// Moves on when the reading watchers have passed the revisions of the present approach. `needed`
+    /// is the oldest revision that one of them needs.
+    pub fn review(&mut self, needed: Option<Revision>, hub: Mark) {
+        *self = match (&*self, needed) {
+            (Approach::Undecided | Approach::Loading, _) | (Approach::Searching(_), Some(_)) => {
+                return;
             }
-            Approach::All(last) => needed.is_some_and(|at| at <= *last),
+            (Approach::Own(own), Some(at)) if at > hub.compacted && at <= *own.revisions.end() => {
+                return;
+            }
+            (Approach::Rest(last) | Approach::All(last), Some(at)) if at <= *last => return,
+            (Approach::Own(_), Some(at)) if at <= hub.revision => Approach::Rest(hub.revision),
+            _ => Approach::Undecided,
         };
-        if !lasts {
-            *self = Approach::Undecided;
-        }
     }
 
     /// Law 1.

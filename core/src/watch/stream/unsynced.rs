@@ -142,7 +142,12 @@ impl Unsynced {
                 self.collect_large(&page, watchers, turn)
             }
             Some(page) => self.send_page(page, watchers, turn),
-        })
+        })?;
+        // A quiet stream may not be polled again, and must not keep its changes.
+        if self.reading.is_empty() {
+            self.approach.review(None, turn.mark);
+        }
+        Ok(())
     }
 
     /// Cancels watchers whose history was compacted, oldest first (law 3). Returns whether the
@@ -178,7 +183,7 @@ impl Unsynced {
     ) -> Result<Option<HistoryPage>, Fault> {
         let needed = self.reading.first().map(|(next, _)| *next);
         self.large.drop_unneeded(needed);
-        self.approach.follow(needed, turn.mark.compacted);
+        self.approach.review(needed, turn.mark);
         if self.large.resume_at().is_none() && self.approach.admits_watchers() {
             self.fill_reading(watchers, turn);
         }
@@ -191,7 +196,9 @@ impl Unsynced {
         let last = match &self.approach {
             Approach::Own(own) => Some(*own.revisions.end()),
             Approach::Searching(_) | Approach::Loading => None,
-            Approach::Undecided | Approach::All(_) => self.last_readable(from, watchers, turn),
+            Approach::Undecided | Approach::Rest(_) | Approach::All(_) => {
+                self.last_readable(from, watchers, turn)
+            }
         };
         let Some(last) = last else { return Ok(None) };
         let half = turn.budget.divided(2);
@@ -235,8 +242,9 @@ impl Unsynced {
                 let Watcher { keys, prev_kv, .. } = &watchers[id];
                 WatchedKeys { keys: keys.clone(), next, prev_kv: *prev_kv }
             });
-            let (revisions, rows) = (from..=turn.mark.revision, turn.options.search_rows);
-            let search = ChangeSearch::new(watched.collect(), revisions, rows, turn.change_room);
+            let revisions = from..=turn.mark.revision;
+            let search =
+                ChangeSearch::new(watched.collect(), revisions, turn.options, turn.change_room);
             self.approach = Approach::Searching(Box::new(search));
         }
         if let Some(search) = self.approach.search(turn) {
