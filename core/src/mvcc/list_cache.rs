@@ -90,7 +90,7 @@ impl ListCache {
         ListCache::new(self.0.bytes_max, self.0.piece_bytes)
     }
 
-    /// The counts of earlier pages. They are of the same state as the pieces.
+    /// The counts of earlier pages. They are dropped with the pieces when a snapshot replaces the state.
     pub(super) fn counts(&self) -> &PageCounts {
         &self.0.counts
     }

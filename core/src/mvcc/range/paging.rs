@@ -5,7 +5,7 @@
 //! earlier page's start and its own, and subtracts them. The earlier page need not be the previous
 //! one, because a client with several endpoints sends its pages to the members in turn.
 //!
-//! Law: a paged list at one revision costs each member that serves it about two counts of its keys.
+//! Law: a paged list at one revision makes each member that serves it examine each row about twice.
 //!
 //! Worked example: at r9 the keys from a on are 1,000. The next page here begins with c, and the keys
 //! from a up to c are 200. Its count is 800.

@@ -119,7 +119,7 @@ impl RangeScan {
         });
         budget.spend(seen.max(1), bytes);
         let mut next = next.filter(|_| rest.end != RangeEnd::Single);
-        // In a newer view, a tombstone may be of a key that the read sees.
+        // The index leads past a run of deleted keys. A read of an older revision may still see them.
         if is_deleted && below >= view.mark().revision.after() {
             next = next.and_then(|start| view.nth_key(&KeyRange { start, ..rest }, 0));
         }
