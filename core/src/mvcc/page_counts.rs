@@ -1,4 +1,4 @@
-//! Remembers the counts of the last pages that were read at older revisions.
+//! Remembers the counts of the last pages of lists, each with its revision.
 //!
 //! Later pages derive their counts from these (`range/paging.rs`).
 //!

@@ -104,7 +104,7 @@ pub struct RangeScan {
     /// Whether the keys behind the limit are counted, too.
     counts_all: bool,
     count: i64,
-    /// The counts of earlier pages, if this is a page of an older revision.
+    /// The counts of earlier pages, if this page uses them or adds its own.
     counts: Option<PageCounts>,
     earlier_page: Option<Box<EarlierPage>>,
     /// Found keys that are not in the answer yet, or are being copied into it.
@@ -266,8 +266,12 @@ impl RangeScan {
 
     /// The answer uses the pieces and the counts of earlier lists in `lists`, and adds new ones.
     pub fn with_lists(mut self, lists: &ListCache) -> RangeScan {
-        if self.is_older_page() {
-            (self.counts, self.phase) = (Some(lists.counts().clone()), Phase::DeriveCount);
+        // The bound of a read in a transaction may lie beyond the view, so its count may still change.
+        if self.is_counted_page() && (self.counting || self.pinned) {
+            self.counts = Some(lists.counts().clone());
+        }
+        if self.counts.is_some() && self.counting {
+            self.phase = Phase::DeriveCount;
         }
         RangeScan { lists: Some(lists.clone()), ..self }
     }

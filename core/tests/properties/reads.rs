@@ -271,6 +271,26 @@ fn a_paged_list_at_one_revision_costs_the_same_for_each_key_at_ten_times_the_siz
 }
 
 #[test]
+fn the_second_page_takes_its_count_from_a_first_one_at_the_newest_revision() {
+    let costs = [600, 6000].map(|keys| {
+        let (mut world, lists) = (World::with_keys(keys), ListCache::new(0, 1));
+        let newest = world.store.mark().revision.0;
+        [(0, 0), (20, newest)].map(|(first, revision)| {
+            let rest = KeyRange { start: put(first).key, end: RangeEnd::Open };
+            let asked = Range { revision, limit: 20, ..Range::of(rest) };
+            let scan = RangeScan::new(&world.store, &asked).expect("a valid read");
+            let (mut scan, mut budget) = (scan.with_lists(&lists), Budget::unbounded());
+            let cost =
+                world.work(|store| while !scan.step(store, &mut budget).expect("readable") {});
+            assert_eq!(scan.into_answer().count as usize, keys - first);
+            world.delete(500 + first..501 + first);
+            cost
+        })
+    });
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[test]
 fn a_page_of_an_older_revision_reads_only_the_versions_of_its_own_keys() {
     let records = [100, 1000].map(|keys| {
         let mut world = World::with_keys(keys);

@@ -24,10 +24,10 @@ pub(super) struct EarlierPage {
 }
 
 impl RangeScan {
-    /// Whether this is a page of an older revision, and must count the keys behind it.
-    pub(super) fn is_older_page(&self) -> bool {
+    /// Whether this is a page whose answer counts the keys behind it.
+    pub(super) fn is_counted_page(&self) -> bool {
         let is_page = self.limit().is_some() && self.range.keys.end != RangeEnd::Single;
-        is_page && self.counting && self.counts_all && !self.range.count_only
+        is_page && self.counts_all && !self.range.count_only
     }
 
     /// Takes the count from an earlier page if that is less work than counting.
