@@ -21,6 +21,8 @@
 //!     which every later leader has.
 //! 11. Entries are sent again only when a follower has shown that it lacks them
 //!     (`raft/raw/resending.rs`).
+//! 12. A follower does not answer an append that only brings a new commit index
+//!     (`raft/raw/commit_notices.rs`).
 //!
 //! The timeouts of rule 1 follow the order of the members' ids. The longest is less than twice the
 //! shortest, so in large clusters the last ones can be equal.

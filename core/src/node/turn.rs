@@ -40,8 +40,8 @@ pub(super) struct LastTurn {
     pub has_compacted: bool,
     /// It has left its committed entries to this turn.
     pub has_postponed: bool,
-    /// It has applied the first entry of a term.
-    pub is_term_new: bool,
+    /// It has applied an entry that other work has waited for.
+    pub has_follow_up: bool,
 }
 
 /// The changes that the turn will publish at its end.
@@ -88,7 +88,7 @@ impl Node {
         store: &mut impl Store,
         out: &mut Output,
     ) -> Result<(), Fault> {
-        self.last_turn.is_term_new = false;
+        self.last_turn.has_follow_up = false;
         self.applier.awaits_value &= store.is_prefetching();
         // A member that must stop neither votes nor proposes first.
         self.settle_disputes(now)?;

@@ -12,6 +12,7 @@
 //! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
 //! | `state` and `pending_snapshot` of a peer | `pause`, `resume` | The crate stops sending entries only while it waits for the end of a snapshot. |
 //! | `paused`, `ins` and `state` of a peer | `raw/resending.rs` | The crate takes each answer to a heartbeat for a sign that entries were lost. |
+//! | `msgs` | `raw/commit_notices.rs` | The crate answers an append that only brings a new commit index. |
 //! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
 //! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. |
 //!
@@ -37,6 +38,7 @@ use super::message;
 use crate::entry::Entry;
 use crate::id::{Index, MemberId, Position, Term};
 
+mod commit_notices;
 mod resending;
 
 /// The pending snapshot of a paused peer. No acknowledgement reaches it, so only [`Raw::resume`] ends
@@ -66,6 +68,7 @@ impl Raw {
         match message.get_msg_type() {
             eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
             eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
+            eraftpb::MessageType::MsgAppend => self.step_append(message),
             _ => self.0.step(message),
         }
     }

@@ -194,6 +194,7 @@ impl Node {
             .map_err(|error| Fault::new("cannot read a log entry", entry.at.to_string(), error))?;
         let mut applied = Applied::default();
         self.machine.apply(entry.at, &command, *store, &mut applied)?;
+        self.last_turn.has_follow_up = true;
         if let (Op::Member(change), Ok(_)) = (&command.op, &applied.result) {
             self.raft.apply_change(change);
             self.members.save_commit();
@@ -233,7 +234,7 @@ impl Node {
         let is_unapplied = |id: RequestId| requests.owes(id) && !space.refuses(id.sequence);
         // The leader of this term has committed an entry. If it still leads, it can answer questions.
         if self.proposer.applied(entry.at.term, is_unapplied) {
-            self.last_turn.is_term_new = true;
+            self.last_turn.has_follow_up = true;
             self.members.term_begun(*now, entry.at.term, &self.requests);
             self.reads.ask_again();
             self.leases.ask_again();

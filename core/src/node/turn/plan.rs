@@ -34,9 +34,9 @@ pub(in crate::node) struct TurnState {
     pub is_installing: bool,
     /// The time of the next heartbeat, or of an earlier election.
     pub next_tick: Instant,
-    /// This turn has applied the first entry of a term. What has waited for a leader goes on in the
-    /// next turn.
-    pub is_term_new: bool,
+    /// This turn has reached the first entry of a term, a membership change, or an entry that it cannot
+    /// apply. The work that follows from such an entry is done in the next turn.
+    pub has_follow_up: bool,
     pub proposals: Proposals,
     pub entries: Entries,
 }
@@ -124,7 +124,7 @@ pub(in crate::node) fn plan(state: &TurnState) -> Plan {
             && state.leads_alone
             && !entries.are_committed
             && !entries.is_compaction_pending,
-        next_turn: match is_compacting || entries.are_committed || state.is_term_new {
+        next_turn: match is_compacting || entries.are_committed || state.has_follow_up {
             true => Instant(0),
             false if state.proposals.are_waiting => proposes_from.min(state.next_tick),
             false => state.next_tick,
@@ -172,7 +172,7 @@ impl Node {
             leads_alone: self.raft.leads_alone(),
             is_installing: self.raft.is_installing() || self.is_replacing_state(),
             next_tick: self.next_tick.min(self.leadership.next_campaign()),
-            is_term_new: self.last_turn.is_term_new,
+            has_follow_up: self.last_turn.has_follow_up,
             proposals,
             entries: Entries {
                 are_committed: self.applier.has_committed() && may_apply,
@@ -205,7 +205,7 @@ mod tests {
         leads_alone: false,
         is_installing: false,
         next_tick: TICK,
-        is_term_new: false,
+        has_follow_up: false,
         proposals: Proposals {
             are_waiting: false,
             are_forwarded: false,
