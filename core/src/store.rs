@@ -223,6 +223,12 @@ pub trait View {
         Ok(())
     }
 
+    /// Like [`View::pairs`], for a list that keeps what it reads. A cache may pass these pairs over.
+    #[doc(hidden)]
+    fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
+        self.pairs(at, visit)
+    }
+
     /// Like [`View::pairs`], but ends before the first pair that is only on disk. Pairs from
     /// [`View::resident`] on are always in memory, and never end it.
     fn pairs_in_memory(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {

@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use holdfast_core::store::{Cause, FaultKind, SystemError};
 
+mod advice;
 mod buffer;
 #[cfg(feature = "test-aids")]
 mod conformance;

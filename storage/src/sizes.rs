@@ -30,6 +30,7 @@ pub struct Sizes {
     /// run, and a start takes about a third longer at most.
     pub changes_percent: u64,
     /// The fewest reads that must miss the cache before the engine fills it in the background.
+    /// A start reads the files ahead if they have so many blocks.
     pub warming_misses: u64,
 }
 

@@ -132,7 +132,13 @@ impl View for Snapshot {
     }
 
     fn pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
-        self.0.values.pairs(at, Reach::Disk, visit)
+        self.0.values.pairs(at, Reach::Disk(Use::Wanted), visit)
+    }
+
+    fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
+        // A get is a list of one key.
+        let how = if at.len() > 1 { Use::Listed } else { Use::Wanted };
+        self.0.values.pairs(at, Reach::Disk(how), visit)
     }
 
     fn pairs_in_memory(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {

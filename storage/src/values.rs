@@ -49,13 +49,15 @@ const PREFETCH_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
     Memory,
-    Disk,
+    Disk(Use),
 }
 
 /// Why a record is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Use {
     Wanted,
+    /// A list has it among many others.
+    Listed,
     /// A search passes it on its way to an older version. The hash of a compaction passes all recent ones.
     Passed,
 }
@@ -106,10 +108,8 @@ impl Values {
             let (items, records) = (self.cached_each(group, reach), self.active.find_each(group));
             for ((at, mut item), record) in group.iter().zip(items).zip(records) {
                 if item.is_none() && *at < first {
-                    if reach == Reach::Memory {
-                        return Ok(());
-                    }
-                    item = Some(self.load(*at, &mut loaded, Use::Wanted)?);
+                    let Reach::Disk(how) = reach else { return Ok(()) };
+                    item = Some(self.load(*at, &mut loaded, how)?);
                 }
                 let pair = match &item {
                     Some(Item::Block(block)) => {
@@ -189,8 +189,11 @@ impl Values {
 
     /// Reads the block that has a revision, unless it is the block `near`, or was cached meanwhile.
     fn load(&self, at: RevSub, near: &mut Option<Block>, how: Use) -> Result<Item, Fault> {
-        if let Some(block) = near.as_ref().filter(|block| block.may_have(at)) {
-            self.source.cache.insert_neighbour(self.source.history, block, at);
+        if let Some(block) = near.as_ref().filter(|block| block.may_have(at))
+            && let Some(record) =
+                self.source.cache.insert_neighbour(self.source.history, block, at, how)
+        {
+            return Ok(Item::Record(record));
         }
         if let Some(item) = self.cached(at, near) {
             return Ok(item);
@@ -199,8 +202,11 @@ impl Values {
         let id = value_file
             .block_of(at)
             .ok_or_else(|| missing(at, &value_file.file.name.to_string()))?;
-        match value_file.load(&self.source, id, (how == Use::Wanted).then_some(at)) {
-            Ok(block) => Ok(Item::Block(near.insert(block).clone())),
+        match value_file.load(&self.source, id, at, how) {
+            Ok((block, record)) => {
+                let block = near.insert(block);
+                Ok(record.map_or_else(|| Item::Block(block.clone()), Item::Record))
+            }
             Err(gap) => gap.record(at).map(Item::Record),
         }
     }

@@ -105,7 +105,7 @@ impl Fetch {
         together.clear();
         together.extend(batch.map(|place| found[*place].at));
         let mut fault = None;
-        read_within(view, &together, budget, &mut |pair, budget| {
+        let mut take = |pair: Pair<'_>, budget: &mut Budget| {
             let place = self.turns[self.done];
             budget.spend(1, pair.len());
             match make(found[place].at, &pair) {
@@ -118,7 +118,11 @@ impl Fetch {
             self.done += 1;
             self.read += found[place].kv.as_ref().map_or(0, Bytes::len);
             if budget.is_spent() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
+        };
+        match budget.may_wait() {
+            true => view.listed_pairs(&together, &mut |pair| take(pair, budget))?,
+            false => read_within(view, &together, budget, &mut take)?,
+        }
         self.together = together;
         fault.map_or(Ok(()), Err)
     }

@@ -38,6 +38,7 @@ use holdfast_core::store::SystemError;
 use rustix::fs::{Advice, FlockOperation, OFlags};
 use rustix::io::Errno;
 
+use super::advice::Adviser;
 use super::descriptors::{Descriptors, Handle};
 use super::folders::Folders;
 use super::open_folder::{OpenFolder, OpenTree};
@@ -64,6 +65,7 @@ pub struct FileDisk {
     descriptors: Descriptors,
     notes: Mutex<Vec<String>>,
     pub(super) pace: Pace,
+    adviser: Adviser,
     /// The log's folder, if it is on another file system than the other files.
     log_apart: Option<Arc<OpenFolder>>,
     _lock: OwnedFd,
@@ -102,6 +104,7 @@ impl FileDisk {
             descriptors,
             notes: Mutex::new(notes),
             pace: Pace::new(),
+            adviser: Adviser::default(),
             log_apart,
             _lock: lock,
         })
@@ -413,8 +416,7 @@ impl Disk for FileDisk {
     fn expect_read(&self, file: &FileName, offset: u64, len: usize) {
         // This is only advice. The read reports any error.
         if let Ok(handle) = self.handle(file) {
-            let len = NonZeroU64::new(len as u64);
-            let _ = rustix::fs::fadvise(&handle.buffered, offset, len, Advice::WillNeed);
+            self.adviser.expect_read(&handle.buffered, offset, len);
         }
     }
 

@@ -12,7 +12,7 @@
 use std::io;
 use std::sync::Arc;
 
-use holdfast_core::id::{MemberId, Position, RevSub, Term};
+use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{Fault, View};
 
@@ -103,8 +103,10 @@ impl Engine {
         self.state.tend(STALE_CHUNKS);
         self.try_again();
         self.repairs.tend();
-        if self.warming.is_due(&self.published, self.sizes) && !self.lacks_state() {
-            self.warm(RevSub::default(), ops);
+        if !self.lacks_state()
+            && let Some(from) = self.warming.maybe_begin(&self.published, self.sizes)
+        {
+            self.warm(from, ops);
         }
         self.sender.retry(&mut self.outbox, &mut self.events);
         self.receiver.tend(self.state.mark().applied, &mut self.operations);

@@ -1,19 +1,21 @@
-//! Fills the cache with the newest value of every key, when readers keep missing it.
+//! Reads the value files ahead of the readers: after a start, and when readers keep missing the cache.
 //!
 //! A member begins with an empty cache. Reading the files from front to back fills it with a
-//! fraction of the work of reading them block by block. So a pass over all files begins when
-//! readers have missed a share of the blocks, if the newest values fit into the cache. Left out:
-//! faults. They end the pass, and a reader that needs the block reports them.
+//! fraction of the work of reading them block by block. A pass fills it if the newest values fit.
+//! If a start finds too many values or small ones, a pass brings the newest files into the system's cache instead.
+//! Left out: faults. They end the pass, and a reader that needs the block reports them.
 //!
 //! Laws:
 //!  1. A pass pushes nothing out of the cache.
-//!  2. The first pass needs misses of 1/64 of all blocks. Each later one needs new misses of 1/4,
-//!     which cost about as much as the pass.
-//!  3. The system's cache drops what the pass has read, so that no value takes memory twice. It keeps
-//!     small records, because their blocks soon leave the cache of values if nobody reads them.
+//!  2. The pass after a start needs no misses. Otherwise the first pass that fills the cache needs
+//!     misses of 1/64 of all blocks. Each later one needs new misses of 1/4, which cost about as much.
+//!  3. The system's cache drops a piece of a file if most of its records are large and newest, so that they
+//!     do not take memory twice. It keeps history for watchers, and small records, whose blocks soon leave the
+//!     cache of values if nobody reads them.
+//!  4. The pass after a start reads at most twice the limit of the cache.
 //!
-//! Worked example: the files have 160,000 blocks. A list of all keys misses 2,500 of them, and a
-//! pass begins beside it. The list finds more and more values in the cache.
+//! Worked example: a member starts with 400 MB of pods, and may cache 500 MB. A pass begins at once,
+//! and the API server's first list finds more and more pods in the cache.
 
 use std::sync::mpsc::{Receiver, sync_channel};
 
@@ -24,7 +26,7 @@ use holdfast_core::store::View;
 use crate::disk::{DiskOp, Job};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
-use crate::values::block::{Block, RawRecord};
+use crate::values::block::{Block, LARGE_RECORD_BYTES, RawRecord};
 use crate::values::cache::ITEM_OVERHEAD;
 
 /// The pieces that one disk operation reads.
@@ -33,24 +35,37 @@ const PIECES_PER_STEP: usize = 16;
 /// The disk reads this many pieces ahead, so that the pass does not wait for each of them.
 const PIECES_AHEAD: usize = 16;
 
+/// The cache that a pass fills.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Target {
+    #[default]
+    Values,
+    System,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Warming {
-    /// The cache's count of disk reads at the end of the last pass.
+    /// Whether the engine has opened value files, and has not considered a pass since.
+    has_just_started: bool,
+    target: Target,
+    /// The cache's count of disk reads at the end of the last pass that filled it.
     reads: Option<u64>,
     /// The running disk operation. It sends where the pass continues, if it does.
     step: Option<(u64, Receiver<RevSub>)>,
 }
 
 impl Warming {
-    /// Whether a pass should begin now.
-    pub(crate) fn is_due(&self, state: &Snapshot, sizes: Sizes) -> bool {
-        if self.step.is_some() {
-            return false;
-        }
+    pub(crate) fn new(state: &Snapshot) -> Warming {
+        Warming { has_just_started: !state.values().sealed.is_empty(), ..Warming::default() }
+    }
+
+    /// Begins a pass if one is due. Returns the revision of its first record.
+    pub(crate) fn maybe_begin(&mut self, state: &Snapshot, sizes: Sizes) -> Option<RevSub> {
         let (values, cache) = (state.values(), &state.values().source.cache);
         let misses = cache.disk_reads() - self.reads.unwrap_or(0);
-        if misses < sizes.warming_misses.max(1) {
-            return false;
+        let has_just_started = std::mem::take(&mut self.has_just_started);
+        if self.step.is_some() || !has_just_started && misses < sizes.warming_misses.max(1) {
+            return None;
         }
         let footers = || values.sealed.iter().map(|value_file| &value_file.footer);
         let blocks: u64 = footers().map(|footer| footer.blocks.len() as u64).sum();
@@ -59,14 +74,29 @@ impl Warming {
         // Small records are cached in blocks, with little overhead each.
         let each = bytes / records.max(1);
         let newest = state.root().stats().live * (each + (ITEM_OVERHEAD as u64).min(each / 8));
+        let fits = newest <= cache.limit() as u64;
         let share = if self.reads.is_none() { 64 } else { 4 };
-        misses >= blocks / share && newest <= cache.limit() as u64
+        // A block of small records would leave the cache before its first reader comes.
+        let is_worth_caching =
+            each >= LARGE_RECORD_BYTES as u64 && bytes / 2 <= cache.limit() as u64;
+        let (is_due, target) = match has_just_started {
+            true if fits && is_worth_caching => (true, Target::Values),
+            true => (true, Target::System),
+            false => (fits && misses >= blocks / share, Target::Values),
+        };
+        self.target = target;
+        match target {
+            _ if !is_due || blocks < sizes.warming_misses && has_just_started => None,
+            Target::Values => Some(RevSub::default()),
+            Target::System => start_of_newest(state, cache.limit() as u64),
+        }
     }
 
     /// The operation that continues a pass at `from`. It gets this number.
     pub(crate) fn step(&mut self, number: u64, state: Snapshot, from: RevSub) -> DiskOp {
         let (sender, next) = sync_channel(1);
         self.step = Some((number, next));
+        let piece = if self.target == Target::Values { cache_piece } else { announce_piece };
         DiskOp::Compute(Job::new(move || {
             if let Some(next) = (0..PIECES_PER_STEP).try_fold(from, |from, _| piece(&state, from)) {
                 // Nobody takes the result if the engine is gone.
@@ -80,14 +110,43 @@ impl Warming {
     /// is over, or the operation was not its step.
     pub(crate) fn completed(&mut self, number: u64, state: &Snapshot) -> Option<RevSub> {
         let (_, next) = self.step.take_if(|(running, _)| *running == number)?;
-        self.reads = Some(state.values().source.cache.disk_reads());
+        if self.target == Target::Values {
+            self.reads = Some(state.values().source.cache.disk_reads());
+        }
         next.try_recv().ok()
     }
 }
 
+/// The first revision of the newest blocks that have `bytes` together. A member's budget is at most half of
+/// its memory, so the system's cache has at least as much room as the cache of values.
+fn start_of_newest(state: &Snapshot, mut bytes: u64) -> Option<RevSub> {
+    let blocks = state.values().sealed.iter().flat_map(|value_file| &value_file.footer.blocks);
+    let fitting = blocks.rev().map_while(|block| {
+        bytes = bytes.checked_sub(block.len.into())?;
+        Some(block.first)
+    });
+    fitting.last()
+}
+
+/// Like [`cache_piece`], but only tells the disk that the piece will be read.
+fn announce_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
+    let (values, source) = (state.values(), &state.values().source);
+    let value_file = values.sealed.get(values.value_file_at(from))?;
+    let blocks = &value_file.footer.blocks[value_file.footer.block_of(from).unwrap_or(0)..];
+    let start = blocks.first()?.offset;
+    let count = blocks.partition_point(|block| block.offset - start < source.piece_bytes as u64);
+    let end = blocks.get(count).map_or(value_file.footer.end_of_blocks(), |block| block.offset);
+    source.disk.expect_read(&value_file.file.name, start, (end - start) as usize);
+    blocks.get(count).map_or_else(|| behind(value_file.last()), |block| Some(block.first))
+}
+
+fn behind(last: RevSub) -> Option<RevSub> {
+    Some(RevSub { sub: last.sub.checked_add(1)?, ..last })
+}
+
 /// Reads a piece of the files, from the block of `from` on. Returns where the next piece begins,
 /// unless the pass is over.
-fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
+fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     let (values, source) = (state.values(), &state.values().source);
     let value_file = values.sealed.get(values.value_file_at(from))?;
     let first = value_file.footer.block_of(from).unwrap_or(0);
@@ -101,14 +160,14 @@ fn piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     for (number, block) in (first..).zip(&blocks) {
         source.cache.insert_ahead(source.history, value_file.block_id(number), block, &is_newest);
     }
-    let behind = RevSub { sub: value_file.last().sub.checked_add(1)?, ..value_file.last() };
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
-    if 2 * blocks.iter().filter(|block| block.has_large_records()).count() > blocks.len() {
+    // `newest` has at most one record of a block of small ones.
+    if 2 * newest.len() > blocks.iter().map(|block| block.count() as usize).sum() {
         let start = value_file.footer.blocks[first].offset;
         source.disk.expect_no_read(&value_file.file.name, start..end);
     }
-    Some(next.map_or(behind, |block| block.first))
+    next.map_or_else(|| behind(value_file.last()), |block| Some(block.first))
 }
 
 /// The revisions of those records that are the newest value of their key, in order.

@@ -40,7 +40,12 @@ pub(crate) const BLOCK_HEADER: usize = 40;
 const SHARE_BYTES: usize = 4 << 10;
 
 /// From this average size on, the records of a block are cached one by one.
-const LARGE_RECORD_BYTES: usize = 768;
+pub(crate) const LARGE_RECORD_BYTES: usize = 768;
+
+/// A block of large records ends when it has both so many records and so many bytes. A reader wants one
+/// of them, and must read and expand all. Fewer would compress much worse.
+const LARGE_RECORDS_MAX: usize = 3;
+const LARGE_BLOCK_BYTES: usize = 4 << 10;
 
 const TOMBSTONE: u8 = 1;
 const HAS_PREV: u8 = 2;
@@ -81,13 +86,18 @@ impl BlockBuilder {
             self.bytes = Vec::with_capacity(self.bytes_max.max(BLOCK_HEADER + len));
             self.bytes.resize(BLOCK_HEADER, 0);
             self.first = record.at;
-        } else if self.bytes.len() + len > self.bytes_max {
+        } else if self.bytes.len() + len > self.bytes_max || self.has_enough_large_records() {
             return false;
         }
         self.last = record.at;
         self.starts.push(self.bytes.len() as u32);
         encode(record, &mut self.bytes);
         true
+    }
+
+    fn has_enough_large_records(&self) -> bool {
+        self.starts.len() >= LARGE_RECORDS_MAX
+            && self.bytes.len() >= LARGE_BLOCK_BYTES.max(self.starts.len() * LARGE_RECORD_BYTES)
     }
 
     pub(crate) fn first(&self) -> Option<RevSub> {
@@ -269,7 +279,8 @@ impl Block {
         usize::try_from(nth).ok()
     }
 
-    fn look(&self, at: RevSub) -> Option<RawRecord<'_>> {
+    /// The record at a revision. Its own checksum is not verified.
+    pub(crate) fn look(&self, at: RevSub) -> Option<RawRecord<'_>> {
         let starts = &self.0.starts;
         let guess = self.guess(at).and_then(|nth| self.raw(*starts.get(nth)?));
         if let Some(found) = guess.filter(|raw| raw.at == at) {

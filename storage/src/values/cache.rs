@@ -24,6 +24,8 @@
 //!  4. Most replaced values soon become unreadable. So an item stays unused for two calls of
 //!     [`ValueCache::age`] at most, unless it is known to be the *newest* version of a key. Such a
 //!     record stays for an hour without a use, or until a checkpoint has written its successor.
+//!  5. A full cache takes only one in 16 of the large records that lists read. So a list that is longer than
+//!     the cache leaves most items in it, and finds a part of its own when it is repeated.
 //!
 //! Worked example: `a` was put at `r5`, and a checkpoint has cached that record. `a` is put again
 //! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare. Half a minute later it is gone.
@@ -36,6 +38,7 @@ use std::sync::{Mutex, MutexGuard};
 use holdfast_core::id::RevSub;
 use holdfast_core::store::Record;
 
+use super::Use;
 use super::active::TOGETHER;
 use super::block::{BLOCK_BYTES_MAX, Block, RawRecord};
 
@@ -224,36 +227,54 @@ impl ValueCache {
         }
     }
 
-    /// Caches a block that was read from the disk for the record at `wanted`, if any. Large records beside
-    /// that one are left out, because they may have been replaced long ago.
+    /// Caches a block that was read from the disk for the record at `at`. Large records beside
+    /// that one are left out, because they may have been replaced long ago. Returns that record if it is large and wanted.
     pub(crate) fn insert_read(
         &self,
         history: History,
         id: BlockId,
         block: &Block,
-        wanted: Option<RevSub>,
-    ) {
+        (at, how): (RevSub, Use),
+    ) -> Option<Record> {
         self.disk_reads.fetch_add(1, Relaxed);
         if !block.has_large_records() {
             let make = || Item::Block(block.clone());
-            return self.insert(history.block(id), block.len(), Admission::Missed, make);
+            self.insert(history.block(id), block.len(), Admission::Missed, make);
         }
-        if let Some(raw) = block.raw_records().find(|raw| Some(raw.at) == wanted) {
-            self.insert_record(history.record(raw.at), raw.kv.len(), Admission::Missed, || {
-                raw.copy()
-            });
+        match how {
+            Use::Wanted => self.insert_large(history, block, at, Admission::Missed),
+            Use::Listed => self.insert_large(history, block, at, Admission::Listed),
+            Use::Passed => None,
         }
     }
 
-    /// Caches one more large record of a block that was just read, because it is wanted, too.
-    pub(crate) fn insert_neighbour(&self, history: History, block: &Block, wanted: RevSub) {
-        let raw =
-            block.has_large_records().then(|| block.raw_records().find(|raw| raw.at == wanted));
-        if let Some(raw) = raw.flatten() {
-            self.insert_record(history.record(wanted), raw.kv.len(), Admission::Likely, || {
-                raw.copy()
-            });
-        }
+    /// Caches and returns one more large record of a block that was just read, because it is wanted, too.
+    pub(crate) fn insert_neighbour(
+        &self,
+        history: History,
+        block: &Block,
+        at: RevSub,
+        how: Use,
+    ) -> Option<Record> {
+        let admission =
+            if how == Use::Listed { Admission::ListedNeighbour } else { Admission::Likely };
+        self.insert_large(history, block, at, admission)
+    }
+
+    /// The cache and the reader share one copy of the record. So the reader does not keep the block,
+    /// whose memory serves the next read while the processor still has it in its cache.
+    fn insert_large(
+        &self,
+        history: History,
+        block: &Block,
+        at: RevSub,
+        admission: Admission,
+    ) -> Option<Record> {
+        let raw = block.has_large_records().then(|| block.look(at))??;
+        // The reader of a damaged record gets the block, and reports the damage.
+        let record = raw.verify().ok().map(|()| raw.copy())?;
+        self.insert_record(history.record(at), record.kv.len(), admission, || record.clone());
+        Some(record)
     }
 
     /// Caches the wanted records of a block that nobody has asked for yet, as far as there is room.
@@ -435,11 +456,16 @@ mod tests {
         let cache = ValueCache::new(10_000);
         let history = cache.new_history();
         let large = |main| block(&[(main, None), (main + 1, None)], 4000);
-        cache.insert_read(history, id(0), &large(10), Some(RevSub::new(10, 0)));
+        cache.insert_read(history, id(0), &large(10), (RevSub::new(10, 0), Use::Wanted));
         assert!(!has(&cache, history, 11));
-        cache.insert_read(history, id(1), &large(20), Some(RevSub::new(21, 0)));
+        cache.insert_read(history, id(1), &large(20), (RevSub::new(21, 0), Use::Wanted));
         assert!(has(&cache, history, 21) && has(&cache, history, 10) && !has(&cache, history, 20));
-        cache.insert_read(history, id(2), &block(&[(30, None)], 100), Some(RevSub::new(30, 0)));
+        cache.insert_read(
+            history,
+            id(2),
+            &block(&[(30, None)], 100),
+            (RevSub::new(30, 0), Use::Wanted),
+        );
         assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
         assert_eq!(cache.counts().disk_reads, 3);
         cache.set_limit(0);
@@ -453,11 +479,39 @@ mod tests {
             let history = cache.new_history();
             for main in (0..20_000).map(|nth| nth % records) {
                 let block = block(&[(main, None)], 1000);
-                cache.insert_read(history, id(main), &block, Some(RevSub::new(main, 0)));
+                cache.insert_read(history, id(main), &block, (RevSub::new(main, 0), Use::Wanted));
             }
             cache.counts().avoidable_reads
         };
         assert!(avoidable(1200) > 10_000, "a third more than fits");
         assert!(avoidable(10_000) < 200, "ten times as many");
+    }
+
+    #[test]
+    fn the_reader_of_a_large_record_shares_it_with_the_cache_and_keeps_no_block() {
+        let cache = ValueCache::new(1 << 20);
+        let (history, at) = (cache.new_history(), RevSub::new(2, 0));
+        let read = block(&[(2, None), (3, None), (4, None)], 5_000);
+        let record =
+            cache.insert_read(history, id(0), &read, (at, Use::Wanted)).expect("it is large");
+        let Some(Item::Record(cached)) = cache.record(history, at) else { panic!("not cached") };
+        assert_eq!(record.kv.as_ptr(), cached.kv.as_ptr());
+        assert!(read.bytes().is_unique());
+    }
+
+    #[test]
+    fn a_repeated_list_of_twice_the_cache_finds_a_third_of_its_records() {
+        for records in [100, 1_000] {
+            let cache = ValueCache::new(records * (1_000 + ITEM_OVERHEAD));
+            let history = cache.new_history();
+            let misses = |main: &i64| {
+                let at = RevSub::new(*main, 0);
+                let read = block(&[(*main, None)], 1_000);
+                cache.record(history, at).is_none()
+                    && cache.insert_read(history, id(*main), &read, (at, Use::Listed)).is_some()
+            };
+            let [.., last] = [(); 4].map(|()| (0..2 * records as i64).filter(misses).count());
+            assert!(last < 2 * records * 2 / 3, "{last} misses with room for {records}");
+        }
     }
 }

@@ -18,7 +18,7 @@ use super::block::{BLOCK_BYTES_MAX, Block, BlockAddress};
 use super::cache::{BlockId, History, ValueCache};
 use super::footer::{BlockRef, Footer, TRAILER, Trailer};
 use super::gaps::{Findings, Gap, Gaps};
-use super::kept_bytes;
+use super::{Use, kept_bytes};
 use crate::data_files::DataFile;
 use crate::disk::{Disk, FileName, unreadable};
 
@@ -95,13 +95,15 @@ impl Sealed {
         Some(self.block_id(self.footer.block_of(at)?))
     }
 
-    /// Reads a block of this file for the record at `wanted`, and offers it to the cache.
+    /// Reads a block of this file for the record at `at`, and offers it to the cache. Also returns
+    /// that record if it is cached apart from its block.
     pub(crate) fn load(
         self: &Arc<Self>,
         source: &Source,
         id: BlockId,
-        wanted: Option<RevSub>,
-    ) -> Result<Block, Gap> {
+        at: RevSub,
+        how: Use,
+    ) -> Result<(Block, Option<Record>), Gap> {
         let number = id.number as usize;
         self.gaps.get(number).map_or(Ok(()), Err)?;
         let BlockRef { offset, len, .. } = self.footer.blocks[number];
@@ -110,8 +112,8 @@ impl Sealed {
         let read = read.map_err(|error| self.unread_block(number, &error));
         let block = read.and_then(|()| self.verify(number, bytes.into()));
         let block = block.map_err(|fault| self.note_gap(source, number, fault))?;
-        source.cache.insert_read(source.history, id, &block, wanted);
-        Ok(block)
+        let record = source.cache.insert_read(source.history, id, &block, (at, how));
+        Ok((block, record))
     }
 
     /// Tells the disk that a block of this file will be read soon. Returns its length.

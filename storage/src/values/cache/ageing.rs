@@ -60,6 +60,7 @@ mod tests {
     use holdfast_core::id::RevSub;
 
     use super::*;
+    use crate::values::Use;
     use crate::values::cache::tests::{block, has, id};
 
     #[test]
@@ -77,7 +78,7 @@ mod tests {
                 history,
                 id(main),
                 &block(&[(main, None)], 4000),
-                Some(RevSub::new(main, 0)),
+                (RevSub::new(main, 0), Use::Wanted),
             );
         }
         for _ in 0..3 {

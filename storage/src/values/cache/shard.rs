@@ -80,6 +80,10 @@ impl Item {
 pub(super) enum Admission {
     /// A reader has needed it.
     Missed,
+    /// A list has needed it. A full shard takes one in [`LISTED_SHARE`] of these.
+    Listed,
+    /// The same, but it has cost no read of its own.
+    ListedNeighbour,
     /// It will probably be read, and has cost no read of its own.
     Likely,
     /// The same for a record that was just written.
@@ -107,6 +111,8 @@ struct Slot {
 const IDLE_PERIODS_MAX: u16 = 2;
 const NEWEST_IDLE_PERIODS_MAX: u16 = 360;
 
+const LISTED_SHARE: u64 = 16;
+
 impl Admission {
     fn is_of_newest(self) -> bool {
         matches!(self, Admission::Written | Admission::IfRoom)
@@ -129,6 +135,8 @@ pub(super) struct Shard {
     /// The most bytes since the records were last copied (`ageing.rs`).
     pub peak_bytes: usize,
     pub hits: u64,
+    /// The records of lists that have found no room.
+    listed: u64,
     /// Missed items that were found in `dropped`.
     pub avoidable_reads: u64,
 }
@@ -170,10 +178,23 @@ impl Shard {
             slot.is_newest |= admission.is_of_newest() && matches!(slot.item, Item::Record(_));
             return false;
         }
+        if matches!(admission, Admission::Missed | Admission::Listed) {
+            let mark = self.dropped_mark(key);
+            self.avoidable_reads += u64::from(mark.is_some_and(|mark| *mark == key.mixed() as u32));
+        }
+        if matches!(admission, Admission::Listed | Admission::ListedNeighbour)
+            && self.bytes + ITEM_OVERHEAD + len > limit
+        {
+            self.listed += 1;
+            if !self.listed.is_multiple_of(LISTED_SHARE) {
+                self.remember_dropped(key);
+                return false;
+            }
+        }
         let room = match admission {
-            Admission::Missed | Admission::Likely | Admission::Written => limit,
             Admission::Spare => limit / 8,
             Admission::IfRoom => limit.saturating_sub(self.bytes),
+            _ => limit,
         };
         ITEM_OVERHEAD + len <= room
     }
@@ -182,10 +203,6 @@ impl Shard {
     pub(super) fn insert(&mut self, key: Key, item: Item, admission: Admission, limit: usize) {
         if self.places.contains_key(&key) {
             return;
-        }
-        if admission == Admission::Missed {
-            let mark = self.dropped_mark(key);
-            self.avoidable_reads += u64::from(mark.is_some_and(|mark| *mark == key.mixed() as u32));
         }
         // Make room first, so that the new item is not the one that is dropped.
         self.bytes += item.size();

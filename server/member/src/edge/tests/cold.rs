@@ -72,6 +72,14 @@ fn cold() -> (Rig, Arc<NotingDisk>) {
     (rig, disk)
 }
 
+fn tend(engine: &mut Engine, disk: &NotingDisk) {
+    let mut ops = Vec::new();
+    engine.tend(&mut Vec::new(), &mut ops);
+    while let Some((token, op)) = ops.pop() {
+        engine.completed(token.number, disk.perform(op), &mut ops);
+    }
+}
+
 fn local(keys: KeyRange) -> Query {
     Query::Range(Range { serializable: true, ..Range::of(keys) })
 }
@@ -179,20 +187,34 @@ fn the_previous_pair_of_a_put_is_left_to_the_readers() {
 }
 
 #[test]
+fn a_start_reads_the_values_ahead_as_far_as_memory_allows() {
+    let (rig, disk) = cold();
+    drop(rig);
+    let start = |cache_bytes| {
+        let (options, identity) =
+            (EngineOptions::default(), EngineIdentity { cluster: ClusterId(1), member: MEMBER });
+        options.cache.set_limit(cache_bytes);
+        let mut engine = Engine::open(disk.clone(), identity, options).expect("it was saved");
+        disk.take();
+        (0..3).for_each(|_| tend(&mut engine, &disk));
+        let (snapshot, noted) = (engine.publish(), disk.take());
+        let values = (0..500).filter_map(|number| snapshot.row(&key(number)));
+        (values.filter(|row| snapshot.is_in_memory(row.modified)).count(), noted)
+    };
+    let (cached, noted) = start(50 << 20);
+    assert!(cached == 500 && noted.len() < 60, "{cached} values after {noted}");
+    assert_eq!(start(1 << 20), (0, "eeee".to_owned()), "the system gets four pieces of 256 KiB");
+    assert_eq!(start(0), (0, String::new()));
+}
+
+#[test]
 fn many_misses_make_the_engine_fill_its_cache() {
     let (mut rig, disk) = cold();
     let snapshot = rig.engine.snapshot();
-    let tend = |rig: &mut Rig| {
-        let mut ops = Vec::new();
-        rig.engine.tend(&mut Vec::new(), &mut ops);
-        while let Some((token, op)) = ops.pop() {
-            rig.engine.completed(token.number, disk.perform(op), &mut ops);
-        }
-    };
     let value = |number| snapshot.row(&key(number)).expect("it was put").modified;
     for (misses, is_filled) in [(0..5, false), (5..20, true)] {
         misses.for_each(|number| drop(snapshot.record(value(number))));
-        tend(&mut rig);
+        tend(&mut rig.engine, &disk);
         assert_eq!((0..500).all(|number| snapshot.is_in_memory(value(number))), is_filled);
     }
     assert!(disk.take().len() < 60, "it reads many blocks at a time");
