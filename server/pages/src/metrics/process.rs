@@ -65,7 +65,10 @@ fn octets(netstat: &str, field: &str) -> Option<u64> {
 }
 
 pub fn resident_bytes() -> Option<u64> {
-    kib(&status(), "VmRSS:")
+    // The memory budget asks ten times a second, and the kernel writes this file much faster than `status`.
+    let sizes = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
 }
 
 /// The resident part of the program and its libraries. A member maps no other file.
