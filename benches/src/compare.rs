@@ -16,6 +16,7 @@
 //! Worked example: `compare --quick --rows put,get-64 --members 1`.
 
 pub mod cluster;
+mod control_plane;
 pub mod disk;
 pub mod failover;
 mod limit;
@@ -45,7 +46,7 @@ use measure::Measure;
 use outcome::{Kind, Line, Outcome};
 use rows::{Fact, ROWS, Row, Scale, Stage, is_named};
 use stats::{Metric, Pairs, Run, Sample};
-use trials::{backup, benchmark, idle, overload, replace, soak};
+use trials::{backup, benchmark, cliffs, idle, overload, replace, soak};
 
 use crate::loadgen::Tls;
 
@@ -72,6 +73,10 @@ pub enum What {
     Benchmark,
     /// What a cluster holds during 80 minutes at an equal rate of calls.
     Soak,
+    /// The CPU time of single reads whose cost can grow with the store.
+    Cliffs,
+    /// What the store costs under a real Kubernetes control plane, during 90 minutes with incidents.
+    ControlPlane,
 }
 
 /// A comparison.
@@ -102,9 +107,12 @@ pub struct Options {
     pub seconds: Option<f64>,
     /// The number of stored objects. By default, `compare million` stores 1,000,000 pods, and
     /// `compare backup` 2,000,000 values; both store 100,000 with --quick. `compare replace` uses
-    /// this number for each row.
+    /// this number for each row. `compare control-plane` runs 30,000 pods, or 1,500 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
     pub objects: Option<u64>,
+    /// The nodes of `compare control-plane`; 1,000, or 100 with --quick.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    pub nodes: Option<u64>,
     /// The size of each value in `compare backup`.
     // The values are written 25 at a time, and etcd refuses a request above 1.5 MiB.
     #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u16).range(100..=50_000))]
@@ -143,7 +151,8 @@ pub struct Options {
     #[arg(long)]
     pub archive: bool,
     /// `compare overload` moves the leader into this control group, and runs all floods at once.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "rows")]
+    /// `compare control-plane` makes a group with a memory limit in it for each member of Holdfast.
+    #[arg(long, value_name = "FOLDER")]
     pub control_group: Option<PathBuf>,
 }
 
@@ -196,6 +205,8 @@ impl Options {
             What::Replace => replace::IDS.to_vec(),
             What::Benchmark => benchmark::ids().collect(),
             What::Soak => vec!["soak"],
+            What::Cliffs => cliffs::ids().collect(),
+            What::ControlPlane => control_plane::IDS.to_vec(),
         };
         if (self.tls || self.users || self.archive) && self.what != What::Soak {
             return Err("only `compare soak` takes --tls, --users and --archive".to_owned());
@@ -203,8 +214,14 @@ impl Options {
         if self.equal_rate && self.what != What::Table {
             return Err("only `compare table` takes --equal-rate".to_owned());
         }
-        if self.control_group.is_some() && self.what != What::Overload {
-            return Err("only `compare overload` takes --control-group".to_owned());
+        let is_control_plane = self.what == What::ControlPlane;
+        let takes_group = is_control_plane || self.what == What::Overload && self.rows.is_empty();
+        if self.control_group.is_some() && !takes_group {
+            let commands = "`compare control-plane`, and `compare overload` without --rows,";
+            return Err(format!("only {commands} take --control-group"));
+        }
+        if self.nodes.is_some() && !is_control_plane {
+            return Err("only `compare control-plane` takes --nodes".to_owned());
         }
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {
@@ -310,6 +327,8 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Replace => replace::run(options, &setting)?,
         What::Benchmark => benchmark::run(options, &setting)?,
         What::Soak => soak::run(options, &setting)?,
+        What::Cliffs => cliffs::run(options, &setting)?,
+        What::ControlPlane => control_plane::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);

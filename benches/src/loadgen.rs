@@ -23,6 +23,7 @@ mod listing;
 pub(crate) mod nuisance;
 pub mod null;
 mod pb;
+pub(crate) mod probes;
 mod process;
 mod ready;
 mod report;
@@ -43,8 +44,8 @@ pub use holdfast_jepsen::harness::Tls;
 pub(crate) use process::Footprint;
 use process::ThreadTimes;
 pub use process::Usage;
+pub(crate) use ready::{Status, status_of, term_of, term_with_tls};
 pub use ready::{Writer, leader_of, wait_ready};
-pub(crate) use ready::{term_of, term_with_tls};
 pub use report::Report;
 pub use tally::{Cell, Kind, Tally};
 use values::Pattern;
@@ -152,7 +153,7 @@ pub struct Config {
     /// Share of reads in `mixed`.
     #[arg(long, default_value_t = 80)]
     pub read_percent: u64,
-    /// Shares of swaps, reads, creations and deletions, lists in `kubernetes`.
+    /// Shares of swaps, reads, creations and deletions, and pages of lists in `kubernetes`.
     #[arg(long, value_delimiter = ',', default_value = "64,30,5,1")]
     pub mix: Vec<u64>,
     /// Watches that are open during the calls.
@@ -167,6 +168,9 @@ pub struct Config {
     /// Watches ask for the previous pair.
     #[arg(long)]
     pub prev_kv: bool,
+    /// Seconds after which the watches move to new connections, and resume there; 0 is never.
+    #[arg(long, default_value_t = 0.0)]
+    pub reconnect: f64,
     /// Keys in a transaction of `load`.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     pub batch: u64,

@@ -38,6 +38,7 @@ mod error;
 #[doc(hidden)]
 pub mod etcd;
 mod folder;
+mod https;
 mod layout;
 mod member_access;
 pub mod mock_s3;
@@ -54,6 +55,8 @@ pub use authority::{Authority, Issued};
 pub use cluster::Cluster;
 pub use error::Error;
 pub use folder::Folder;
+#[doc(hidden)]
+pub use https::Https;
 pub use layout::{Layout, Scheme, free_port};
 pub(crate) use member_access::channel as open_channel;
 pub use member_access::{MemberAccess, Stream};

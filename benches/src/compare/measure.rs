@@ -168,7 +168,8 @@ fn per_key(bytes: u64, keys: u64) -> f64 {
 /// # Errors
 /// The null server answered wrongly, or not at all.
 pub fn null_throughput(row: &Row, scale: &Scale, tls: Option<Tls>) -> Result<f64, String> {
-    let mut config = Config { tls, ..row.config(scale) };
+    // The null server keeps no history from which a watch could resume.
+    let mut config = Config { tls, reconnect: 0.0, ..row.config(scale) };
     config.duration = scale.seconds * NULL_SHARE;
     config.warmup = config.duration / 3.0;
     let null = Null::start(&config)?;

@@ -245,7 +245,7 @@ pub(super) fn as_pods(config: &mut Config) {
 
 fn kubernetes(config: &mut Config, _: &Scale) {
     as_pods(config);
-    (config.watchers, config.prev_kv) = (4, true);
+    (config.watchers, config.prev_kv, config.reconnect) = (4, true, 1.0);
 }
 
 /// Watches on all keys, with puts at a fixed rate. One watch gets 1,000 events a second, 100

@@ -2,15 +2,19 @@
 
 pub(super) mod backup;
 pub(super) mod benchmark;
+pub(super) mod cliffs;
 pub(super) mod idle;
 pub(super) mod overload;
 mod relay;
 pub(super) mod replace;
 pub(super) mod soak;
 
+use std::path::Path;
 use std::process::Command;
 
+use super::cluster::Side;
 use super::{Options, Setting, write};
+use crate::loadgen::{self, Config, Report};
 
 /// A table in Markdown. Each row is also printed as progress.
 struct Table<'a> {
@@ -45,8 +49,27 @@ impl<'a> Table<'a> {
     }
 }
 
+/// Runs a load in which no call may fail.
+fn right(config: &Config) -> Result<Report, String> {
+    let report = loadgen::run(config)?;
+    match report.tally.errors.first_key_value() {
+        Some((what, count)) => Err(format!("{:?}: {count} x {what}", config.op)),
+        None => Ok(report),
+    }
+}
+
+/// A side's `etcdctl` or `etcdutl`. etcd's lie beside its server, and Holdfast's are commands of its program.
+pub(super) fn tool(side: Side, server: &Path, name: &str) -> Command {
+    if side == Side::Etcd {
+        return Command::new(server.with_file_name(name));
+    }
+    let mut tool = Command::new(server);
+    tool.arg(if name == "etcdctl" { "ctl" } else { "util" });
+    tool
+}
+
 /// The standard output of a command that must succeed.
-fn output_of(command: &mut Command) -> Result<String, String> {
+pub(super) fn output_of(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{program}: {error}"))?;
     let said = String::from_utf8_lossy(&output.stderr);

@@ -20,6 +20,11 @@ pub(super) struct Got {
     pub ttl: u64,
 }
 
+/// The last key of a page, if more keys follow it.
+pub(super) fn last_key_before_more(page: &[u8]) -> Option<&[u8]> {
+    (pb::number_of(page, 3) != 0).then(|| pb::bytes_of(pb::bytes_of(page, 2), 1))
+}
+
 pub(super) fn read(
     kind: Kind,
     message: &[u8],

@@ -40,8 +40,22 @@ pub fn wait_ready(address: SocketAddr, tls: Option<&Tls>, limit: Duration) -> Re
 /// # Errors
 /// The server cannot be reached, or does not answer.
 pub fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), String> {
+    status_of(address, tls).map(|status| (status.member, status.leader))
+}
+
+/// What a member says about itself.
+pub(crate) struct Status {
+    pub member: u64,
+    pub leader: u64,
+    pub revision: u64,
+    pub term: u64,
+}
+
+pub(crate) fn status_of(address: SocketAddr, tls: Option<&Tls>) -> Result<Status, String> {
     let status = ask((address, tls), Call::Status, |_| {})?;
-    Ok((pb::number_of(pb::bytes_of(&status, 1), 2), pb::number_of(&status, 4)))
+    let [member, revision] = [2, 3].map(|field| pb::number_of(pb::bytes_of(&status, 1), field));
+    let [leader, term] = [4, 6].map(|field| pb::number_of(&status, field));
+    Ok(Status { member, leader, revision, term })
 }
 
 pub(crate) fn term_of(address: SocketAddr, token: Option<&str>) -> Result<u64, String> {
@@ -50,7 +64,7 @@ pub(crate) fn term_of(address: SocketAddr, token: Option<&str>) -> Result<u64, S
 }
 
 pub(crate) fn term_with_tls(address: SocketAddr, tls: Option<&Tls>) -> Result<u64, String> {
-    Ok(pb::number_of(&ask((address, tls), Call::Status, |_| {})?, 6))
+    status_of(address, tls).map(|status| status.term)
 }
 
 /// A client that makes one call after the other. It connects again after an error.
@@ -141,6 +155,12 @@ fn ask(
     answer(&mut conn.map_err(|error| format!("{address}: {error}"))?, call, CALL, fill)
 }
 
+/// Waits until the connection has something to read, or for some milliseconds.
+pub(super) fn wait_for(conn: &Conn) {
+    // The next read sees the same error.
+    let _ = poll(&mut [PollFd::new(conn.socket(), PollFlags::IN)], Some(&LOOK));
+}
+
 fn answer(
     conn: &mut Conn,
     call: Call,
@@ -155,8 +175,7 @@ fn answer(
         if conn.is_closed() || waiting.end.is_some() {
             break;
         }
-        // The next read sees the same error.
-        let _ = poll(&mut [PollFd::new(conn.socket(), PollFlags::IN)], Some(&LOOK));
+        wait_for(conn);
     }
     match waiting.end {
         Some(Ok(())) => Ok(waiting.message),

@@ -10,6 +10,8 @@ use super::{Config, pb};
 
 /// Keys of a page of a list.
 pub(super) const PAGE: u64 = 500;
+/// The pages of a list. All but the first are read at the first one's revision.
+pub(super) const LIST_PAGES: u64 = 4;
 /// The fewest keys of a page, and the most pages, while the revisions of all keys are read. The
 /// pages are few because etcd counts all remaining keys for each of them.
 const LEARN_PAGE: u64 = 10_000;
@@ -24,8 +26,14 @@ pub(super) enum Request {
     Range {
         key: u64,
     },
+    /// The first page of a list.
     Page {
         key: u64,
+    },
+    /// A later page. It begins behind [`Source::page_after`].
+    NextPage {
+        nth: u64,
+        revision: i64,
     },
     RangeStream,
     /// If the key has this revision, put it; otherwise read it.
@@ -53,7 +61,10 @@ pub(super) enum Request {
     Defragment,
     Snapshot,
     Learn,
-    Watch,
+    /// A watch for the changes after this revision, or for new ones if it is 0.
+    Watch {
+        after: i64,
+    },
 }
 
 impl Request {
@@ -61,7 +72,7 @@ impl Request {
         match self {
             Request::Put { .. } => Kind::Put,
             Request::Range { .. } => Kind::Range,
-            Request::Page { .. } => Kind::List,
+            Request::Page { .. } | Request::NextPage { .. } => Kind::List,
             Request::RangeStream => Kind::RangeStream,
             Request::Swap { .. } => Kind::Swap,
             Request::Churn { revision: 0, .. } => Kind::Create,
@@ -74,16 +85,27 @@ impl Request {
             Request::Defragment => Kind::Defragment,
             Request::Snapshot => Kind::Snapshot,
             Request::Learn => Kind::Learn,
-            Request::Watch => Kind::Watch,
+            Request::Watch { .. } => Kind::Watch,
         }
+    }
+
+    /// The request that follows a page which was answered at `newest`, unless the list ends with it.
+    pub fn next_page(self, newest: i64) -> Option<Request> {
+        let (nth, revision) = match self {
+            Request::Page { .. } => (1, newest),
+            Request::NextPage { nth, revision } => (nth + 1, revision),
+            _ => return None,
+        };
+        (nth < LIST_PAGES).then_some(Request::NextPage { nth, revision })
     }
 
     pub fn call(self) -> (Call, Says) {
         match self {
             Request::Put { .. } => (Call::Put, Says::Once),
-            Request::Range { .. } | Request::Page { .. } | Request::Learn => {
-                (Call::Range, Says::Once)
-            }
+            Request::Range { .. }
+            | Request::Page { .. }
+            | Request::NextPage { .. }
+            | Request::Learn => (Call::Range, Says::Once),
             Request::Swap { .. } | Request::Churn { .. } | Request::Load { .. } => {
                 (Call::Txn, Says::Once)
             }
@@ -94,7 +116,7 @@ impl Request {
             Request::Compact => (Call::Compact, Says::Once),
             Request::Defragment => (Call::Defragment, Says::Once),
             Request::Snapshot => (Call::Snapshot, Says::Once),
-            Request::Watch => (Call::Watch, Says::More),
+            Request::Watch { .. } => (Call::Watch, Says::More),
         }
     }
 }
@@ -108,6 +130,8 @@ pub(super) struct Source<'a> {
     key: Vec<u8>,
     /// The first key of the next page, while the revisions of all keys are read.
     pub learn_from: Vec<u8>,
+    /// The last key of the page whose successor is written next.
+    pub page_after: Vec<u8>,
 }
 
 impl<'a> Source<'a> {
@@ -119,6 +143,7 @@ impl<'a> Source<'a> {
             thread,
             key: Vec::new(),
             learn_from: config.prefix.clone().into_bytes(),
+            page_after: Vec::new(),
         }
     }
 
@@ -133,9 +158,12 @@ impl<'a> Source<'a> {
             Request::Range { key } => self.range(out, key),
             Request::Page { key } => {
                 self.name(key);
-                pb::put_bytes(out, 1, &self.key);
-                pb::put_bytes(out, 2, &prefix_end(&self.config.prefix));
-                pb::put_number(out, 3, PAGE);
+                self.page(out, &self.key);
+            }
+            Request::NextPage { revision, .. } => {
+                self.page_after.push(0);
+                self.page(out, &self.page_after);
+                pb::put_number(out, 4, revision as u64);
             }
             Request::RangeStream => {
                 pb::put_bytes(out, 1, self.config.prefix.as_bytes());
@@ -162,7 +190,7 @@ impl<'a> Source<'a> {
             }
             Request::Defragment | Request::Snapshot => {}
             Request::Learn => self.learn(out),
-            Request::Watch => self.watch(out),
+            Request::Watch { after } => self.watch(out, after),
         }
     }
 
@@ -178,6 +206,12 @@ impl<'a> Source<'a> {
         };
         let random = self.random.next();
         self.pattern.put(out, (field, least + more), random, now);
+    }
+
+    fn page(&self, out: &mut Vec<u8>, start: &[u8]) {
+        pb::put_bytes(out, 1, start);
+        pb::put_bytes(out, 2, &prefix_end(&self.config.prefix));
+        pb::put_number(out, 3, PAGE);
     }
 
     fn range(&mut self, out: &mut Vec<u8>, key: u64) {
@@ -243,11 +277,14 @@ impl<'a> Source<'a> {
         pb::put_number(out, 8, 1); // keys only
     }
 
-    fn watch(&mut self, out: &mut Vec<u8>) {
+    fn watch(&mut self, out: &mut Vec<u8>, after: i64) {
         let prefix = self.config.watch_prefix.as_ref().unwrap_or(&self.config.prefix);
         pb::put_message(out, 1, |out| {
             pb::put_bytes(out, 1, prefix.as_bytes());
             pb::put_bytes(out, 2, &prefix_end(prefix));
+            if after > 0 {
+                pb::put_number(out, 3, after as u64 + 1);
+            }
             if self.config.prev_kv {
                 pb::put_number(out, 6, 1);
             }

@@ -14,7 +14,7 @@ use super::answers::{self, Got};
 use super::http2::conn::{Answers, Conn};
 use super::listing::Listing;
 use super::pb::{self, fields};
-use super::requests::{PAGE, Request, Source};
+use super::requests::{LIST_PAGES, PAGE, Request, Source};
 use super::tally::{Kind, Tally};
 use super::values::{Pattern, number_at_end};
 use super::worker::Shared;
@@ -39,6 +39,10 @@ struct Slot {
     own_key: i64,
     /// The answer to the slot's RangeStream so far.
     listing: Listing,
+    /// The next page of the slot's list, and the last key before it.
+    next_page: Option<(Request, Vec<u8>)>,
+    /// The last revision that the slot's watch has delivered.
+    watched: i64,
 }
 
 pub(super) struct Work<'a> {
@@ -109,9 +113,11 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Takes over a connection that replaces a lost one.
+    /// Takes over a connection that replaces another one. Its watches go on where they were.
     pub fn resume(&mut self, conn: &mut Conn) {
-        self.slots[conn.number()] = vec![Slot::default(); conn.slots()];
+        for slot in &mut self.slots[conn.number()] {
+            *slot = Slot { watched: slot.watched, ..Slot::default() };
+        }
         if self.is_watcher(conn.number()) {
             self.watch(conn);
         } else {
@@ -145,7 +151,8 @@ impl<'a> Work<'a> {
 
     fn watch(&mut self, conn: &mut Conn) {
         for slot in 0..conn.slots() {
-            self.ask(conn, slot, Request::Watch, 0);
+            let after = self.slots[conn.number()][slot].watched;
+            self.ask(conn, slot, Request::Watch { after }, 0);
         }
     }
 
@@ -199,7 +206,13 @@ impl<'a> Work<'a> {
     }
 
     fn choose_of_mix(&mut self, key: u64, (conn, slot): (usize, usize)) -> Request {
-        let mix = self.config.mix();
+        if let Some((page, after)) = self.slots[conn][slot].next_page.take() {
+            self.source.page_after = after;
+            return page;
+        }
+        // The share of the lists counts their pages.
+        let [swaps, reads, churn, pages] = self.config.mix();
+        let mix = [swaps * LIST_PAGES, reads * LIST_PAGES, churn * LIST_PAGES, pages];
         let mut random = self.source.random.below(mix.iter().sum::<u64>().max(1));
         let mut falls_into = |share: u64| {
             let inside = random < share;
@@ -256,7 +269,7 @@ impl<'a> Work<'a> {
                 self.tally.misses += u64::from(got.pairs != self.config.span);
                 0
             }
-            Request::Page { .. } => {
+            Request::Page { .. } | Request::NextPage { .. } => {
                 self.tally.misses += u64::from(got.pairs == 0 || got.pairs > PAGE);
                 0
             }
@@ -323,18 +336,21 @@ impl<'a> Work<'a> {
         }
     }
 
-    fn events(&mut self, message: &[u8]) {
-        let now = now_ns();
+    /// Takes a response of a watch that has delivered the revision `watched`. Returns its new one.
+    fn events(&mut self, message: &[u8], mut watched: i64) -> i64 {
+        let (now, earlier) = (now_ns(), watched);
         let mut count = 0;
         let mut all = fields(message);
         for (field, value) in all.by_ref() {
             match field {
-                3 if value.number() != 0 => {
+                3 if value.number() != 0 && earlier == 0 => {
+                    watched = pb::number_of(pb::bytes_of(message, 1), 3) as i64;
                     self.shared.watching.fetch_add(1, Relaxed);
                 }
                 4 if value.number() != 0 => self.tally.fail("a watch that the server canceled"),
                 11 => {
                     count += 1;
+                    watched = pb::number_of(pb::bytes_of(value.bytes(), 2), 3) as i64;
                     self.event(value.bytes(), now);
                 }
                 _ => {}
@@ -346,6 +362,7 @@ impl<'a> Work<'a> {
         if count > 0 {
             self.shared.events.fetch_add(count, Relaxed);
         }
+        watched
     }
 
     fn event(&mut self, event: &[u8], now: u64) {
@@ -406,7 +423,11 @@ impl Answers for Work<'_> {
         let Some(asked) = &mut state.asked else { return };
         let kind = asked.request.kind();
         match kind {
-            Kind::Watch => return self.events(message),
+            Kind::Watch => {
+                let watched = state.watched;
+                self.slots[conn.number()][slot].watched = self.events(message, watched);
+                return;
+            }
             Kind::Learn => return self.learn(message),
             Kind::Snapshot => {
                 self.tally.streamed += pb::bytes_of(message, 3).len() as u64;
@@ -416,6 +437,11 @@ impl Answers for Work<'_> {
             _ => {}
         }
         let got = answers::read(kind, message, self.config.count_only, self.pattern);
+        if let (Kind::List, Ok(got)) = (kind, &got) {
+            let next = asked.request.next_page(got.revision);
+            let after = next.and_then(|_| answers::last_key_before_more(message));
+            state.next_page = next.zip(after.map(<[u8]>::to_vec));
+        }
         if kind == Kind::KeepAlive {
             // One answer on a stream that stays open is the whole call.
             if let Some(asked) = state.asked.take() {
@@ -445,7 +471,7 @@ impl Answers for Work<'_> {
             return;
         };
         match asked.request {
-            Request::Watch => {
+            Request::Watch { .. } => {
                 return self
                     .tally
                     .fail(format!("a watch ended: {}", end.err().unwrap_or_default()));

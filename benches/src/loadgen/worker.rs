@@ -60,6 +60,8 @@ struct Worker<'a> {
     interval: u64,
     due: u64,
     retry: u64,
+    /// When the watches got their connections.
+    watches_opened: u64,
     stopped: u64,
     /// Events seen so far, and when the last one came.
     seen: (u64, u64),
@@ -87,6 +89,7 @@ pub(super) fn run(
         interval,
         due: 0,
         retry: 0,
+        watches_opened: now_ns(),
         stopped: 0,
         seen: (0, 0),
     };
@@ -254,16 +257,20 @@ impl Worker<'_> {
         (self.work.under_way == 0 && complete) || now - self.stopped > GRACE
     }
 
+    /// Replaces the lost connections, and those of the watches when their time is over.
     fn reconnect(&mut self, now: u64) {
-        if now < self.retry || !self.conns.iter().any(Conn::is_closed) {
+        let life = seconds(self.config.reconnect).as_nanos() as u64;
+        let moves_watches = life > 0 && now > self.watches_opened + life;
+        let retries = now >= self.retry && self.conns.iter().any(Conn::is_closed);
+        if self.work.over || !(moves_watches || retries) {
             return;
         }
         self.retry = now + RETRY;
-        if self.work.over {
-            return;
+        if moves_watches {
+            self.watches_opened = now;
         }
         for number in 0..self.conns.len() {
-            if !self.conns[number].is_closed() {
+            if !(self.conns[number].is_closed() || moves_watches && self.work.is_watcher(number)) {
                 continue;
             }
             match self.open(number, self.conns[number].slots()) {

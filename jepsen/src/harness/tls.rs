@@ -115,6 +115,19 @@ impl Tls {
         flags
     }
 
+    /// The flags for `etcdctl`.
+    #[doc(hidden)]
+    pub fn client_flags(&self) -> [String; 3] {
+        [("cacert", "ca.crt"), ("cert", "own.crt"), ("key", "own.key")]
+            .map(|(flag, name)| format!("--{flag}={}", self.folder.join(name).display()))
+    }
+
+    /// A client of the HTTPS server at this port, which waits for each part of an answer for `patience`.
+    #[doc(hidden)]
+    pub fn https(&self, port: u16, patience: std::time::Duration) -> super::Https {
+        super::Https::new(&self.client, port, patience)
+    }
+
     pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
         self.client.clone()
     }

@@ -10,22 +10,19 @@
 //! Worked example: an update of c7 is answered with version 950. A later list with c7 at 940 fails the run.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
 use super::patiently;
 use super::site::{PLACES, Site};
 use super::visitor::Progress;
 use crate::faults::programs::at;
-use crate::harness::{Process, free_port};
+use crate::harness::{Https, Process, free_port};
 
 const FLAGS: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1 \
     --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 \
@@ -37,8 +34,7 @@ const FLAGS: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1 \
 
 pub(super) struct Kubernetes {
     process: Process,
-    port: u16,
-    tls: Arc<ClientConfig>,
+    https: Https,
     /// The name of the object for each acknowledged version.
     written: BTreeMap<i64, String>,
     watched: BTreeSet<i64>,
@@ -58,10 +54,10 @@ impl Kubernetes {
         ]);
         let process = Process::spawn(&mut command, &folder.join("kube-apiserver.log"))
             .map_err(at(program))?;
-        let mut tls = ClientConfig::clone(site.endpoints.tls.as_ref().expect("a site has TLS"));
-        tls.alpn_protocols.clear();
+        let tls = site.endpoints.tls.as_ref().expect("a site has TLS");
+        let https = Https::new(tls, port, Duration::from_secs(10));
         let (written, watched) = Default::default();
-        let mut this = Kubernetes { process, port, tls: tls.into(), written, watched };
+        let mut this = Kubernetes { process, https, written, watched };
         let first =
             patiently(|| this.call("POST", "", &json!({"metadata": {"generateName": "first"}})))?;
         this.watched.insert(version(&first));
@@ -148,21 +144,10 @@ impl Kubernetes {
         object.ok_or(format!("the API server has failed: {answer}"))
     }
 
-    /// Returns the body of the answer. HTTP/1.0 ends it with the connection.
+    /// Returns the body of the answer.
     fn request(&self, method: &str, path: &str, body: &str) -> io::Result<String> {
-        let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;
-        socket.set_read_timeout(Some(Duration::from_secs(10)))?;
-        let session = ClientConnection::new(self.tls.clone(), Ipv4Addr::LOCALHOST.into());
-        let mut stream = StreamOwned::new(session.map_err(io::Error::other)?, socket);
-        let request = format!(
-            "{method} /api/v1/namespaces/default/configmaps{path} HTTP/1.0\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(request.as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer.split_once("\r\n\r\n").unwrap_or_default().1.to_owned())
+        let request = format!("{method} /api/v1/namespaces/default/configmaps{path}");
+        Ok(self.https.send(&request, &["Content-Type: application/json"], body)?.1)
     }
 }
 

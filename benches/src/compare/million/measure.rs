@@ -187,7 +187,7 @@ impl Store {
         self.runs += 1;
         let seed = self.runs;
         let config = self.config(Op::Kubernetes);
-        Config { conns: 8, inflight: 8, watchers: 4, prev_kv: true, seed, ..config }
+        Config { conns: 8, inflight: 8, watchers: 4, prev_kv: true, reconnect: 1.0, seed, ..config }
     }
 
     fn open_loop(&mut self) -> Config {

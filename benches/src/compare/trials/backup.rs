@@ -13,10 +13,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::{Table, output_of};
+use super::{Table, output_of, right, tool};
 use crate::compare::cluster::{Cluster, Side};
 use crate::compare::{Options, Setting, disk};
-use crate::loadgen::{self, Config, Op, bystander};
+use crate::loadgen::{Config, Op, bystander};
 
 const QUIET_TIME: Duration = Duration::from_secs(3);
 
@@ -53,7 +53,7 @@ impl Trial<'_> {
     fn run(&self) -> Result<String, String> {
         let cluster = Cluster::start_large(self.side, self.binary, self.data, 1)?;
         let address = cluster.endpoints()[0];
-        self.check(&Config { batch: 25, inflight: 4, ..self.calls(Op::Load, address) })?;
+        right(&Config { batch: 25, inflight: 4, ..self.calls(Op::Load, address) })?;
         let alone = bystander::watch(address, None, QUIET_TIME)?;
         let save = self.save(address)?;
         fs::remove_file(self.file).map_err(|error| self.of_file(&error))?;
@@ -73,13 +73,13 @@ impl Trial<'_> {
         let [alone, beside] = [alone, beside].map(|seen| seen.quantile(0.99).as_secs_f64() * 1e3);
         let [save, restore, copy] = [save, restore, copy].map(|time| time.as_secs_f64());
         Ok(format!(
-            "{:.2} GB | {save:.1} s | {restore:.1} s | {copy:.1} s | {alone:.1} ms | {beside:.1} ms |",
+            "{:.2} GB | {save:.2} s | {restore:.2} s | {copy:.2} s | {alone:.1} ms | {beside:.1} ms |",
             bytes as f64 / 1e9
         ))
     }
 
     fn save(&self, address: SocketAddr) -> Result<Duration, String> {
-        let mut command = self.tool("etcdctl", "ctl");
+        let mut command = tool(self.side, self.binary, "etcdctl");
         timed(
             command.arg(format!("--endpoints={address}")).args(["snapshot", "save"]).arg(self.file),
         )
@@ -89,14 +89,14 @@ impl Trial<'_> {
     fn restore(&self) -> Result<Duration, String> {
         let time = std::cell::Cell::new(Duration::ZERO);
         let restore = |identity: &[String]| {
-            let mut command = self.tool("etcdutl", "util");
+            let mut command = tool(self.side, self.binary, "etcdutl");
             command.args(["snapshot", "restore"]).arg(self.file).args(identity);
             timed(&mut command).map(|took| time.set(took))
         };
         let flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
         let cluster = Cluster::restored(self.side, self.binary, (self.data, flags), &restore)?;
         let reads = self.calls(Op::Range, cluster.endpoints()[0]);
-        self.check(&Config { calls: Some(1_000), ..reads })?;
+        right(&Config { calls: Some(1_000), ..reads })?;
         Ok(time.get())
     }
 
@@ -108,26 +108,8 @@ impl Trial<'_> {
         copied.and_then(|copied| fs::remove_file(&copy).map(|()| copied))
     }
 
-    /// etcd's program of this name beside its server, or Holdfast with this command.
-    fn tool(&self, program: &str, command: &str) -> Command {
-        if self.side == Side::Etcd {
-            return Command::new(self.binary.with_file_name(program));
-        }
-        let mut tool = Command::new(self.binary);
-        tool.arg(command);
-        tool
-    }
-
     fn calls(&self, op: Op, address: SocketAddr) -> Config {
         Config { keys: self.objects, val_size: self.value_bytes, ..Config::new(op, &[address]) }
-    }
-
-    /// Runs calls that must all succeed.
-    fn check(&self, calls: &Config) -> Result<(), String> {
-        match loadgen::run(calls)?.tally.errors.first_key_value() {
-            Some((what, count)) => Err(format!("{:?}: {count} x {what}", calls.op)),
-            None => Ok(()),
-        }
     }
 
     fn of_file(&self, error: &std::io::Error) -> String {

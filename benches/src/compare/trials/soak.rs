@@ -15,12 +15,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::Table;
+use super::{Table, right};
 use crate::compare::cluster::{Cluster, Side};
 use crate::compare::render::chart::{Chart, Series};
 use crate::compare::render::svg;
 use crate::compare::{Options, Setting, disk, write};
-use crate::loadgen::{self, Config, Footprint, Op, Report, Tls, Usage, nuisance};
+use crate::loadgen::{Config, Footprint, Op, Tls, Usage, nuisance};
 
 const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
@@ -209,15 +209,6 @@ impl Soak {
     fn pods(&self, op: Op) -> Config {
         let prefix = "/registry/pods/".to_owned();
         Config { prefix, pods: true, keys: PODS, val_size: 1024, val_max: 4096, ..self.load(op) }
-    }
-}
-
-/// Runs a load in which no call may fail.
-fn right(config: &Config) -> Result<Report, String> {
-    let report = loadgen::run(config)?;
-    match report.tally.errors.first_key_value() {
-        Some((what, count)) => Err(format!("{:?}: {count} x {what}", config.op)),
-        None => Ok(report),
     }
 }
 

@@ -1,0 +1,238 @@
+//! Runs a real Kubernetes control plane on each store in turn, and compares what the stores cost.
+//!
+//! kwok plays the kubelets. Both stores begin from one snapshot of the finished cluster, which the
+//! first run makes and keeps. Deployments roll all the time, a client lists all pods, and eight
+//! [incidents](incident) happen at equal distances. Each side's record is saved by itself, so the two
+//! long runs need not follow each other. The report uses the records that it finds.
+//!
+//! Law: the run fails if a member of Holdfast ends by itself, or if Holdfast's record has more memory,
+//! nodes that were not ready, lost elections or repeated lists than etcd's.
+//!
+//! Worked example: `compare control-plane --rows holdfast` takes 90 minutes, and writes
+//! `control-plane-holdfast.json`. The same with `--rows etcd` then adds the second column of the table.
+
+mod api;
+mod incident;
+mod metrics;
+mod programs;
+mod record;
+mod report;
+mod store;
+mod volume;
+mod workload;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::cluster::Side;
+use super::rows::is_named;
+use super::{Options, Setting, write};
+use crate::loadgen::Tls;
+use incident::INCIDENTS;
+use programs::Programs;
+use record::{Record, Recorder};
+use store::Store;
+use workload::Size;
+
+pub(super) const IDS: [&str; 2] = ["etcd", "holdfast"];
+
+/// A store, the programs that use it, and the record of both.
+struct Plane {
+    programs: Programs,
+    store: Store,
+    recorder: Recorder,
+}
+
+/// Measures the chosen sides, and prints a table. Returns whether Holdfast keeps the law.
+pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+    programs::check_installed()?;
+    let size = match options.quick {
+        true => Size::new(options.nodes.unwrap_or(100), options.objects.unwrap_or(1_500)),
+        false => Size::new(options.nodes.unwrap_or(1_000), options.objects.unwrap_or(30_000)),
+    }?;
+    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 5_400.0 });
+    let time =
+        Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
+    let run = Run { options, setting, size, tls: Tls::provide(&setting.certificates)? };
+    let snapshot = run.snapshot()?;
+    for (side, binary) in &setting.sides {
+        if is_named(side.name(), &options.rows) {
+            let record = run.measure(*side, binary, &snapshot, time)?;
+            let text = serde_json::to_string(&record).map_err(|error| error.to_string())?;
+            write(options, &Record::file_name(*side), &text)?;
+        }
+    }
+    report::write_all(options, size, seconds)
+}
+
+/// What the runs of both sides share.
+struct Run<'a> {
+    options: &'a Options,
+    setting: &'a Setting,
+    size: Size,
+    tls: Tls,
+}
+
+impl Run<'_> {
+    /// The snapshot of the finished cluster. The control plane creates the cluster if the file is missing.
+    fn snapshot(&self) -> Result<PathBuf, String> {
+        let Size { nodes, pods } = self.size;
+        let file = self.options.out.join(format!("control-plane-{nodes}-{pods}.db"));
+        if !file.exists() {
+            let mut plane = self.start(Side::Holdfast, &self.options.holdfast, None)?;
+            workload::create_nodes(plane.programs.api(), self.size)?;
+            // The controller manager reports no ready pod while it has many to create.
+            for created in workload::create_pods(&plane.programs.api().clone(), self.size) {
+                self.wait_for_pods(&mut plane, created?.saturating_sub(workload::WAVE_PODS))?;
+            }
+            self.wait_for_pods(&mut plane, self.size.pods)?;
+            plane.store.compact()?;
+            plane.store.save(&file)?;
+        }
+        Ok(file)
+    }
+
+    fn start(&self, side: Side, binary: &Path, snapshot: Option<&Path>) -> Result<Plane, String> {
+        self.setting.say(&format!("starting the control plane on {}", side.name()));
+        let logs = self.options.out.join(format!("control-plane-{}-logs", side.name()));
+        let mut store = Store::place(side, binary, self, &logs)?;
+        store.begin(snapshot)?;
+        let programs = Programs::start(
+            &store.client_urls(),
+            self,
+            (store.folder(), &logs),
+            snapshot.is_some(),
+        )?;
+        Ok(Plane { programs, store, recorder: Recorder::default() })
+    }
+
+    /// Waits until so many pods and all nodes are ready, for as long as the pods become more.
+    fn wait_for_pods(&self, plane: &mut Plane, wanted: u64) -> Result<(), String> {
+        let (mut most, mut progressed) = (0, Instant::now());
+        loop {
+            plane.programs.restart_ended()?;
+            let api = plane.programs.api();
+            let (pods, nodes) = (workload::ready_pods(api)?, workload::ready_nodes(api)?);
+            self.setting.say(&format!("{nodes} nodes and {pods} pods are ready"));
+            if pods >= wanted && nodes == self.size.nodes {
+                return Ok(());
+            } else if pods > most {
+                (most, progressed) = (pods, Instant::now());
+            } else if progressed.elapsed() > STALL {
+                return Err(format!("no further pod became ready in {STALL:?}"));
+            }
+            std::thread::sleep(Duration::from_secs(5));
+        }
+    }
+
+    fn measure(
+        &self,
+        side: Side,
+        binary: &Path,
+        snapshot: &Path,
+        time: Duration,
+    ) -> Result<Record, String> {
+        let mut plane = self.start(side, binary, Some(snapshot))?;
+        plane.programs.wait_for_leaders()?;
+        self.wait_for_pods(&mut plane, self.size.pods)?;
+        // The controllers look at every object after their start.
+        std::thread::sleep(Duration::from_millis(self.size.pods));
+        plane.recorder.begin(&plane.store, &plane.programs)?;
+        let (api, is_over) = (plane.programs.api().clone(), AtomicBool::new(false));
+        let (plane, begun) = (Mutex::new(plane), Instant::now());
+        let (ended, calls) = std::thread::scope(|scope| {
+            let rolls = scope.spawn(|| workload::roll(&api, self.size, &is_over));
+            let lists = scope.spawn(|| workload::list(&api, self.size, time, &is_over));
+            let samples = scope.spawn(|| supervise(&plane, time, &is_over));
+            let incidents = scope.spawn(|| self.cause_incidents(&plane, begun, time, &is_over));
+            while !samples.is_finished() && !incidents.is_finished() {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+            is_over.store(true, Relaxed);
+            let [sampled, ended] = [samples, incidents]
+                .map(|thread| thread.join().unwrap_or_else(|_| Err("a panic".to_owned())));
+            (sampled.and(ended), [rolls, lists].map(|calls| calls.join().unwrap_or_default()))
+        });
+        ended?;
+        let mut plane = plane.into_inner().unwrap_or_else(PoisonError::into_inner);
+        plane.sample();
+        Ok(plane.recorder.finish(self.size, time, calls))
+    }
+
+    fn cause_incidents(
+        &self,
+        plane: &Mutex<Plane>,
+        begun: Instant,
+        time: Duration,
+        is_over: &AtomicBool,
+    ) -> Result<(), String> {
+        let wait_until = |due: Duration| {
+            while begun.elapsed() < due && !is_over.load(Relaxed) {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+            if is_over.load(Relaxed) { Err("the run has failed".to_owned()) } else { Ok(()) }
+        };
+        let distance = time / (INCIDENTS.len() as u32 + 1);
+        for (incident, nth) in INCIDENTS.into_iter().zip(1..) {
+            wait_until(distance * nth)?;
+            self.setting.say(incident.name());
+            lock(plane).sample();
+            lock(plane).recorder.begin_period(incident.name());
+            let has_happened = incident.cause(plane, distance / 5);
+            if !has_happened.map_err(|what| format!("{}: {what}", incident.name()))? {
+                println!("skipped: \"{}\" needs root and mkfs.ext4", incident.name());
+                lock(plane).recorder.mark_skipped();
+            }
+        }
+        wait_until(time.max(begun.elapsed() + distance / 2))
+    }
+}
+
+impl Plane {
+    fn sample(&mut self) {
+        self.recorder.sample(&self.store, &self.programs);
+    }
+}
+
+/// Starts the processes again that have ended, as a kubelet does, and takes samples.
+fn supervise(plane: &Mutex<Plane>, time: Duration, is_over: &AtomicBool) -> Result<(), String> {
+    let (distance, mut sampled) = ((time / 180).max(Duration::from_secs(10)), Instant::now());
+    while !is_over.load(Relaxed) {
+        std::thread::sleep(Duration::from_secs(1));
+        let plane = &mut *lock(plane);
+        plane.recorder.read_processes(&plane.store, &plane.programs);
+        let (elections, ends) = (plane.programs.restart_ended()?, plane.store.restart_ended()?);
+        plane.recorder.count_ends(elections, ends);
+        if sampled.elapsed() >= distance {
+            plane.sample();
+            sampled = Instant::now();
+        }
+    }
+    Ok(())
+}
+
+fn lock(plane: &Mutex<Plane>) -> MutexGuard<'_, Plane> {
+    plane.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The longest time without progress, before a wait fails.
+const STALL: Duration = Duration::from_secs(300);
+
+/// Repeats an attempt until it succeeds, or for [`STALL`].
+fn patiently<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < STALL => std::thread::sleep(Duration::from_millis(500)),
+            result => return result,
+        }
+    }
+}
+
+/// Names the path in an error of the file system.
+fn at(path: &Path) -> impl Fn(std::io::Error) -> String + '_ {
+    move |error| format!("{}: {error}", path.display())
+}

@@ -1,0 +1,191 @@
+//! The processes of Kubernetes: the API server, the controller manager, the scheduler, and kwok.
+//!
+//! Each client of the API server has a user of its own, so that the server's priorities for leader
+//! elections hold. Left out: authorization, which costs the store nothing.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use holdfast_jepsen::harness::{Process, free_port};
+use serde_json::json;
+
+use super::api::Api;
+use super::{Run, at, patiently};
+
+const API_SERVER: &str = "kube-apiserver";
+const CLIENTS: [&str; 3] = ["kube-controller-manager", "kube-scheduler", "kwok"];
+
+/// The flags of each program. `CERTIFICATES` stands for the folder of the certificates.
+const FLAGS: [&str; 4] = [
+    "--bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
+     --service-cluster-ip-range=10.96.0.0/24 --token-auth-file=tokens.csv \
+     --etcd-cafile=CERTIFICATES/ca.crt --etcd-certfile=CERTIFICATES/own.crt \
+     --etcd-keyfile=CERTIFICATES/own.key --tls-cert-file=CERTIFICATES/own.crt \
+     --tls-private-key-file=CERTIFICATES/own.key --service-account-issuer=compare \
+     --service-account-key-file=CERTIFICATES/own.crt \
+     --service-account-signing-key-file=CERTIFICATES/own.key",
+    "--secure-port=0 --kube-api-qps=100 --kube-api-burst=200 --root-ca-file=CERTIFICATES/ca.crt",
+    "--secure-port=0 --config=scheduler.yaml",
+    "--config=kubelets.yaml --manage-all-nodes --node-lease-duration-seconds=40",
+];
+
+/// While the pods are created, the API server is too busy for the heartbeats of the nodes.
+const WITHOUT_HEARTBEATS: [&[&str]; 3] =
+    [&["--node-monitor-grace-period=24h"], &[], &["--node-lease-duration-seconds=0"]];
+
+/// The scheduler compares the fewest nodes that it can, which leaves CPU time to the stores.
+const SCHEDULER: &str = "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration, \
+    percentageOfNodesToScore: 1, clientConnection: {kubeconfig: kube-scheduler.json, qps: 100, burst: 200}}";
+
+pub(super) struct Programs {
+    /// The API server comes first.
+    running: Vec<Program>,
+    api: Api,
+    /// The holders of the two elections, before the clients started.
+    earlier_leaders: [String; 2],
+}
+
+struct Program {
+    command: Command,
+    log: PathBuf,
+    process: Process,
+}
+
+pub(super) fn check_installed() -> Result<(), String> {
+    let is_missing = |name: &&str| Command::new(name).arg("--version").output().is_err();
+    match [API_SERVER].into_iter().chain(CLIENTS).find(is_missing) {
+        Some(name) => {
+            Err(format!("{name} is not on the path; benches/README.md says how to get it"))
+        }
+        None => Ok(()),
+    }
+}
+
+impl Programs {
+    /// Starts all programs in `folder`, which gets their files. Their logs go to `logs`.
+    pub fn start(
+        store_urls: &str,
+        run: &Run<'_>,
+        (folder, logs): (&Path, &Path),
+        has_heartbeats: bool,
+    ) -> Result<Programs, String> {
+        let certificates = &run.setting.certificates;
+        let certificates = certificates.canonicalize().map_err(at(certificates))?;
+        let port = free_port().map_err(|error| error.to_string())?;
+        let token = write_files(folder, &certificates, port)?;
+        let start = |name: &str, flags: &str, more: &[String]| {
+            let place = certificates.display().to_string();
+            let mut command = Command::new(name);
+            command.args(flags.split(' ').map(|flag| flag.replace("CERTIFICATES", &place)));
+            // Kubernetes shares the cores with the store. Fewer garbage collections let it starve the store less.
+            command.args(more).current_dir(folder).env("GOGC", "200");
+            Program::start(command, logs.join(format!("{name}.log")))
+        };
+        let places = [format!("--secure-port={port}"), format!("--etcd-servers={store_urls}")];
+        let mut running = vec![start(API_SERVER, FLAGS[0], &places)?];
+        let api = Api::new(run.tls.https(port, Duration::from_secs(70)), &token);
+        patiently(|| api.text("/readyz"))?;
+        let earlier_leaders = leaders(&api);
+        for ((name, flags), quiet) in CLIENTS.into_iter().zip(&FLAGS[1..]).zip(WITHOUT_HEARTBEATS) {
+            let mut more = vec![format!("--kubeconfig={name}.json")];
+            more.extend(quiet.iter().filter(|_| !has_heartbeats).map(|flag| (*flag).to_owned()));
+            running.push(start(name, flags, &more)?);
+        }
+        Ok(Programs { running, api, earlier_leaders })
+    }
+
+    pub fn api(&self) -> &Api {
+        &self.api
+    }
+
+    /// The API server's process comes first.
+    pub fn pids(&self) -> Vec<u32> {
+        self.running.iter().map(|program| program.process.pid()).collect()
+    }
+
+    /// Waits until the controller manager and the scheduler have won their elections.
+    pub fn wait_for_leaders(&self) -> Result<(), String> {
+        patiently(|| {
+            let now = leaders(&self.api);
+            let is_new = |nth: usize| !now[nth].is_empty() && now[nth] != self.earlier_leaders[nth];
+            (is_new(0) && is_new(1)).then_some(()).ok_or("an election has no winner".to_owned())
+        })
+    }
+
+    pub fn kill_and_start_api_server(&mut self) -> Result<(), String> {
+        let server = &mut self.running[0];
+        server.process.signal_kill();
+        server.process.wait(Duration::from_secs(60));
+        server.start_again()
+    }
+
+    /// Starts the programs again that have ended, and returns their number. The controller manager
+    /// and the scheduler end when they lose their election. The end of another program spoils the run.
+    pub fn restart_ended(&mut self) -> Result<u64, String> {
+        let mut ended = 0;
+        for (nth, program) in self.running.iter_mut().enumerate() {
+            if let Some(status) = program.process.ended() {
+                if !(1..=2).contains(&nth) {
+                    return Err(format!(
+                        "a program has ended ({status}): {}",
+                        program.log.display()
+                    ));
+                }
+                program.start_again()?;
+                ended += 1;
+            }
+        }
+        Ok(ended)
+    }
+}
+
+impl Program {
+    fn start(mut command: Command, log: PathBuf) -> Result<Program, String> {
+        let process = Process::spawn(&mut command, &log).map_err(at(&log))?;
+        Ok(Program { command, log, process })
+    }
+
+    fn start_again(&mut self) -> Result<(), String> {
+        self.process = Process::spawn(&mut self.command, &self.log).map_err(at(&self.log))?;
+        Ok(())
+    }
+}
+
+/// The holder of each election. The name is empty if it is not known.
+fn leaders(api: &Api) -> [String; 2] {
+    [CLIENTS[0], CLIENTS[1]].map(|name| {
+        let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}");
+        let lease = api.get(&path).unwrap_or_default();
+        lease["spec"]["holderIdentity"].as_str().unwrap_or_default().to_owned()
+    })
+}
+
+/// Writes the users, and a configuration for each of them. Returns the administrator's token.
+fn write_files(folder: &Path, certificates: &Path, port: u16) -> Result<String, String> {
+    let write = |name: &str, text: &str| fs::write(folder.join(name), text).map_err(at(folder));
+    let random = Path::new("/proc/sys/kernel/random/uuid");
+    let (mut users, mut token) = (String::new(), String::new());
+    for name in CLIENTS.into_iter().chain(["admin"]) {
+        fs::read_to_string(random).map_err(at(random))?.trim().clone_into(&mut token);
+        // kwok stands for all nodes, which together have a large share of the API server.
+        let group = if name.starts_with("kube-") { "controllers" } else { "system:masters" };
+        users.extend([&token, ",system:", name, ",", name, ",", group, "\n"]);
+        let server = format!("https://127.0.0.1:{port}");
+        let cluster =
+            json!({"server": server, "certificate-authority": certificates.join("ca.crt")});
+        let configuration = json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "compare", "cluster": cluster}],
+            "users": [{"name": name, "user": {"token": token}}],
+            "contexts": [{"name": name, "context": {"cluster": "compare", "user": name}}],
+            "current-context": name,
+        });
+        write(&format!("{name}.json"), &configuration.to_string())?;
+    }
+    write("tokens.csv", &users)?;
+    write("scheduler.yaml", SCHEDULER)?;
+    write("kubelets.yaml", include_str!("kubelets.yaml")).map(|()| token)
+}

@@ -1,0 +1,164 @@
+//! Collects what one side costs during a run, and what Kubernetes notices.
+//!
+//! A *period* lasts from one incident to the next. The counters of a process begin again with each
+//! start, so the record adds up their growth between readings.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::api::Api;
+use super::metrics::Counters;
+use super::programs::Programs;
+use super::store::Store;
+use super::workload::{Calls, Size};
+use crate::compare::cluster::Side;
+use crate::loadgen::Usage;
+
+const MIB: f64 = (1 << 20) as f64;
+
+/// The result of one side.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub size: Size,
+    /// The time that was asked for. The incidents of a short run may need longer.
+    pub planned_seconds: f64,
+    pub samples: Vec<Sample>,
+    pub periods: Vec<Period>,
+    pub rollouts: Calls,
+    pub lists: Calls,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub seconds: f64,
+    /// CPU seconds since the start of the record: of all members, of Kubernetes, and of the machine.
+    pub store_cpu: f64,
+    pub kubernetes_cpu: f64,
+    pub machine_cpu: f64,
+    /// The most MiB that one member had since the sample before.
+    pub memory: f64,
+    pub disk: f64,
+    pub revision: u64,
+    /// The API server's requests to the store since the sample before.
+    pub p99_ms: f64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Period {
+    pub name: String,
+    pub counters: Counters,
+    pub nodes_not_ready: u64,
+    pub lost_elections: u64,
+    pub ended_members: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Recorder {
+    record: Record,
+    begun: Option<Instant>,
+    next: Sample,
+    /// The last CPU seconds of each process.
+    cpu: BTreeMap<u32, f64>,
+    first_machine_cpu: f64,
+    /// The API server's process, and its last counters.
+    counters: (u32, Counters),
+    /// The count of each event that reports a node as not ready.
+    not_ready: BTreeMap<String, u64>,
+}
+
+impl Record {
+    pub fn file_name(side: Side) -> String {
+        format!("control-plane-{}.json", side.name())
+    }
+}
+
+impl Recorder {
+    /// Reads all counters, and forgets what has happened so far.
+    pub fn begin(&mut self, store: &Store, programs: &Programs) -> Result<(), String> {
+        self.begin_period("");
+        self.sample(store, programs);
+        if self.counters.1.requests == 0.0 {
+            return Err("the API server has no metric etcd_request_duration_seconds".to_owned());
+        }
+        let first = Sample { revision: self.next.revision, ..Sample::default() };
+        (self.record, self.next) = (Record::default(), first);
+        (self.begun, self.first_machine_cpu) = (Some(Instant::now()), Usage::of(&[])?.machine_cpu);
+        self.begin_period("nothing");
+        self.sample(store, programs);
+        Ok(())
+    }
+
+    pub fn begin_period(&mut self, name: &str) {
+        self.record.periods.push(Period { name: name.to_owned(), ..Period::default() });
+    }
+
+    pub fn mark_skipped(&mut self) {
+        self.period().name.push_str(" (skipped)");
+    }
+
+    pub fn count_ends(&mut self, lost_elections: u64, members: u64) {
+        self.period().lost_elections += lost_elections;
+        self.period().ended_members += members;
+    }
+
+    /// Call this every second, because the counters of a process end with it.
+    pub fn read_processes(&mut self, store: &Store, programs: &Programs) {
+        for (pids, is_store) in [(store.pids(), true), (programs.pids(), false)] {
+            for (pid, usage) in pids.iter().filter_map(|it| Some((*it, Usage::of(&[*it]).ok()?))) {
+                let grown = usage.cpu - self.cpu.insert(pid, usage.cpu).unwrap_or(0.0);
+                if is_store {
+                    self.next.store_cpu += grown;
+                    self.next.memory = self.next.memory.max(usage.resident as f64 / MIB);
+                } else {
+                    self.next.kubernetes_cpu += grown;
+                }
+            }
+        }
+    }
+
+    /// What cannot be read now counts for a later sample.
+    pub fn sample(&mut self, store: &Store, programs: &Programs) {
+        let (mut grown, server) = (Counters::default(), programs.pids()[0]);
+        if let Ok(now) = programs.api().text("/metrics").map(|page| Counters::parse(&page)) {
+            grown.add(&now, 1.0);
+            grown.add(&self.counters.1, if self.counters.0 == server { -1.0 } else { 0.0 });
+            self.counters = (server, now);
+        }
+        self.period().counters.add(&grown, 1.0);
+        self.period().nodes_not_ready += self.newly_not_ready(programs.api());
+        self.read_processes(store, programs);
+        let machine = Usage::of(&[]).map(|usage| usage.machine_cpu - self.first_machine_cpu);
+        self.next = Sample {
+            seconds: self.begun.map_or(0.0, |begun| begun.elapsed().as_secs_f64()),
+            machine_cpu: machine.unwrap_or(self.next.machine_cpu),
+            disk: store.disk_bytes() as f64 / MIB,
+            revision: store.revision().unwrap_or(0).max(self.next.revision),
+            p99_ms: grown.quantile_ms(0.99),
+            ..self.next
+        };
+        self.record.samples.push(self.next);
+        self.next.memory = 0.0;
+    }
+
+    pub fn finish(self, size: Size, time: Duration, [rollouts, lists]: [Calls; 2]) -> Record {
+        Record { size, planned_seconds: time.as_secs_f64(), rollouts, lists, ..self.record }
+    }
+
+    /// The events of nodes are the only ones in the namespace `default`.
+    fn newly_not_ready(&mut self, api: &Api) -> u64 {
+        let path = "/api/v1/namespaces/default/events?fieldSelector=reason=NodeNotReady";
+        let events = api.get(path).unwrap_or_default();
+        let growths = events["items"].as_array().into_iter().flatten().map(|event| {
+            let count = event["count"].as_u64().unwrap_or(1);
+            let earlier = self.not_ready.insert(event["metadata"]["name"].to_string(), count);
+            count.saturating_sub(earlier.unwrap_or(0))
+        });
+        growths.sum()
+    }
+
+    fn period(&mut self) -> &mut Period {
+        self.record.periods.last_mut().expect("begin has made a period")
+    }
+}
