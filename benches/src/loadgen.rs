@@ -18,6 +18,7 @@
 
 mod answers;
 pub(crate) mod bystander;
+pub(crate) mod copier;
 mod http2;
 mod listing;
 pub(crate) mod nuisance;

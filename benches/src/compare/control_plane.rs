@@ -12,6 +12,7 @@
 //! `control-plane-holdfast.json`. The same with `--rows etcd` then adds the second column of the table.
 
 mod api;
+mod cells;
 mod incident;
 mod metrics;
 mod programs;
@@ -83,14 +84,14 @@ impl Run<'_> {
         let file = self.options.out.join(format!("control-plane-{nodes}-{pods}.db"));
         if !file.exists() {
             let mut plane = self.start(Side::Holdfast, &self.options.holdfast, None)?;
-            workload::create_nodes(plane.programs.api(), self.size)?;
-            // The controller manager reports no ready pod while it has many to create.
-            for created in workload::create_pods(&plane.programs.api().clone(), self.size) {
-                self.wait_for_pods(&mut plane, created?.saturating_sub(workload::WAVE_PODS))?;
-            }
-            self.wait_for_pods(&mut plane, self.size.pods)?;
-            plane.store.compact()?;
-            plane.store.save(&file)?;
+            workload::create_cell(plane.programs.api(), self.size)?;
+            self.wait_until_ready(&mut plane, self.size.cell())?;
+            let Plane { programs, store, .. } = plane;
+            drop(programs);
+            store.forget_leaders()?;
+            cells::multiply(&mut store.copier()?, self.size.cells())?;
+            store.compact()?;
+            store.save(&file)?;
         }
         Ok(file)
     }
@@ -100,29 +101,25 @@ impl Run<'_> {
         let logs = self.options.out.join(format!("control-plane-{}-logs", side.name()));
         let mut store = Store::place(side, binary, self, &logs)?;
         store.begin(snapshot)?;
-        let programs = Programs::start(
-            &store.client_urls(),
-            self,
-            (store.folder(), &logs),
-            snapshot.is_some(),
-        )?;
+        let programs = Programs::start(&store.client_urls(), self, (store.folder(), &logs))?;
         Ok(Plane { programs, store, recorder: Recorder::default() })
     }
 
-    /// Waits until so many pods and all nodes are ready, for as long as the pods become more.
-    fn wait_for_pods(&self, plane: &mut Plane, wanted: u64) -> Result<(), String> {
+    /// Waits until so many nodes and pods are ready, for as long as the pods become more.
+    fn wait_until_ready(&self, plane: &mut Plane, wanted: Size) -> Result<(), String> {
         let (mut most, mut progressed) = (0, Instant::now());
         loop {
             plane.programs.restart_ended()?;
             let api = plane.programs.api();
             let (pods, nodes) = (workload::ready_pods(api)?, workload::ready_nodes(api)?);
             self.setting.say(&format!("{nodes} nodes and {pods} pods are ready"));
-            if pods >= wanted && nodes == self.size.nodes {
+            if pods >= wanted.pods && nodes == wanted.nodes {
                 return Ok(());
             } else if pods > most {
                 (most, progressed) = (pods, Instant::now());
             } else if progressed.elapsed() > STALL {
-                return Err(format!("no further pod became ready in {STALL:?}"));
+                let logs = self.options.out.display();
+                return Err(format!("no pod became ready in {STALL:?}; the logs are in {logs}"));
             }
             std::thread::sleep(Duration::from_secs(5));
         }
@@ -137,7 +134,7 @@ impl Run<'_> {
     ) -> Result<Record, String> {
         let mut plane = self.start(side, binary, Some(snapshot))?;
         plane.programs.wait_for_leaders()?;
-        self.wait_for_pods(&mut plane, self.size.pods)?;
+        self.wait_until_ready(&mut plane, self.size)?;
         // The controllers look at every object after their start.
         std::thread::sleep(Duration::from_millis(self.size.pods));
         plane.recorder.begin(&plane.store, &plane.programs)?;

@@ -31,20 +31,17 @@ const FLAGS: [&str; 4] = [
     "--config=kubelets.yaml --manage-all-nodes --node-lease-duration-seconds=40",
 ];
 
-/// While the pods are created, the API server is too busy for the heartbeats of the nodes.
-const WITHOUT_HEARTBEATS: [&[&str]; 3] =
-    [&["--node-monitor-grace-period=24h"], &[], &["--node-lease-duration-seconds=0"]];
-
 /// The scheduler compares the fewest nodes that it can, which leaves CPU time to the stores.
-const SCHEDULER: &str = "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration, \
-    percentageOfNodesToScore: 1, clientConnection: {kubeconfig: kube-scheduler.json, qps: 100, burst: 200}}";
+const SCHEDULER: &str = "apiVersion: kubescheduler.config.k8s.io/v1
+kind: KubeSchedulerConfiguration
+percentageOfNodesToScore: 1
+clientConnection: {kubeconfig: kube-scheduler.json, qps: 100, burst: 200}
+";
 
 pub(super) struct Programs {
     /// The API server comes first.
     running: Vec<Program>,
     api: Api,
-    /// The holders of the two elections, before the clients started.
-    earlier_leaders: [String; 2],
 }
 
 struct Program {
@@ -69,7 +66,6 @@ impl Programs {
         store_urls: &str,
         run: &Run<'_>,
         (folder, logs): (&Path, &Path),
-        has_heartbeats: bool,
     ) -> Result<Programs, String> {
         let certificates = &run.setting.certificates;
         let certificates = certificates.canonicalize().map_err(at(certificates))?;
@@ -79,21 +75,17 @@ impl Programs {
             let place = certificates.display().to_string();
             let mut command = Command::new(name);
             command.args(flags.split(' ').map(|flag| flag.replace("CERTIFICATES", &place)));
-            // Kubernetes shares the cores with the store. Fewer garbage collections let it starve the store less.
-            command.args(more).current_dir(folder).env("GOGC", "200");
+            command.args(more).current_dir(folder);
             Program::start(command, logs.join(format!("{name}.log")))
         };
         let places = [format!("--secure-port={port}"), format!("--etcd-servers={store_urls}")];
         let mut running = vec![start(API_SERVER, FLAGS[0], &places)?];
         let api = Api::new(run.tls.https(port, Duration::from_secs(70)), &token);
         patiently(|| api.text("/readyz"))?;
-        let earlier_leaders = leaders(&api);
-        for ((name, flags), quiet) in CLIENTS.into_iter().zip(&FLAGS[1..]).zip(WITHOUT_HEARTBEATS) {
-            let mut more = vec![format!("--kubeconfig={name}.json")];
-            more.extend(quiet.iter().filter(|_| !has_heartbeats).map(|flag| (*flag).to_owned()));
-            running.push(start(name, flags, &more)?);
+        for (name, flags) in CLIENTS.into_iter().zip(&FLAGS[1..]) {
+            running.push(start(name, flags, &[format!("--kubeconfig={name}.json")])?);
         }
-        Ok(Programs { running, api, earlier_leaders })
+        Ok(Programs { running, api })
     }
 
     pub fn api(&self) -> &Api {
@@ -107,11 +99,9 @@ impl Programs {
 
     /// Waits until the controller manager and the scheduler have won their elections.
     pub fn wait_for_leaders(&self) -> Result<(), String> {
-        patiently(|| {
-            let now = leaders(&self.api);
-            let is_new = |nth: usize| !now[nth].is_empty() && now[nth] != self.earlier_leaders[nth];
-            (is_new(0) && is_new(1)).then_some(()).ok_or("an election has no winner".to_owned())
-        })
+        let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+        let wait = |name| patiently(|| self.api.text(&format!("{leases}/{name}"))).map(drop);
+        CLIENTS[..2].iter().try_for_each(wait)
     }
 
     pub fn kill_and_start_api_server(&mut self) -> Result<(), String> {
@@ -151,15 +141,6 @@ impl Program {
         self.process = Process::spawn(&mut self.command, &self.log).map_err(at(&self.log))?;
         Ok(())
     }
-}
-
-/// The holder of each election. The name is empty if it is not known.
-fn leaders(api: &Api) -> [String; 2] {
-    [CLIENTS[0], CLIENTS[1]].map(|name| {
-        let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}");
-        let lease = api.get(&path).unwrap_or_default();
-        lease["spec"]["holderIdentity"].as_str().unwrap_or_default().to_owned()
-    })
 }
 
 /// Writes the users, and a configuration for each of them. Returns the administrator's token.

@@ -18,6 +18,7 @@ use crate::compare::cluster::Side;
 use crate::compare::disk;
 use crate::compare::trials::{output_of, tool};
 use crate::loadgen;
+use crate::loadgen::copier::Copier;
 
 const MEMBERS: usize = 3;
 const MEMORY_LIMIT: u64 = 1 << 30;
@@ -171,6 +172,15 @@ impl Store {
 
     pub fn volume(&self) -> Option<&(usize, Volume)> {
         self.volume.as_ref()
+    }
+
+    pub fn copier(&self) -> Result<Copier, String> {
+        Copier::connect(self.members.layout.client_address(0), self.members.tls())
+    }
+
+    /// Deletes Kubernetes' leases, so that the next programs need not wait for those of the earlier ones.
+    pub fn forget_leaders(&self) -> Result<(), String> {
+        output_of(self.ctl(0).args(["del", "--prefix", "/registry/leases/"])).map(drop)
     }
 
     pub fn compact(&self) -> Result<(), String> {

@@ -11,12 +11,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::api::Api;
+use super::cells::{CELLS_MAX, mark};
 use super::patiently;
 
 const REPLICAS: u64 = 30;
-const NAMESPACES: u64 = 50;
+const CELL_PODS_MAX: u64 = 100 * REPLICAS;
+const CELL_NAMESPACES: u64 = 5;
 const PODS_PER_NODE_MAX: u64 = 110;
-pub(super) const WAVE_PODS: u64 = 30 * REPLICAS;
 const ROLL_DISTANCE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,14 +34,26 @@ pub(super) struct Calls {
 }
 
 impl Size {
-    /// Rounds the pods up to whole deployments.
+    /// Rounds up to equal cells of whole deployments.
     pub fn new(nodes: u64, pods: u64) -> Result<Size, String> {
-        let pods = pods.next_multiple_of(REPLICAS);
-        let needed = (pods + REPLICAS).div_ceil(PODS_PER_NODE_MAX);
+        let cells = Size { nodes, pods }.cells();
+        if !(1..=CELLS_MAX).contains(&cells) {
+            return Err(format!("--objects must be 1 to {}", CELLS_MAX * CELL_PODS_MAX));
+        }
+        let pods = pods.next_multiple_of(cells * REPLICAS);
+        let needed = cells * (pods / cells + REPLICAS).div_ceil(PODS_PER_NODE_MAX);
         match nodes >= needed {
-            true => Ok(Size { nodes, pods }),
+            true => Ok(Size { nodes: nodes.next_multiple_of(cells), pods }),
             false => Err(format!("{pods} pods need --nodes {needed} or more")),
         }
+    }
+
+    pub fn cells(self) -> u64 {
+        self.pods.div_ceil(CELL_PODS_MAX)
+    }
+
+    pub fn cell(self) -> Size {
+        Size { nodes: self.nodes / self.cells(), pods: self.pods / self.cells() }
     }
 
     fn deployments(self) -> u64 {
@@ -48,23 +61,17 @@ impl Size {
     }
 }
 
-pub(super) fn create_nodes(api: &Api, size: Size) -> Result<(), String> {
-    (0..size.nodes).try_for_each(|number| patiently(|| api.create("/api/v1/nodes", &node(number))))
-}
-
-/// Each step creates the deployments for a wave of pods, and returns the number of all pods so far.
-pub(super) fn create_pods(api: &Api, size: Size) -> impl Iterator<Item = Result<u64, String>> {
-    (0..size.pods).step_by(WAVE_PODS as usize).map(move |first| {
-        let end = size.pods.min(first + WAVE_PODS);
-        for number in first / REPLICAS..end / REPLICAS {
-            if number < NAMESPACES {
-                let namespace = json!({"metadata": {"name": format!("team-{number}")}});
-                patiently(|| api.create("/api/v1/namespaces", &namespace))?;
-            }
-            patiently(|| api.create(&deployments_of(number), &deployment(number)))?;
-        }
-        Ok(end)
-    })
+/// Creates the nodes, namespaces and deployments of the first cell.
+pub(super) fn create_cell(api: &Api, size: Size) -> Result<(), String> {
+    let create = |path: &str, object: Value| patiently(|| api.create(path, &object));
+    for number in 0..size.cell().nodes {
+        create("/api/v1/nodes", node(number))?;
+    }
+    for number in 0..CELL_NAMESPACES {
+        create("/api/v1/namespaces", json!({"metadata": {"name": namespace(0, number)}}))?;
+    }
+    (0..size.cell().deployments())
+        .try_for_each(|number| create(&deployments_of(0, number), deployment(number)))
 }
 
 pub(super) fn ready_nodes(api: &Api) -> Result<u64, String> {
@@ -80,10 +87,10 @@ pub(super) fn ready_pods(api: &Api) -> Result<u64, String> {
 /// Gives one deployment after the other new pods, as `kubectl rollout restart` does.
 pub(super) fn roll(api: &Api, size: Size, is_over: &AtomicBool) -> Calls {
     repeat(ROLL_DISTANCE, is_over, |nth| {
-        let number = nth % size.deployments();
+        let (cell, number) = (nth % size.cells(), nth / size.cells() % size.cell().deployments());
         let metadata = json!({"annotations": {"example.com/rollout": nth.to_string()}});
         let changes = json!({"spec": {"template": {"metadata": metadata}}});
-        api.patch(&format!("{}/app-{number}", deployments_of(number)), &changes).is_ok()
+        api.patch(&format!("{}/app-{number}", deployments_of(cell, number)), &changes).is_ok()
     })
 }
 
@@ -111,12 +118,16 @@ fn repeat(distance: Duration, is_over: &AtomicBool, call: impl Fn(u64) -> bool) 
     calls
 }
 
-fn deployments_of(number: u64) -> String {
-    format!("/apis/apps/v1/namespaces/team-{}/deployments", number % NAMESPACES)
+fn namespace(cell: u64, deployment: u64) -> String {
+    format!("team{}{}", mark(cell), deployment % CELL_NAMESPACES)
+}
+
+fn deployments_of(cell: u64, deployment: u64) -> String {
+    format!("/apis/apps/v1/namespaces/{}/deployments", namespace(cell, deployment))
 }
 
 fn node(number: u64) -> Value {
-    let name = format!("node-{number}");
+    let name = format!("node{}{number}", mark(0));
     let room = json!({"cpu": "64", "memory": "256Gi", "pods": PODS_PER_NODE_MAX.to_string()});
     let image = |nth: u64| {
         let names = [format!("registry.example.com/team/app-{nth}@sha256:{:064x}", nth << 40)];
