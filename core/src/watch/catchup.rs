@@ -101,26 +101,45 @@ pub(super) fn read(
     }
 }
 
+/// The changes that a search has found, and the state that has their records.
+pub(super) struct OwnSource<'a> {
+    pub own: &'a OwnChanges,
+    pub view: &'a dyn View,
+    /// Whether this thread may wait for the disk.
+    pub may_wait: bool,
+    /// Whether the watcher with this id gets previous pairs.
+    pub wants_previous: &'a dyn Fn(i64) -> bool,
+}
+
 /// Like [`read`], but reads only the changes that the watchers may want. `to` must lie within
-/// the revisions of `own`.
+/// the revisions of the search. Returns `None` if the page needs the disk, and must not wait for it.
 pub(super) fn read_own(
     from: RevSub,
     to: Revision,
-    (own, view): (&OwnChanges, &dyn View),
+    &OwnSource { own, view, may_wait, wants_previous }: &OwnSource<'_>,
     bounds: Bounds,
     wanted: &Wanted<'_>,
-) -> Result<HistoryPage, Fault> {
+) -> Result<Option<HistoryPage>, Fault> {
     let mut pass = Pass::new(from, to, bounds);
+    let is_out_of_reach = |at: RevSub| !may_wait && !view.is_in_memory(at);
     for at in own.since(from) {
         if at.main > to || !pass.admits(*at) {
             break;
         }
+        if is_out_of_reach(*at) {
+            return Ok(None);
+        }
         let record = view.record(*at)?;
         let kv = KeyValue::decode(&record.kv).ok_or_else(|| unreadable(&record))?;
         pass.take(kv.key, at.main, record.tombstone, wanted);
-        pass.hand_out(record.kv.len(), || event_of(&record, &kv));
+        let event = event_of(&record, &kv);
+        if pass.ids.iter().any(|id| wants_previous(*id)) && event.prev.is_some_and(is_out_of_reach)
+        {
+            return Ok(None);
+        }
+        pass.hand_out(record.kv.len(), || event);
     }
-    Ok(pass.finish())
+    Ok(Some(pass.finish()))
 }
 
 struct Pass {

@@ -8,8 +8,8 @@
 //! Laws:
 //!  1. A stream has at most one load, and reads no history until that load has ended.
 //!  2. A load ends between two revisions, and covers at least one.
-//!  3. The loads of a stream grow from an eighth of a page to four pages. So a client that never reads
-//!     causes little work.
+//!  3. A stream's loads of all history grow from an eighth of a page to four pages. So a client that
+//!     never reads causes little work.
 //!
 //! The price: each record is read twice.
 //!

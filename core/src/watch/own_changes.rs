@@ -8,9 +8,10 @@
 //!  1. A search finds all changes of its keys up to its last revision, or gives up.
 //!  2. It gives up when reading all history would cost less, when it meets a fault or a missing link,
 //!     and when a compaction reaches its first revision. A compaction removes the rows of deleted keys.
-//!     It also gives up after the bytes of [`PAGES_MAX`] pages, because it reads ahead of its client.
-//!  3. The searches of a hub share one limit on the changes that they keep. A stream whose client does
-//!     not read keeps its changes.
+//!     It also gives up after the bytes of [`PAGES_MAX`] pages of history, because it reads ahead of its
+//!     client.
+//!  3. The searches of a hub share one limit on the changes that they keep, and give up at that limit. A
+//!     stream whose client does not read keeps its changes.
 //!
 //! Worked example: at r9000 a watcher of `a` needs r10. The row of `a` names r70.0, that record names
 //! r12.0, and that one names r3.0. The watcher's changes are r12.0 and r70.0.
@@ -30,7 +31,7 @@ use crate::store::View;
 /// Following a link costs about as much as examining this many rows.
 const ROWS_PER_LINK: usize = 32;
 
-/// As much as the largest load of records reads.
+/// A stream that reads all history is at most so many pages ahead of its client, too.
 const PAGES_MAX: usize = 4;
 
 /// The number of changes that the searches of a hub may still keep (law 3). Clones share it.
@@ -140,17 +141,16 @@ impl ChangeSearch {
                 break;
             }
         }
+        if self.watched.is_empty() {
+            self.found.changes.sort_unstable();
+            self.found.changes.dedup();
+        }
         self.has_given_up || self.watched.is_empty()
     }
 
     /// The result of a search that has ended. The error is its last revision, if it has given up.
-    pub fn into_changes(mut self) -> Result<OwnChanges, Revision> {
-        if self.has_given_up {
-            return Err(*self.found.revisions.end());
-        }
-        self.found.changes.sort_unstable();
-        self.found.changes.dedup();
-        Ok(self.found)
+    pub fn into_changes(self) -> Result<OwnChanges, Revision> {
+        if self.has_given_up { Err(*self.found.revisions.end()) } else { Ok(self.found) }
     }
 
     /// Examines rows of the present watcher. `None` gives up.
@@ -185,10 +185,14 @@ impl ChangeSearch {
         if !budget.reaches(view, at) {
             return Some(());
         }
-        let record = view.record(at).ok()?;
-        budget.spend(1, record.kv.len());
-        self.bytes_left = self.bytes_left.checked_sub(record.kv.len())?;
-        // A repair can invent a deletion, and does not know the change before it.
+        let mut read = |at, budget: &mut Budget| {
+            let record = view.record(at).ok()?;
+            budget.spend(1, record.kv.len());
+            self.bytes_left = self.bytes_left.checked_sub(record.kv.len())?;
+            Some(record)
+        };
+        let record = read(at, budget)?;
+        // A repair rebuilds a deletion that its peer has compacted, and cannot know the change before it.
         if record.tombstone && record.prev.is_none() {
             return None;
         }
@@ -200,7 +204,7 @@ impl ChangeSearch {
             if !budget.reaches(view, prev) {
                 return Some(());
             }
-            budget.spend(1, view.record(prev).ok()?.kv.len());
+            read(prev, budget)?;
         }
         self.followed += 1;
         self.rows_left = self.rows_left.checked_sub(ROWS_PER_LINK)?;

@@ -121,6 +121,11 @@ impl View for NaiveStore {
         Mark { applied, revision, compacted: self.compacted }
     }
 
+    /// Half of the revisions, so that tests cover both ways of reading.
+    fn resident(&self) -> RevSub {
+        RevSub::new(self.mark().revision.0 / 2, 0)
+    }
+
     fn row(&self, key: &[u8]) -> Option<Row> {
         let last = self.last(key)?;
         if last.tombstone {

@@ -4,12 +4,15 @@
 //! If that search gives up, they read all history. Leaves out the reading itself (`unsynced.rs`).
 //!
 //! Laws:
-//!  1. No watcher joins the reading ones from the start of a search until they have read its changes
-//!     and the rest (law 3). The found changes would lack those of its keys.
+//!  1. Further watchers join the reading ones only before a search. The found changes would lack those of
+//!     their keys, and a quiet watcher must not read all history because a busy one does.
 //!  2. After a search has given up, the same watchers search again only for later revisions.
 //!  3. The revisions that arrive during a search are read without another one. Otherwise steady writes
 //!     would keep the watchers behind for ever.
-//!  4. The first step of a search is part of a poll. A hub with loads does the others in a load.
+//!  4. The first step of a search is part of a poll. A hub whose polls must not wait for the disk does
+//!     the other steps on another thread ([`load`](crate::watch::load)).
+//!  5. In such a hub, the watchers read all history if a found change has left the cache. A client may
+//!     have stalled since the search, and each change would then be a random read of the disk.
 //!
 //! Worked example: at r90 a watcher of all keys needs r10. The search gives up, and the stream reads all
 //! history up to r90. If the watcher is behind then, it searches again.
@@ -26,13 +29,11 @@ pub(super) enum Approach {
     Undecided,
     /// The next poll continues this search.
     Searching(Box<ChangeSearch>),
-    /// A load has the search.
+    /// Another thread continues the search (law 4).
     Loading,
     /// The watchers read only these changes.
     Own(Box<OwnChanges>),
-    /// They have read these, and read all history up to this revision (law 3).
-    Rest(Revision),
-    /// The search has given up. The watchers read all history up to this revision.
+    /// The watchers read all history up to this revision (laws 2, 3 and 5).
     All(Revision),
 }
 
@@ -47,15 +48,15 @@ impl Approach {
             (Approach::Own(own), Some(at)) if at > hub.compacted && at <= *own.revisions.end() => {
                 return;
             }
-            (Approach::Rest(last) | Approach::All(last), Some(at)) if at <= *last => return,
-            (Approach::Own(_), Some(at)) if at <= hub.revision => Approach::Rest(hub.revision),
+            (Approach::All(last), Some(at)) if at <= *last => return,
+            (Approach::Own(_), Some(at)) if at <= hub.revision => Approach::All(hub.revision),
             _ => Approach::Undecided,
         };
     }
 
     /// Law 1.
     pub fn admits_watchers(&self) -> bool {
-        matches!(self, Approach::Undecided | Approach::All(_))
+        matches!(self, Approach::Undecided)
     }
 
     /// Does a step of the search, if there is one. Returns the search if a load must continue it.

@@ -21,7 +21,7 @@ use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::store::{Fault, View};
 use crate::support::rng::Rng;
-use crate::watch::catchup::{self, Bounds, HistoryPage, Wanted};
+use crate::watch::catchup::{self, Bounds, HistoryPage, OwnSource, Wanted};
 use crate::watch::hub::Target;
 use crate::watch::index::KeyIndex;
 use crate::watch::load::{HistoryLoad, Loads};
@@ -196,9 +196,7 @@ impl Unsynced {
         let last = match &self.approach {
             Approach::Own(own) => Some(*own.revisions.end()),
             Approach::Searching(_) | Approach::Loading => None,
-            Approach::Undecided | Approach::Rest(_) | Approach::All(_) => {
-                self.last_readable(from, watchers, turn)
-            }
+            Approach::Undecided | Approach::All(_) => self.last_readable(from, watchers, turn),
         };
         let Some(last) = last else { return Ok(None) };
         let half = turn.budget.divided(2);
@@ -213,7 +211,7 @@ impl Unsynced {
             Some(next) => (next, next.main),
             None => (RevSub { main: from, sub: 0 }, last),
         };
-        let log = turn.log;
+        let (log, may_wait) = (turn.log, !turn.loads_history);
         let Some((view, to)) = source(from, to, turn) else { return Ok(None) };
         let wanted: &Wanted<'_> = &|key, at, delete, ids| {
             let mut asked = 0;
@@ -227,8 +225,16 @@ impl Unsynced {
             asked
         };
         let page = match &self.approach {
-            Approach::Own(own) => catchup::read_own(from, to, (own, view), bounds, wanted)?,
-            _ => catchup::read(from, to, (log, view), bounds, wanted)?,
+            Approach::Own(own) => {
+                let wants_previous = &|id| watchers[id].prev_kv;
+                let source = OwnSource { own, view, may_wait, wants_previous };
+                catchup::read_own(from, to, &source, bounds, wanted)?
+            }
+            _ => Some(catchup::read(from, to, (log, view), bounds, wanted)?),
+        };
+        let Some(page) = page else {
+            self.approach = Approach::All(last);
+            return Ok(None);
         };
         turn.budget.spend(page.changes, page.bytes);
         Ok(Some(page))
