@@ -223,7 +223,7 @@ pub trait View {
         Ok(())
     }
 
-    /// Like [`View::pairs`], for a list that keeps what it reads. A cache may pass these pairs over.
+    /// Like [`View::pairs`], for a list that keeps what it reads. A cache need not keep these pairs.
     #[doc(hidden)]
     fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
         self.pairs(at, visit)

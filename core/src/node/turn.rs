@@ -40,7 +40,7 @@ pub(super) struct LastTurn {
     pub has_compacted: bool,
     /// It has left its committed entries to this turn.
     pub has_postponed: bool,
-    /// It has applied an entry that other work has waited for.
+    /// It has reached an entry whose consequences are left to the next turn (`plan.rs`).
     pub has_follow_up: bool,
 }
 

@@ -2,16 +2,17 @@
 //!
 //! A member begins with an empty cache. Reading the files from front to back fills it with a
 //! fraction of the work of reading them block by block. A pass fills it if the newest values fit.
-//! If a start finds too many values or small ones, a pass brings the newest files into the system's cache instead.
+//! At a start, a pass fills the system's cache with the newest files instead if the values do not fit. It
+//! does the same for small values, whose blocks would leave the cache of values before a reader comes.
 //! Left out: faults. They end the pass, and a reader that needs the block reports them.
 //!
 //! Laws:
 //!  1. A pass pushes nothing out of the cache.
 //!  2. The pass after a start needs no misses. Otherwise the first pass that fills the cache needs
 //!     misses of 1/64 of all blocks. Each later one needs new misses of 1/4, which cost about as much.
-//!  3. The system's cache drops a piece of a file if most of its records are large and newest, so that they
-//!     do not take memory twice. It keeps history for watchers, and small records, whose blocks soon leave the
-//!     cache of values if nobody reads them.
+//!  3. The system's cache drops a piece of a file if the pass has cached most of its records one by one,
+//!     so that they do not take memory twice. Up to 2 MiB before that piece go with it. The other pieces
+//!     stay, because they have history for watchers, or small records.
 //!  4. The pass after a start reads at most twice the limit of the cache.
 //!
 //! Worked example: a member starts with 400 MB of pods, and may cache 500 MB. A pass begins at once,
@@ -162,7 +163,7 @@ fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     }
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
-    // `newest` has at most one record of a block of small ones.
+    // `newest` has at most one record of a block of small ones, so a piece of such blocks stays.
     if 2 * newest.len() > blocks.iter().map(|block| block.count() as usize).sum() {
         let start = value_file.footer.blocks[first].offset;
         source.disk.expect_no_read(&value_file.file.name, start..end);

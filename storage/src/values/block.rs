@@ -15,7 +15,8 @@
 //! Laws:
 //!  1. The records of a block ascend strictly by revision. The header has the revision of the
 //!     first.
-//!  2. A block longer than [`BLOCK_BYTES_MAX`] contains exactly one record.
+//!  2. A block longer than [`BLOCK_BYTES_MAX`] contains exactly one record. A block of large records
+//!     ends earlier ([`LARGE_RECORDS_MAX`]), but a reader accepts any number.
 //!
 //! Worked example: a block contains `r5.0`, `r5.1` and `r7.0`. `find(r6.0)` is `None`.
 

@@ -41,7 +41,7 @@ impl RangeScan {
                 Ok(true) => {
                     (self.count, self.counting) = (earlier.count - earlier.passed.count, false);
                 }
-                // The damage is in keys that this page has not asked for.
+                // The damage is in the keys of the earlier page, so this page counts its own.
                 Err(_) => {}
             }
         }

@@ -6,10 +6,11 @@
 //!
 //! Laws:
 //!  1. An append stays unanswered only if it has no entries, follows an entry of the leader's own term,
-//!     and raises the follower's commit index.
-//!  2. If the first acknowledgement was lost, each answer to a heartbeat makes the leader send another
-//!     append after the same entry. These cannot raise the commit index beyond that entry, so one of them
-//!     is answered.
+//!     and raises the follower's commit index. A new leader probes after an entry of an earlier term, and
+//!     needs that answer.
+//!  2. The leader may have missed the follower's acknowledgement of that entry. Then each answer to a
+//!     heartbeat makes it send another append after the same entry. The follower's commit index stops
+//!     rising at that entry, so the follower answers one of these appends.
 //!
 //! Worked example: n2 acknowledges 7@2, and the leader commits it. n2 takes the notice silently. A second
 //! empty append after 7@2 raises nothing, and n2 acknowledges 7@2 again.
