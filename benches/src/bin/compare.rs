@@ -11,9 +11,14 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use holdfast_benches::compare::{Options, run};
+use holdfast_jepsen::harness::kill_all_at_exit;
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
+    let options = Options::parse();
+    if let Err(cause) = kill_all_at_exit() {
+        eprintln!("sh does not start, so servers may outlive a kill of this program: {cause}");
+    }
+    match run(&options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(cause) => {

@@ -33,7 +33,7 @@ spec:
       conditions:
       - {type: Ready, lastHeartbeatTime: "{{ Now }}"}
 ---
-# The second condition restores a pod that the controller manager has marked with its node.
+# The selectors of pods are in CEL, because kwok converts each object to JSON for the other kind.
 apiVersion: kwok.x-k8s.io/v1alpha1
 kind: Stage
 metadata: {name: pod-starts}
@@ -41,8 +41,8 @@ spec:
   resourceRef: {apiGroup: v1, kind: Pod}
   selector:
     matchExpressions:
-      - {key: .metadata.deletionTimestamp, operator: DoesNotExist}
-      - {key: '.status.conditions.[] | select(.type == "Ready") | .status', operator: NotIn, values: ["True"]}
+      - cel: {expression: '!has(self.metadata.deletionTimestamp)'}
+      - cel: {expression: self.status.phase == "Pending"}
   next:
     statusTemplate: |
       phase: Running
@@ -69,5 +69,5 @@ spec:
   resourceRef: {apiGroup: v1, kind: Pod}
   selector:
     matchExpressions:
-      - {key: .metadata.deletionTimestamp, operator: Exists}
+      - cel: {expression: has(self.metadata.deletionTimestamp)}
   next: {delete: true}

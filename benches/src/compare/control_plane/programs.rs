@@ -13,9 +13,13 @@ use serde_json::json;
 
 use super::api::Api;
 use super::{Run, at, patiently};
+use crate::compare::trials::output_of;
 
 const API_SERVER: &str = "kube-apiserver";
 const CLIENTS: [&str; 3] = ["kube-controller-manager", "kube-scheduler", "kwok"];
+
+/// The version that `.ci/kwok` builds. The released one would starve the stores.
+const KWOK_VERSION: &str = "0.8.0-resuming";
 
 /// The flags of each program. `CERTIFICATES` stands for the folder of the certificates.
 const FLAGS: [&str; 4] = [
@@ -28,7 +32,7 @@ const FLAGS: [&str; 4] = [
      --service-account-signing-key-file=CERTIFICATES/own.key",
     "--secure-port=0 --kube-api-qps=100 --kube-api-burst=200 --root-ca-file=CERTIFICATES/ca.crt",
     "--secure-port=0 --config=scheduler.yaml",
-    "--config=kubelets.yaml --manage-all-nodes --node-lease-duration-seconds=40",
+    "--config=kubelets.yaml --manage-all-nodes --node-lease-duration-seconds=40 --v=WARN",
 ];
 
 /// The scheduler compares the fewest nodes that it can, which leaves CPU time to the stores.
@@ -51,13 +55,17 @@ struct Program {
 }
 
 pub(super) fn check_installed() -> Result<(), String> {
-    let is_missing = |name: &&str| Command::new(name).arg("--version").output().is_err();
-    match [API_SERVER].into_iter().chain(CLIENTS).find(is_missing) {
-        Some(name) => {
-            Err(format!("{name} is not on the path; benches/README.md says how to get it"))
-        }
-        None => Ok(()),
+    for name in [API_SERVER].into_iter().chain(CLIENTS) {
+        let fault = match output_of(Command::new(name).arg("--version")) {
+            Err(_) => format!("{name} is not on the path"),
+            Ok(version) if name == "kwok" && !version.contains(KWOK_VERSION) => {
+                format!("kwok must have the version {KWOK_VERSION}")
+            }
+            Ok(_) => continue,
+        };
+        return Err(format!("{fault}; benches/README.md says how to get it"));
     }
+    Ok(())
 }
 
 impl Programs {
