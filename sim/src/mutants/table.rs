@@ -11,7 +11,7 @@ use super::Mutant;
 pub const MUTANTS: [Mutant; 177] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 897, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 69_000_000_000_897, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than the one it has spoken in. In one of some hundred
     // seeds there are also two leaders in one term (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -26,11 +26,11 @@ pub const MUTANTS: [Mutant; 177] = [
     // A leader that was cut off does not know the writes of its successor.
     row(Bug::LeaderReadsAlone, "K1", 33, "a leader answers reads without asking the other members"),
     // Like M6, one layer below.
-    row(Bug::ReadIndexWithoutHeartbeats, "K1", 4_000_000_000_054, "a leader takes its commit index as read index without a round of heartbeats"),
+    row(Bug::ReadIndexWithoutHeartbeats, "K1", 5_000_000_000_054, "a leader takes its commit index as read index without a round of heartbeats"),
     // A follower answers from a state that is older than acknowledged writes.
     row(Bug::ReadBeforeApplied, "K1", 5_000_000_000_000, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
-    row(Bug::SnapshotFateNotReported, "V3", 328, "Raft is not told how a snapshot transfer ended"),
+    row(Bug::SnapshotFateNotReported, "V3", 1_000_000_000_328, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
     // off again while they install a snapshot.
     row(Bug::TicksWhileInstalling, "P0", 3_000_000_000_116, "a member handles ticks and messages while it installs a snapshot"),
@@ -58,13 +58,13 @@ pub const MUTANTS: [Mutant; 177] = [
     // A batch of several sectors that was only partly written counts as whole.
     row(Bug::LogChecksumsIgnored, "R2", 3_000_000_000_262, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
-    row(Bug::ConflictNotCut, "R2", 3_000_000_000_051, "a conflicting append does not cut the log"),
+    row(Bug::ConflictNotCut, "R2", 6_000_000_000_051, "a conflicting append does not cut the log"),
     // After a crash in between, entries are missing between the checkpoint and the log.
     row(Bug::LogPurgedTooEarly, "R6", 11, "the log is purged before the checkpoint is durable"),
     // A checkpoint or a long read finds other keys in it. Pages are freed by epochs, so there are
     // no reference counts that could be wrong. It imitates
     // <https://github.com/etcd-io/etcd/issues/20271>.
-    row(Bug::PublishedPageReused, "R5", 12_000_000_000_027, "a tree page that a published root still uses is overwritten"),
+    row(Bug::PublishedPageReused, "R5", 5, "a tree page that a published root still uses is overwritten"),
     // After a restart, the entries in between are never applied. Data and applied index are saved
     // together, so they can differ only between memory and disk. It imitates
     // <https://github.com/etcd-io/etcd/issues/13766>.
@@ -93,10 +93,10 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
     // Members install snapshots while watch streams are open. It imitates
     // <https://github.com/etcd-io/etcd/issues/15271>.
-    row(Bug::ResumedWatchGoesBack, "W1", 6_000_000_000_060, "after a jump of the store, a watch goes back to earlier revisions"),
+    row(Bug::ResumedWatchGoesBack, "W1", 16_000_000_000_060, "after a jump of the store, a watch goes back to earlier revisions"),
     // Watchers resume on members that are behind. It imitates
     // <https://github.com/etcd-io/etcd/issues/20221>.
-    row(Bug::FutureWatchTooEarly, "W9", 1_000_000_000_006, "a watch from a future revision gets earlier events"),
+    row(Bug::FutureWatchTooEarly, "W9", 2_000_000_000_006, "a watch from a future revision gets earlier events"),
     // The model refuses the transaction. It imitates
     // <https://github.com/etcd-io/etcd/issues/18667>.
     row(Bug::CompactedReadInTxn, "K5", 3, "a transaction reads a compacted revision"),
@@ -114,13 +114,13 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::DigestHasMember, "A2", 9_000_000_000_052, "the digest of applied entries contains something that differs between members"),
     // The tombstones have another order. No hash map in the core could bring such an order into the
     // applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 47_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 51_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // Its successor has renewed them. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
-    row(Bug::DeposedLeaderExpires, "L1", 31_000_000_000_106, "a deposed leader goes on expiring leases"),
+    row(Bug::DeposedLeaderExpires, "L1", 40_000_000_000_106, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the question.
-    row(Bug::FollowerRenewsLease, "L5", 19_000_000_000_055, "a follower answers a keepalive from its memory"),
+    row(Bug::FollowerRenewsLease, "L5", 20_000_000_000_055, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
     row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
     // Like M70, for another table.
@@ -167,7 +167,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // Half of a deletion and the whole deletion have the same log entry.
     row(Bug::PublishedWithinCommand, "R5", 1, "the state is published in the middle of a command"),
     // The next leader gives the lease only the time in the note.
-    row(Bug::RenewedDespiteNote, "L1", 7_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
+    row(Bug::RenewedDespiteNote, "L1", 8_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
     // Watching clients have tokens of users whose permissions change.
     row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without checking permissions"),
     // Members lose their disks and come back under their old ids.
@@ -176,7 +176,7 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::RestartGivesOthersUp, "R13", 0, "a member that restarts removes all others"),
     // The last member has entries that others have applied, and need not know that they are
     // committed.
-    row(Bug::ForcedClusterLosesEntries, "R2", 59, "a forced new cluster drops entries that were not known to be committed"),
+    row(Bug::ForcedClusterLosesEntries, "R2", 1_000_000_000_059, "a forced new cluster drops entries that were not known to be committed"),
     // A client reads an old value of a key after a checkpoint that has reclaimed space.
     row(Bug::PastReadsCounted, "A2", 3, "a checkpoint deletes values that only reads of old revisions need"),
     // Clients renew leases to which others, with more permissions, have attached keys.
@@ -188,10 +188,10 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::LocalReadWithoutPermission, "A5", 1, "a serializable read does not check permissions"),
     // The member goes on with its old users, and refuses commands that the others carry out. It
     // imitates <https://github.com/etcd-io/etcd/issues/14571>.
-    row(Bug::PermissionsNotReloaded, "R5", 1_000_000_000_010, "permissions are not loaded again when a snapshot is installed"),
+    row(Bug::PermissionsNotReloaded, "R5", 2_000_000_000_010, "permissions are not loaded again when a snapshot is installed"),
     // The next offer deletes them, and the member cannot start any more. It imitates
     // <https://github.com/etcd-io/etcd/issues/18055>.
-    row(Bug::SnapshotFilesLost, "R6", 1_000_000_000_562, "the receiver of a snapshot keeps its files on its own list after the installation"),
+    row(Bug::SnapshotFilesLost, "R6", 2_000_000_000_562, "the receiver of a snapshot keeps its files on its own list after the installation"),
     // A user who logs in after a restart is refused at once.
     row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
     // The next list has an old value of another key in that piece.
@@ -202,13 +202,13 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 13_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 40_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to its first round. They confirm
     // reads that came in between.
     row(Bug::ReadIndexTwice, "K1", 2_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies as soon as it has told the member, and the third member lacks the same
     // entries.
-    row(Bug::VoteDespiteLostEntry, "R7", 216_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 259_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
     row(Bug::LeaseListAtNewestRevision, "K9", 1_000_000_000_052, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes the hash of the same history.
@@ -243,34 +243,34 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::ReadsInOldTerm, "K2", 0, "reads are answered with the term of the member's start"),
     // A small socket buffer is full in the middle of an answer, and the client decrypts some bytes
     // twice.
-    row(Bug::EncryptedTwice, "H1", 47, "bytes are encrypted twice when the socket is full"),
+    row(Bug::EncryptedTwice, "H1", 1_000_000_000_047, "bytes are encrypted twice when the socket is full"),
     // The pairs are in key order, and those of Range are not.
     row(Bug::SortTargetIgnored, "K3", 1, "RangeStream ignores a sort target that comes without a sort order"),
     // An entry has several changes, and the revision of the first one is restored.
-    row(Bug::RestoreGoesTooFar, "B1", 13, "a restore applies the whole log entry that contains the wanted revision"),
+    row(Bug::RestoreGoesTooFar, "B1", 1_000_000_000_013, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
     row(Bug::ArchiveChecksumsIgnored, "B2", 10_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
-    row(Bug::ArchiveGivesUp, "B3", 4, "after a failure, nothing more is archived"),
+    row(Bug::ArchiveGivesUp, "B3", 1_000_000_000_004, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
-    row(Bug::ProposalTermIgnored, "R9", 1_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
+    row(Bug::ProposalTermIgnored, "R9", 13_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
     // It was committed while the member was cut off, and the snapshot contains it.
     row(Bug::ProposedAgainAfterSnapshot, "R9", 2_000_000_000_010, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 3_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 56_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 84_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
     row(Bug::SegmentNotWitnessed, "D2", 16_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 228_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 268_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
-    row(Bug::LostLogBegunAnew, "D2", 26_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::LostLogBegunAnew, "D2", 30_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // An old copy of its disk serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     // It starts again while no peer can reach it.
@@ -298,7 +298,7 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::LaterRecordsCountAsSaved, "U1", 9, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
-    row(Bug::EntriesUndated, "B1", 35_000_000_000_007, "an entry is dated when a member applies it"),
+    row(Bug::EntriesUndated, "B1", 48_000_000_000_007, "an entry is dated when a member applies it"),
     // A copy of the archive lacks the last writes, and does not refuse their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
     // The wall clock is right again, and a restore to a later time is refused.
@@ -312,7 +312,7 @@ pub const MUTANTS: [Mutant; 177] = [
     // The store is away, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the store is away.
-    row(Bug::ArchiveSkipsOldLog, "B5", 17_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 18_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
     // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     // The archive is emptied and begins again, but the metric stays 0.
@@ -330,9 +330,9 @@ pub const MUTANTS: [Mutant; 177] = [
     // All writes outside the log fail for some seconds.
     row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
-    row(Bug::VoteNotWitnessed, "D2", 23, "a vote is sent before the witness has it"),
+    row(Bug::VoteNotWitnessed, "D2", 6_000_000_000_023, "a vote is sent before the witness has it"),
     // The power fails after the files of a damaged log are removed.
-    row(Bug::UnfinishedRebuildIgnored, "D7", 18, "a start does not finish the rebuild of a log that an earlier start has begun"),
+    row(Bug::UnfinishedRebuildIgnored, "D7", 58_000_000_000_018, "a start does not finish the rebuild of a log that an earlier start has begun"),
     // The whole flood is proposed before the quiet client's write.
     row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
     // A write below another prefix waits behind the flood of its connection.
@@ -346,15 +346,15 @@ pub const MUTANTS: [Mutant; 177] = [
     // The operator adds a second learner at an etcd. The entry changes nothing in the etcds.
     row(Bug::EtcdLearnersUnlimited, "T1", 0, "etcd's addition of a learner is applied without `--max-learners`"),
     // An etcd lags behind a leader of Holdfast. Its new database has more than the message says.
-    row(Bug::ShipmentNamesOlderEntry, "T1", 1_000_000_000_002, "a snapshot for etcd names an earlier entry than its database has"),
+    row(Bug::ShipmentNamesOlderEntry, "T1", 7_000_000_000_002, "a snapshot for etcd names an earlier entry than its database has"),
     // The etcds refuse a write that Holdfast applies.
     row(Bug::EntryUserDropped, "T1", 1, "an entry goes to etcd without its user"),
     // A lease expires under a leader of Holdfast. The entry would end each etcd.
-    row(Bug::OwnRequestSentToEtcd, "T1", 0, "the expiry of a lease goes to etcd as a request that etcd does not know"),
+    row(Bug::OwnRequestSentToEtcd, "T1", 4_000_000_000_000, "the expiry of a lease goes to etcd as a request that etcd does not know"),
     // A run ends with a mixed cluster that Holdfast leads, and leases are left (L2).
     row(Bug::MixedLeaderKeepsLeases, "T3", 1_000_000_000_008, "the leader of a mixed cluster revokes no leases"),
     // The addition of an etcd comes just before the switch in the log.
-    row(Bug::SwitchIgnoresMembers, "T2", 11_000_000_000_007, "the switch takes effect although the members have changed"),
+    row(Bug::SwitchIgnoresMembers, "T2", 33_000_000_000_007, "the switch takes effect although the members have changed"),
     // A lone member is rolled back, and passes the archive's end while the store is away.
     row(Bug::ArchiveTrustsTerms, "O6", 5, "a member continues a timeline that ends with the same index and term"),
     // The other two voters have room, and refuse puts because of the alarm.
@@ -396,9 +396,9 @@ pub const MUTANTS: [Mutant; 177] = [
     // The witness of a copy names a batch that its segments lack.
     row(Bug::CopyNotRecognised, "O8", 0, "a start takes the copy of a running member for a loss"),
     // A backup is unpacked over a directory that has a later checkpoint.
-    row(Bug::LeftoversRemoved, "O8", 0, "a start from a backup does not keep the later files aside"),
+    row(Bug::LeftoversRemoved, "O8", 8, "a start from a backup does not keep the later files aside"),
     // Three members start from copies, and never elect a leader.
-    row(Bug::CopiesKeepTails, "O8", 0, "copies of all voters wait for the entries that none of them has"),
+    row(Bug::CopiesKeepTails, "O8", 4_000_000_000_000, "copies of all voters wait for the entries that none of them has"),
     // The log is deleted shortly before the stop, and the next start is refused.
     row(Bug::StopSkipsCheck, "O9", 0, "an orderly stop does not check the files of the log"),
     // Forty connections keep their incomplete requests.
