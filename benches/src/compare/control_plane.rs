@@ -105,7 +105,7 @@ impl Run<'_> {
         Ok(Plane { programs, store, recorder: Recorder::default() })
     }
 
-    /// Waits until so many nodes and pods are ready, for as long as the pods become more.
+    /// Waits until the wanted nodes and pods are ready. Fails if no pod becomes ready for [`STALL`].
     fn wait_until_ready(&self, plane: &mut Plane, wanted: Size) -> Result<(), String> {
         let (mut most, mut progressed) = (0, Instant::now());
         loop {

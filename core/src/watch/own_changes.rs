@@ -192,7 +192,7 @@ impl ChangeSearch {
             Some(record)
         };
         let record = read(at, budget)?;
-        // A repair rebuilds a deletion that its peer has compacted, and cannot know the change before it.
+        // A deletion lacks its link if it was repaired from a peer that had compacted it.
         if record.tombstone && record.prev.is_none() {
             return None;
         }

@@ -163,7 +163,7 @@ fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     }
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
-    // `newest` has at most one record of a block of small ones, so a piece of such blocks stays.
+    // A block of small records counts at most once in `newest`, so the system keeps such blocks.
     if 2 * newest.len() > blocks.iter().map(|block| block.count() as usize).sum() {
         let start = value_file.footer.blocks[first].offset;
         source.disk.expect_no_read(&value_file.file.name, start..end);

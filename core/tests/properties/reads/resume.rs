@@ -41,7 +41,7 @@ fn run_loads(hub: &mut Hub, store: &Watched) {
     }
 }
 
-/// The rows and records that the watchers cost until they have all events, and the number of these.
+/// Returns how many rows and records the watchers read to catch up, and how many events they get.
 fn catch_up(world: &World, hub: &mut Hub) -> (usize, usize) {
     let mut events = 0;
     let cost = world.work(|store| {
