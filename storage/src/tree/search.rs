@@ -73,11 +73,18 @@ pub(super) fn child_slot(view: View<'_>, page: Page<'_>, key: &[u8]) -> usize {
     }
 }
 
+/// The child of a branch in the slot `at`. A cycle of pages would keep a search running forever,
+/// and the member would neither answer nor be restarted. So the levels must fall.
+fn descend<'a>(view: View<'a>, branch: Page<'_>, at: usize) -> Page<'a> {
+    let child = Page(view.image(branch.child(at).frame));
+    assert!(child.level() < branch.level(), "a child in the key index is not below its parent");
+    child
+}
+
 pub(super) fn get<'a>(view: View<'a>, top: Top, key: &[u8]) -> Option<Value<'a>> {
     let mut page = Page(view.image(top.root));
     while !page.is_leaf() {
-        let at = child_slot(view, page, key);
-        page = Page(view.image(page.child(at).frame));
+        page = descend(view, page, child_slot(view, page, key));
     }
     let at = find(view, page, key).ok()?;
     Some(Value(value_of(view, &page.entry(at))))
@@ -104,9 +111,10 @@ pub(super) fn get_each<K: Deref<Target = [u8]>>(
 /// begun.
 fn leaves<K: Deref<Target = [u8]>>(view: View<'_>, top: Top, keys: &[K]) -> [Frame; TOGETHER] {
     let mut frames = [top.root; TOGETHER];
-    while !Page(view.image(frames[0])).is_leaf() {
+    for level in (1..=Page(view.image(top.root)).level()).rev() {
         for (key, frame) in keys.iter().zip(&mut frames) {
             let page = Page(view.image(*frame));
+            assert_eq!(page.level(), level, "a page of the key index is on a wrong level");
             *frame = page.child(child_slot(view, page, key)).frame;
             touch(view.image(*frame));
         }
@@ -154,13 +162,13 @@ pub(super) fn nth_live(
     }
     let mut page = Page(view.image(top.root));
     while !page.is_leaf() {
-        let mut children = (0..page.count()).map(|index| page.child(index));
-        let mut child = children.next()?;
-        while left >= child.live {
-            left -= child.live;
-            child = children.next()?;
+        let mut children = (0..page.count()).map(|at| (at, page.child(at).live));
+        let (mut at, mut live) = children.next()?;
+        while left >= live {
+            left -= live;
+            (at, live) = children.next()?;
         }
-        page = Page(view.image(child.frame));
+        page = descend(view, page, at);
     }
     let index = (0..page.count()).filter(|index| page.entry_is_live(*index)).nth(left as usize)?;
     let mut key = Vec::new();
@@ -178,7 +186,7 @@ fn rank(view: View<'_>, top: Top, key: &[u8]) -> u64 {
     while !page.is_leaf() {
         let at = child_slot(view, page, key);
         rank += sum(page, at, |index| page.child(index).live);
-        page = Page(view.image(page.child(at).frame));
+        page = descend(view, page, at);
     }
     let at = match find(view, page, key) {
         Ok(at) | Err(at) => at,
@@ -212,17 +220,16 @@ pub(super) fn scan(
 ) {
     let bounds = Bounds { from: Some(from), below };
     let mut key = Vec::with_capacity(256);
-    let _ = walk(view, top.root, bounds, &mut key, visit);
+    let _ = walk(view, Page(view.image(top.root)), bounds, &mut key, visit);
 }
 
 fn walk(
     view: View<'_>,
-    frame: Frame,
+    page: Page<'_>,
     bounds: Bounds<'_>,
     key: &mut Vec<u8>,
     visit: &mut Visit<'_>,
 ) -> ControlFlow<()> {
-    let page = Page(view.image(frame));
     if page.is_leaf() {
         return walk_leaf(view, page, bounds, key, visit);
     }
@@ -233,7 +240,7 @@ fn walk(
             from: bounds.from.filter(|_| index == first),
             below: bounds.below.filter(|_| index == last),
         };
-        walk(view, page.child(index).frame, part, key, visit)?;
+        walk(view, descend(view, page, index), part, key, visit)?;
     }
     ControlFlow::Continue(())
 }
