@@ -6,7 +6,8 @@
 //! long runs need not follow each other. The report uses the records that it finds.
 //!
 //! Law: the run fails if a member of Holdfast ends by itself, or if Holdfast's record has more memory,
-//! nodes that were not ready, lost elections or repeated lists than etcd's.
+//! nodes that were not ready, lost elections or repeated lists than etcd's. It also fails if a record
+//! is incomplete, or if the stores did different amounts of work.
 //!
 //! Worked example: `compare control-plane --rows holdfast` takes 90 minutes, and writes
 //! `control-plane-holdfast.json`. The same with `--rows etcd` then adds the second column of the table.
@@ -34,7 +35,7 @@ use super::{Options, Setting, write};
 use crate::loadgen::Tls;
 use incident::INCIDENTS;
 use programs::Programs;
-use record::{Record, Recorder};
+use record::{Reading, Record, Recorder};
 use store::Store;
 use workload::Size;
 
@@ -61,6 +62,8 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let snapshot = run.snapshot()?;
     for (side, binary) in &setting.sides {
         if is_named(side.name(), &options.rows) {
+            // A run that fails at its start must not leave an earlier record to the report.
+            write(options, &Record::file_name(*side), "")?;
             let record = run.measure(*side, binary, &snapshot, time)?;
             let text = serde_json::to_string(&record).map_err(|error| error.to_string())?;
             write(options, &Record::file_name(*side), &text)?;
@@ -143,20 +146,20 @@ impl Run<'_> {
         let (ended, calls) = std::thread::scope(|scope| {
             let rolls = scope.spawn(|| workload::roll(&api, self.size, &is_over));
             let lists = scope.spawn(|| workload::list(&api, self.size, time, &is_over));
-            let samples = scope.spawn(|| supervise(&plane, time, &is_over));
+            scope.spawn(|| take_samples(&plane, time, &is_over));
+            let restarts = scope.spawn(|| supervise(&plane, &is_over));
             let incidents = scope.spawn(|| self.cause_incidents(&plane, begun, time, &is_over));
-            while !samples.is_finished() && !incidents.is_finished() {
+            while !restarts.is_finished() && !incidents.is_finished() {
                 std::thread::sleep(Duration::from_millis(100));
             }
             is_over.store(true, Relaxed);
-            let [sampled, ended] = [samples, incidents]
+            let [supervised, ended] = [restarts, incidents]
                 .map(|thread| thread.join().unwrap_or_else(|_| Err("a panic".to_owned())));
-            (sampled.and(ended), [rolls, lists].map(|calls| calls.join().unwrap_or_default()))
+            (supervised.and(ended), [rolls, lists].map(|calls| calls.join().unwrap_or_default()))
         });
-        ended?;
-        let mut plane = plane.into_inner().unwrap_or_else(PoisonError::into_inner);
-        plane.sample();
-        Ok(plane.recorder.finish(self.size, time, calls))
+        sample(&plane);
+        let plane = plane.into_inner().unwrap_or_else(PoisonError::into_inner);
+        Ok(Record { error: ended.err(), ..plane.recorder.finish(self.size, time, calls) })
     }
 
     fn cause_incidents(
@@ -176,7 +179,7 @@ impl Run<'_> {
         for (incident, nth) in INCIDENTS.into_iter().zip(1..) {
             wait_until(distance * nth)?;
             self.setting.say(incident.name());
-            lock(plane).sample();
+            sample(plane);
             lock(plane).recorder.begin_period(incident.name());
             let has_happened = incident.cause(plane, distance / 5);
             if !has_happened.map_err(|what| format!("{}: {what}", incident.name()))? {
@@ -188,27 +191,35 @@ impl Run<'_> {
     }
 }
 
-impl Plane {
-    fn sample(&mut self) {
-        self.recorder.sample(&self.store, &self.programs);
-    }
+/// The API server needs 20 s for its metrics while a member is down. Incidents must go on meanwhile.
+fn sample(plane: &Mutex<Plane>) {
+    let (api, server) = lock(plane).programs.api_server();
+    let reading = Reading::take(&api, server);
+    let plane = &mut *lock(plane);
+    plane.recorder.sample(&plane.store, &plane.programs, reading);
 }
 
-/// Starts the processes again that have ended, as a kubelet does, and takes samples.
-fn supervise(plane: &Mutex<Plane>, time: Duration, is_over: &AtomicBool) -> Result<(), String> {
-    let (distance, mut sampled) = ((time / 180).max(Duration::from_secs(10)), Instant::now());
+/// Starts the processes again that have ended, as a kubelet does.
+fn supervise(plane: &Mutex<Plane>, is_over: &AtomicBool) -> Result<(), String> {
     while !is_over.load(Relaxed) {
         std::thread::sleep(Duration::from_secs(1));
         let plane = &mut *lock(plane);
         plane.recorder.read_processes(&plane.store, &plane.programs);
         let (elections, ends) = (plane.programs.restart_ended()?, plane.store.restart_ended()?);
         plane.recorder.count_ends(elections, ends);
+    }
+    Ok(())
+}
+
+fn take_samples(plane: &Mutex<Plane>, time: Duration, is_over: &AtomicBool) {
+    let (distance, mut sampled) = ((time / 180).max(Duration::from_secs(10)), Instant::now());
+    while !is_over.load(Relaxed) {
+        std::thread::sleep(Duration::from_millis(100));
         if sampled.elapsed() >= distance {
-            plane.sample();
+            sample(plane);
             sampled = Instant::now();
         }
     }
-    Ok(())
 }
 
 fn lock(plane: &Mutex<Plane>) -> MutexGuard<'_, Plane> {

@@ -66,7 +66,7 @@ impl Incident {
             Incident::SnapshotSaved => {
                 let file = lock(plane).store.folder().join("snapshot.db");
                 let mut save = lock(plane).store.save_command(follower, &file);
-                output_of(&mut save)?;
+                patiently(|| output_of(&mut save))?;
                 std::fs::remove_file(&file).map_err(at(&file)).map(|()| follower)?
             }
         };

@@ -57,6 +57,12 @@ impl Counters {
         1e3 * self.seconds / self.requests.max(1.0)
     }
 
+    /// The share of requests that took longer, in percent. `ms` must be the end of a bucket.
+    pub fn percent_above(&self, ms: u64) -> f64 {
+        let within = self.buckets.get(&(ms * 1_000)).copied().unwrap_or(f64::NAN);
+        100.0 * (1.0 - within / self.requests)
+    }
+
     pub fn quantile_ms(&self, quantile: f64) -> f64 {
         let (rank, mut below) = (quantile * self.requests, (0.0, 0.0));
         for (bound, &count) in &self.buckets {
@@ -98,6 +104,7 @@ mod tests {
         let mut counters = Counters::parse(PAGE);
         let found = [counters.quantile_ms(0.99), counters.mean_ms(), counters.repeated_lists];
         assert_eq!(found.map(|number| format!("{number:.1}")), ["23.0", "4.0", "2.0"]);
+        assert_eq!(format!("{:.1}", counters.percent_above(5)), "10.0");
         counters.add(&Counters::parse(PAGE), -1.0);
         assert!(counters.quantile_ms(0.99).abs() < f64::EPSILON);
     }

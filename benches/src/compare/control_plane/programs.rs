@@ -86,8 +86,13 @@ impl Programs {
             command.args(more).current_dir(folder);
             Program::start(command, logs.join(format!("{name}.log")))
         };
-        let places = [format!("--secure-port={port}"), format!("--etcd-servers={store_urls}")];
-        let mut running = vec![start(API_SERVER, FLAGS[0], &places)?];
+        let mut more =
+            vec![format!("--secure-port={port}"), format!("--etcd-servers={store_urls}")];
+        if run.options.quick {
+            // The run is over before the first compaction at the default of five minutes.
+            more.push("--etcd-compaction-interval=20s".to_owned());
+        }
+        let mut running = vec![start(API_SERVER, FLAGS[0], &more)?];
         let api = Api::new(run.tls.https(port, Duration::from_secs(70)), &token);
         patiently(|| api.text("/readyz"))?;
         for (name, flags) in CLIENTS.into_iter().zip(&FLAGS[1..]) {
@@ -100,7 +105,11 @@ impl Programs {
         &self.api
     }
 
-    /// The API server's process comes first.
+    /// A client of the API server, and the server's process.
+    pub fn api_server(&self) -> (Api, u32) {
+        (self.api.clone(), self.running[0].process.pid())
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.running.iter().map(|program| program.process.pid()).collect()
     }

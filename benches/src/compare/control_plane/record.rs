@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::api::Api;
 use super::metrics::Counters;
@@ -28,6 +29,8 @@ pub(super) struct Record {
     pub periods: Vec<Period>,
     pub rollouts: Calls,
     pub lists: Calls,
+    /// Why the run has ended before its time.
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -54,6 +57,13 @@ pub(super) struct Period {
     pub ended_members: u64,
 }
 
+/// What the API server has answered for one sample.
+pub(super) struct Reading {
+    server: u32,
+    counters: Option<Counters>,
+    not_ready_events: Value,
+}
+
 #[derive(Default)]
 pub(super) struct Recorder {
     record: Record,
@@ -64,6 +74,8 @@ pub(super) struct Recorder {
     first_machine_cpu: f64,
     /// The API server's process, and its last counters.
     counters: (u32, Counters),
+    /// A resource that has two caches seems to repeat a list at each start of the API server.
+    repeated_lists_of_a_start: f64,
     /// The count of each event that reports a node as not ready.
     not_ready: BTreeMap<String, u64>,
 }
@@ -74,11 +86,24 @@ impl Record {
     }
 }
 
+impl Reading {
+    /// `server` is the process of the API server.
+    pub fn take(api: &Api, server: u32) -> Reading {
+        // The events of nodes are the only ones in the namespace `default`.
+        let events = "/api/v1/namespaces/default/events?fieldSelector=reason=NodeNotReady";
+        let not_ready_events = api.get(events).unwrap_or_default();
+        let counters = api.text("/metrics").ok().map(|page| Counters::parse(&page));
+        Reading { server, counters, not_ready_events }
+    }
+}
+
 impl Recorder {
     /// Reads all counters, and forgets what has happened so far.
     pub fn begin(&mut self, store: &Store, programs: &Programs) -> Result<(), String> {
+        let (api, server) = programs.api_server();
         self.begin_period("");
-        self.sample(store, programs);
+        self.sample(store, programs, Reading::take(&api, server));
+        self.repeated_lists_of_a_start = self.counters.1.repeated_lists;
         if self.counters.1.requests == 0.0 {
             return Err("the API server has no metric etcd_request_duration_seconds".to_owned());
         }
@@ -86,7 +111,7 @@ impl Recorder {
         (self.record, self.next) = (Record::default(), first);
         (self.begun, self.first_machine_cpu) = (Some(Instant::now()), Usage::of(&[])?.machine_cpu);
         self.begin_period("nothing");
-        self.sample(store, programs);
+        self.sample(store, programs, Reading::take(&api, server));
         Ok(())
     }
 
@@ -119,15 +144,12 @@ impl Recorder {
     }
 
     /// What cannot be read now counts for a later sample.
-    pub fn sample(&mut self, store: &Store, programs: &Programs) {
-        let (mut grown, server) = (Counters::default(), programs.pids()[0]);
-        if let Ok(now) = programs.api().text("/metrics").map(|page| Counters::parse(&page)) {
-            grown.add(&now, 1.0);
-            grown.add(&self.counters.1, if self.counters.0 == server { -1.0 } else { 0.0 });
-            self.counters = (server, now);
-        }
+    pub fn sample(&mut self, store: &Store, programs: &Programs, reading: Reading) {
+        // The server may have been restarted during the reading.
+        let counters = reading.counters.filter(|_| reading.server == programs.api_server().1);
+        let grown = counters.map(|now| self.growth(reading.server, now)).unwrap_or_default();
         self.period().counters.add(&grown, 1.0);
-        self.period().nodes_not_ready += self.newly_not_ready(programs.api());
+        self.period().nodes_not_ready += self.newly_not_ready(&reading.not_ready_events);
         self.read_processes(store, programs);
         let machine = Usage::of(&[]).map(|usage| usage.machine_cpu - self.first_machine_cpu);
         self.next = Sample {
@@ -146,19 +168,56 @@ impl Recorder {
         Record { size, planned_seconds: time.as_secs_f64(), rollouts, lists, ..self.record }
     }
 
-    /// The events of nodes are the only ones in the namespace `default`.
-    fn newly_not_ready(&mut self, api: &Api) -> u64 {
-        let path = "/api/v1/namespaces/default/events?fieldSelector=reason=NodeNotReady";
-        let events = api.get(path).unwrap_or_default();
+    fn newly_not_ready(&mut self, events: &Value) -> u64 {
         let growths = events["items"].as_array().into_iter().flatten().map(|event| {
             let count = event["count"].as_u64().unwrap_or(1);
-            let earlier = self.not_ready.insert(event["metadata"]["name"].to_string(), count);
-            count.saturating_sub(earlier.unwrap_or(0))
+            let seen = self.not_ready.entry(event["metadata"]["name"].to_string()).or_default();
+            let growth = count.saturating_sub(*seen);
+            *seen += growth;
+            growth
         });
         growths.sum()
     }
 
+    fn growth(&mut self, server: u32, now: Counters) -> Counters {
+        let mut grown = now.clone();
+        if self.counters.0 != server {
+            // A server that is still starting has not yet filled all caches.
+            if now.repeated_lists < self.repeated_lists_of_a_start {
+                return Counters::default();
+            }
+            grown.repeated_lists -= self.repeated_lists_of_a_start;
+        } else if now.requests >= self.counters.1.requests {
+            grown.add(&self.counters.1, -1.0);
+        } else {
+            // Another thread's later reading came first.
+            return Counters::default();
+        }
+        self.counters = (server, now);
+        grown
+    }
+
     fn period(&mut self) -> &mut Period {
         self.record.periods.last_mut().expect("begin has made a period")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_and_readings_out_of_order_count_each_request_and_repeated_list_once() {
+        let counters =
+            |requests, repeated_lists| Counters { requests, repeated_lists, ..Counters::default() };
+        let first = (1, counters(10.0, 1.0));
+        let mut recorder =
+            Recorder { counters: first, repeated_lists_of_a_start: 1.0, ..Recorder::default() };
+        let readings =
+            [(1, 30.0, 1.0), (1, 20.0, 1.0), (2, 2.0, 0.0), (2, 5.0, 1.0), (2, 9.0, 3.0)];
+        let growths = readings
+            .map(|(server, requests, lists)| recorder.growth(server, counters(requests, lists)));
+        let wanted = [(20.0, 0.0), (0.0, 0.0), (0.0, 0.0), (5.0, 0.0), (4.0, 2.0)];
+        assert_eq!(growths, wanted.map(|(requests, lists)| counters(requests, lists)));
     }
 }

@@ -27,11 +27,9 @@ const fn judged(name: &'static str, of: fn(&Record) -> f64) -> Figure {
     Figure { name, of, decimals: 0, is_judged: true }
 }
 
-const FIGURES: [Figure; 16] = [
+const FIGURES: [Figure; 17] = [
     shown("minutes", 0, |it| last(it).seconds / 60.0),
-    shown("revisions a second", 0, |it| {
-        (last(it).revision - it.samples[0].revision) as f64 / last(it).seconds
-    }),
+    shown("revisions a second", 0, revisions_a_second),
     shown("CPU time of all members, millicores", 0, |it| {
         1e3 * last(it).store_cpu / last(it).seconds
     }),
@@ -49,6 +47,7 @@ const FIGURES: [Figure; 16] = [
     shown("storage latency of the API server, mean ms", 1, |it| counters(it).mean_ms()),
     shown("the same, 99th percentile", 1, |it| counters(it).quantile_ms(0.99)),
     shown("the same, 99.9th percentile", 1, |it| counters(it).quantile_ms(0.999)),
+    shown("requests above 100 ms, percent", 2, |it| counters(it).percent_above(100)),
     judged("nodes that became not ready", |it| sum(it, |period| period.nodes_not_ready)),
     judged("lost leader elections", |it| sum(it, |period| period.lost_elections)),
     judged("repeated lists of the API server", |it| counters(it).repeated_lists),
@@ -84,26 +83,39 @@ pub(super) fn write_all(options: &Options, size: Size, seconds: f64) -> Result<b
     }
     let failures = failures(&records);
     let head = format!("{} nodes and {} pods\n", size.nodes, size.pods);
-    let text = [head, summary(&records), periods(&records), failures.concat()].join("\n");
-    println!("{text}");
+    let mut text = [head, summary(&records), periods(&records), failures.concat()].join("\n");
     if records.len() < 2 {
-        println!("skipped: the comparison needs a record of each side, with this size and time");
+        text += "skipped: the comparison needs a record of each side, with this size and time\n";
     }
+    println!("{text}");
     write(options, "control-plane.md", &text).map(|()| failures.is_empty())
 }
 
 fn failures(records: &[(Side, Record)]) -> Vec<String> {
+    let error = |(side, it): &(Side, Record)| {
+        Some(format!(
+            "failed: the run on {} has ended early: {}\n",
+            side.name(),
+            it.error.as_ref()?
+        ))
+    };
+    let mut failures = Vec::from_iter(records.iter().filter_map(error));
     let of = |wanted| records.iter().find(|(side, _)| *side == wanted).map(|(_, record)| record);
-    let Some(holdfast) = of(Side::Holdfast) else { return Vec::new() };
+    let Some(holdfast) = of(Side::Holdfast) else { return failures };
     let incidents = |it: &Record| Vec::from_iter(it.periods.iter().map(|it| it.name.clone()));
     if of(Side::Etcd).is_some_and(|etcd| incidents(etcd) != incidents(holdfast)) {
-        return vec!["failed: the two runs had different incidents\n".to_owned()];
+        failures.push("failed: the two runs had different incidents\n".to_owned());
+        return failures;
+    }
+    // A store on which the deployments have stopped rolling is cheap.
+    let work = |etcd| revisions_a_second(holdfast) / revisions_a_second(etcd);
+    if of(Side::Etcd).is_some_and(|etcd| !(0.85..1.0 / 0.85).contains(&work(etcd))) {
+        failures.push("failed: the revisions a second differ by more than 15 %\n".to_owned());
     }
     let is_worse =
         |it: &&Figure| of(Side::Etcd).is_some_and(|etcd| (it.of)(holdfast) > (it.of)(etcd));
     let worse = FIGURES.iter().filter(|figure| figure.is_judged).filter(is_worse);
-    let mut failures =
-        Vec::from_iter(worse.map(|it| format!("failed: more than etcd: {}\n", it.name)));
+    failures.extend(worse.map(|it| format!("failed: more than etcd: {}\n", it.name)));
     if sum(holdfast, |period| period.ended_members) > 0.0 {
         failures.push("failed: a member of Holdfast has ended by itself\n".to_owned());
     }
@@ -152,6 +164,10 @@ fn last(record: &Record) -> &Sample {
     record.samples.last().expect("a record has samples")
 }
 
+fn revisions_a_second(record: &Record) -> f64 {
+    (last(record).revision - record.samples[0].revision) as f64 / last(record).seconds
+}
+
 fn most(record: &Record, value: fn(&Sample) -> f64) -> f64 {
     record.samples.iter().map(value).fold(0.0, f64::max)
 }
@@ -171,7 +187,8 @@ mod tests {
     use super::*;
 
     fn record(memory: f64, lost_elections: u64, ended_members: u64) -> Record {
-        let samples = vec![Sample { seconds: 1.0, memory, ..Sample::default() }];
+        let sample = |revision| Sample { seconds: 1.0, memory, revision, ..Sample::default() };
+        let samples = vec![sample(0), sample(100)];
         let periods = vec![Period { lost_elections, ended_members, ..Period::default() }];
         Record { samples, periods, ..Record::default() }
     }
@@ -183,5 +200,16 @@ mod tests {
         };
         let runs = [record(500.0, 2, 0), record(501.0, 0, 0), record(9.0, 3, 0), record(9.0, 0, 1)];
         assert_eq!(runs.map(count), [0, 2, 1, 1]);
+    }
+
+    #[test]
+    fn a_run_fails_if_it_has_ended_early_or_has_done_less_work() {
+        let ended = Record { error: Some("no answer".to_owned()), ..record(9.0, 0, 0) };
+        let wanted = "failed: the run on etcd has ended early: no answer\n";
+        assert_eq!(failures(&[(Side::Etcd, ended)]), [wanted]);
+        let mut idle = record(9.0, 0, 0);
+        idle.samples[1].revision = 80;
+        let found = failures(&[(Side::Etcd, record(9.0, 0, 0)), (Side::Holdfast, idle)]);
+        assert_eq!(found, ["failed: the revisions a second differ by more than 15 %\n"]);
     }
 }

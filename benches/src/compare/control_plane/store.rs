@@ -55,7 +55,11 @@ impl Store {
         // kubeadm sets this interval.
         members.layout.flags.push("--watch-progress-notify-interval=5s".to_owned());
         let groups = match (side, &run.options.control_group) {
-            (Side::Etcd, _) => Vec::new(),
+            (Side::Etcd, _) => {
+                // Otherwise each election renews all leases, and Kubernetes' events expire only in Holdfast.
+                members.layout.flags.push("--feature-gates=LeaseCheckpoint=true".to_owned());
+                Vec::new()
+            }
             (Side::Holdfast, Some(parent)) => {
                 let group = |at| limited_group(parent, &members.layout.name(at));
                 (0..MEMBERS).map(group).collect::<Result<_, _>>()?
