@@ -20,7 +20,7 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// The usual scale, which published results have.
+    /// The scale without `--quick`.
     pub const FULL: Scale = Scale {
         seconds: 1.5,
         warmup: 0.5,
