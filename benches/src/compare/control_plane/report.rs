@@ -107,7 +107,7 @@ fn failures(records: &[(Side, Record)]) -> Vec<String> {
         failures.push("failed: the two runs had different incidents\n".to_owned());
         return failures;
     }
-    // A store on which the deployments have stopped rolling is cheap.
+    // If the deployments stop rolling, a store seems cheap only because it has less work.
     let work = |etcd| revisions_a_second(holdfast) / revisions_a_second(etcd);
     if of(Side::Etcd).is_some_and(|etcd| !(0.85..1.0 / 0.85).contains(&work(etcd))) {
         failures.push("failed: the revisions a second differ by more than 15 %\n".to_owned());
