@@ -74,7 +74,7 @@ pub(super) struct Recorder {
     first_machine_cpu: f64,
     /// The API server's process, and its last counters.
     counters: (u32, Counters),
-    /// A resource that has two caches seems to repeat a list at each start of the API server.
+    /// The API server's metrics count these as repeated, although every start has them.
     repeated_lists_of_a_start: f64,
     /// The count of each event that reports a node as not ready.
     not_ready: BTreeMap<String, u64>,
