@@ -49,7 +49,8 @@ fn missing_sum(file: &(impl ReadAt + ?Sized), path: &Path) -> String {
     let fault = match Reader::open(file).map(|database| database.file_bytes()) {
         Ok(needed) if needed <= size => {
             return "snapshot missing hash but --skip-hash-check=false: if the file is a copy of \
-                    member/snap/db, add --skip-hash-check"
+                    member/snap/db, add --skip-hash-check. If `snapshot save` wrote the file, its \
+                    end is damaged: copy it again, or use another snapshot"
                 .to_owned();
         }
         Ok(needed) => format!("is truncated: it has {size} of at least {needed} bytes"),

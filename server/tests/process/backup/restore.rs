@@ -128,8 +128,12 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     fs::write(&file, &changed).expect("is written");
     let text = refused(&["--skip-hash-check"]);
     assert!(text.contains("damaged"), "{text}");
-    fs::write(&file, &whole[..whole.len() - 32]).expect("is written");
-    assert!(refused(&[]).contains("snapshot missing hash but --skip-hash-check=false"));
+    for lost in [1, 32] {
+        fs::write(&file, &whole[..whole.len() - lost]).expect("is written");
+        let text = refused(&[]);
+        assert!(text.contains("snapshot missing hash but --skip-hash-check=false"), "{text}");
+        assert!(text.contains("copy it again"), "{text}");
+    }
     for bytes in [0, 100, 9000, whole.len() / 2] {
         fs::write(&file, &whole[..bytes]).expect("is written");
         let text = refused(&[]);
