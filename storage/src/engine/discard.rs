@@ -8,10 +8,14 @@
 //!  2. The page file first becomes a marker by a rename, which needs no room. A start that finds the marker
 //!     removes the other files, so a crash leaves nothing in the snapshot's way. An empty marker stays
 //!     until a snapshot is installed, so that a start does not take the missing files for damage.
-//!  3. The key index stays in memory, because it has the members and the users. Reads of values fail.
+//!  3. The marker has the highest sequence that a superblock on the disk may have, because a full disk can
+//!     leave two states. Beside it a start loads only a state that has all its files. A later superblock
+//!     voids the marker.
+//!  4. The key index stays in memory, because it has the members and the users. Reads of values fail.
 //!
-//! Worked example: the manifest is `…0a.manifest`. `…07.pages` becomes `…0a.discarded`, the value files
-//! and the change files are removed, and then `…0a.discarded` is replaced by an empty file.
+//! Worked example: superblock 9 is durable, and the full disk has refused superblock 10. `…07.pages`
+//! becomes `…0a.discarded`, the other files of both states are removed, and then `…0a.discarded` is
+//! replaced by an empty file.
 
 use std::sync::Arc;
 
@@ -27,6 +31,7 @@ use crate::disk::{Disk, DiskOp, FileName, Token};
 use crate::operation_queue::Purpose;
 use crate::state_files::load::OPENING;
 use crate::state_files::manifest::Manifest;
+use crate::state_files::superblock::Superblock;
 use crate::values::Values;
 
 /// The end of the marker's name (law 2).
@@ -52,17 +57,17 @@ impl Engine {
             return false;
         }
         self.abandon_checkpoint(Fault::new(CHECKPOINT, FOLDER, "the state is being discarded"));
-        let marker = marker(self.durable.superblock.manifest.id);
+        let marker = Marker { sequence: self.sequence };
         let pages = Kind::Pages.file(self.durable.index.pages.id);
-        self.operations.push(Purpose::Remove, DiskOp::Rename { from: pages, to: marker.clone() });
+        self.operations.push(Purpose::Remove, DiskOp::Rename { from: pages, to: marker.file() });
         let files = self.discardable_files();
-        for op in removals(files.iter().map(|file| file.name.clone()), marker) {
+        for op in marker.removals(files.iter().map(|file| file.name.clone())) {
             self.operations.push(Purpose::Remove, op);
         }
         let values = Values::sealed(self.state.values.source.clone(), Vec::new());
         (self.durable.index_files, self.durable.value_files) = (Vec::new(), values.sealed.clone());
         self.retained_files.clear();
-        self.remains = Some(Remains { values, mark: Mark::EMPTY, is_discarded: true });
+        self.remains = Some(Remains { values, mark: Mark::EMPTY, marker: Some(marker) });
         self.repairs.is_due = true;
         self.pump(ops);
         true
@@ -71,47 +76,76 @@ impl Engine {
     /// Whether the member has discarded its state, and has no other one yet.
     #[doc(hidden)]
     pub fn has_discarded_state(&self) -> bool {
-        self.remains.as_ref().is_some_and(|remains| remains.is_discarded)
+        self.remains.as_ref().is_some_and(|remains| remains.marker.is_some())
     }
 
     /// Removes the marker, because a durable snapshot replaces the discarded state.
     pub(super) fn forget_discarded_state(&mut self) {
-        if self.has_discarded_state() {
-            let file = marker(self.durable.superblock.manifest.id);
-            self.operations.push(Purpose::Remove, DiskOp::Remove { file });
+        if let Some(marker) = self.remains.as_ref().and_then(|remains| remains.marker) {
+            self.operations.push(Purpose::Remove, DiskOp::Remove { file: marker.file() });
         }
     }
 
-    /// The index comes first, so that no start loads a state without its values if the rename has failed.
     fn discardable_files(&self) -> Vec<Arc<DataFile>> {
         let values = self.durable.value_files.iter().map(|values| &values.file);
         self.durable.index_files.iter().chain(values).chain(&self.retained_files).cloned().collect()
     }
 }
 
-/// Returns whether a state was discarded, and removes what an interruption has left of it (law 2).
-pub(super) fn finish(disk: &dyn Disk, manifest: &Manifest) -> Result<bool, Fault> {
-    let marker = marker(manifest.id);
-    let (files, own) = (list(disk, OPENING)?, Kind::Manifest.file(manifest.id));
-    let Some(&(_, len)) = files.iter().find(|(file, _)| *file == marker) else { return Ok(false) };
-    if len > 0 {
+/// Whether a state lacks a file because the member has removed it. Such a state is never loaded, even if an
+/// arriving snapshot has brought its index again.
+pub(super) fn is_discarded(
+    manifest: &Manifest,
+    superblock: &Superblock,
+    files: &[(FileName, u64)],
+) -> bool {
+    let is_missing = |file: DataFile| !files.contains(&(file.name, file.len));
+    Marker::find(files, superblock).is_some() && manifest.files().any(is_missing)
+}
+
+/// The file that says that the states up to a superblock's sequence are discarded (law 3).
+#[derive(Clone, Copy)]
+pub(super) struct Marker {
+    pub(super) sequence: u64,
+}
+
+impl Marker {
+    /// The marker among these files that applies to a superblock.
+    pub(super) fn find(files: &[(FileName, u64)], superblock: &Superblock) -> Option<Marker> {
+        let sequence_of = |(file, _): &(FileName, u64)| {
+            let sequence = u64::from_str_radix(file.name().strip_suffix(SUFFIX)?, 16).ok()?;
+            (Marker { sequence }.file() == *file).then_some(sequence)
+        };
+        let sequence = files.iter().filter_map(sequence_of).max()?;
+        (sequence >= superblock.sequence).then_some(Marker { sequence })
+    }
+
+    /// Removes what an interruption has left of the discarded states (law 2).
+    pub(super) fn finish(self, disk: &dyn Disk, superblock: &Superblock) -> Result<(), Fault> {
+        let (files, own) = (list(disk, OPENING)?, Kind::Manifest.file(superblock.manifest.id));
+        if !files.iter().any(|(file, len)| *file == self.file() && *len > 0) {
+            return Ok(());
+        }
         // The files of an abandoned checkpoint, or of the state before, would take the snapshot's room, too.
         let is_left = |file: &FileName| Kind::parse(file.name()).is_some() && *file != own;
-        for op in removals(files.into_iter().map(|(file, _)| file).filter(is_left), marker) {
+        for op in self.removals(files.into_iter().map(|(file, _)| file).filter(is_left)) {
             let is_optional = matches!(op, DiskOp::Create { .. });
             perform(disk, op, OPENING).or_else(|fault| is_optional.then_some(()).ok_or(fault))?;
         }
+        Ok(())
     }
-    Ok(true)
-}
 
-/// Removes the files, and empties the marker. If the empty marker is not made, the next start reports
-/// damage, and waits for a snapshot all the same.
-fn removals(files: impl Iterator<Item = FileName>, marker: FileName) -> Vec<DiskOp> {
-    let removals = files.chain([marker.clone()]).map(|file| DiskOp::Remove { file });
-    removals.chain([DiskOp::Create { file: marker, len: 0 }]).collect()
-}
+    /// Removes the files, and empties the marker. If the empty marker is not made, the next start reports
+    /// damage, and waits for a snapshot all the same.
+    fn removals(self, files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
+        // Value files go last, so that no start loads a state without them if the rename has failed.
+        let mut files: Vec<_> = files.collect();
+        files.sort_by_key(|file| matches!(Kind::parse(file.name()), Some((Kind::Values, _))));
+        let removals = files.into_iter().chain([self.file()]).map(|file| DiskOp::Remove { file });
+        removals.chain([DiskOp::Create { file: self.file(), len: 0 }]).collect()
+    }
 
-fn marker(manifest: u64) -> FileName {
-    FileName::new(FOLDER, &format!("{manifest:016x}{SUFFIX}"))
+    fn file(self) -> FileName {
+        FileName::new(FOLDER, &format!("{:016x}{SUFFIX}", self.sequence))
+    }
 }

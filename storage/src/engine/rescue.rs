@@ -16,6 +16,7 @@
 //! Worked example: the page file fails its checksum. The engine opens with an empty store, and
 //! [`Engine::lacks_state`] holds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_core::id::{Position, RevSub};
@@ -23,12 +24,13 @@ use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Fault, FaultKind, Mark};
 
+use super::discard::{Marker, is_discarded};
 use super::open::{
     Loaded, check_identity, check_sizes, list, name_rng, perform, read_manifest, source,
 };
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
-use crate::data_files::{DataFile, DataFiles, Kind};
+use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
 use crate::disk::{Disk, DiskOp, FileName};
 use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
 use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
@@ -45,8 +47,8 @@ pub(super) struct Remains {
     pub(super) values: Values,
     /// [`Mark::EMPTY`] if it is unknown which files they are in.
     pub(super) mark: Mark,
-    /// The member has removed the files itself ([`super::discard`]).
-    pub(super) is_discarded: bool,
+    /// Present if the member has removed the files itself ([`super::discard`]).
+    pub(super) marker: Option<Marker>,
 }
 
 impl Engine {
@@ -83,7 +85,13 @@ impl Engine {
             }
         };
         check_identity(superblock.identity, identity)?;
-        let manifest = read_manifest(&*disk, &superblock);
+        let files = list(&*disk, OPENING)?;
+        let manifest = read_manifest(&*disk, &superblock).and_then(|manifest| {
+            match is_discarded(&manifest, &superblock, &files) {
+                true => Err(Fault::of(FaultKind::DamagedState, OPENING, FOLDER, "it is discarded")),
+                false => Ok(manifest),
+            }
+        });
         let fault = match manifest.clone().and_then(|manifest| load(manifest, &source)) {
             Ok(loaded) => return Engine::with_state(options, (superblock, pair), loaded),
             Err(fault) => fault,
@@ -91,11 +99,13 @@ impl Engine {
         if fault.kind != FaultKind::DamagedState {
             return Err(fault);
         }
+        let marker = Marker::find(&files, &superblock);
+        marker.map_or(Ok(()), |marker| marker.finish(&*disk, &superblock))?;
         let Some((later, loaded)) = later_state(&superblock, &source, log_reaches)? else {
             return Engine::without_state(
                 options,
                 (superblock, pair),
-                (manifest.ok(), source),
+                (manifest.ok(), marker, source),
                 fault,
             );
         };
@@ -121,23 +131,20 @@ impl Engine {
     fn without_state(
         options: EngineOptions,
         (superblock, pair): (Superblock, Pair),
-        (manifest, source): (Option<Manifest>, Source),
+        (manifest, marker, source): (Option<Manifest>, Option<Marker>, Source),
         fault: Fault,
     ) -> Result<Engine, Fault> {
         let disk = source.disk.clone();
-        let is_discarded = match &manifest {
-            Some(manifest) => super::discard::finish(&*disk, manifest)?,
-            None => false,
-        };
         let mut others = list(&*disk, OPENING)?;
-        // Without the manifest, every file with a final name may belong to the state.
         let own = match &manifest {
+            _ if marker.is_some() => BTreeSet::new(),
             Some(manifest) => manifest.files().map(|file| file.name).collect(),
+            // Without the manifest, every file with a final name may belong to the state.
             None => others.iter().map(|(name, _)| name.clone()).filter(is_final).collect(),
         };
         let arrived = Arrived::find(&*disk, &superblock, &others, &own);
         let readable = manifest
-            .filter(|_| !is_discarded)
+            .filter(|_| marker.is_none())
             .and_then(|manifest| Some((open_values(&manifest, &source).ok()?, manifest.mark)));
         let (value_files, mark) = readable.unwrap_or((Vec::new(), Mark::EMPTY));
         let values = Values::sealed(source.clone(), value_files);
@@ -165,12 +172,12 @@ impl Engine {
             DataFiles::new(rng, ids),
             durable,
         );
-        (engine.retained_files, engine.remains) =
-            (others, Some(Remains { values, mark, is_discarded }));
+        (engine.retained_files, engine.remains) = (others, Some(Remains { values, mark, marker }));
         engine.receiver = Receiver::continuing(arrived);
-        if !is_discarded {
+        match marker {
+            Some(marker) => engine.sequence = marker.sequence,
             // The damage is noted under the manifest, because only a snapshot replaces that file.
-            engine.repairs.note_file(lost, fault);
+            None => engine.repairs.note_file(lost, fault),
         }
         Ok(engine)
     }
@@ -264,10 +271,12 @@ fn later_state(
     source: &Source,
     log_reaches: &dyn Fn(Position) -> bool,
 ) -> Result<Option<(Superblock, Loaded)>, Fault> {
-    let mut later = manifests(&*source.disk, known.identity, list(&*source.disk, OPENING)?);
+    let files = list(&*source.disk, OPENING)?;
+    let mut later = manifests(&*source.disk, known.identity, files.clone());
     later.retain(|(Manifest { id, mark, .. }, _)| {
         *id != known.manifest.id && mark.applied >= known.mark.applied && log_reaches(mark.applied)
     });
+    later.retain(|(manifest, _)| !is_discarded(manifest, known, &files));
     Ok(superblock_for(later, known, source))
 }
 

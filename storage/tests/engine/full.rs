@@ -1,14 +1,15 @@
 //! Tests of an engine on a full disk, where not even the superblock can be written again.
 
+use std::sync::Arc;
+
 use holdfast_core::support::rng::Rng;
-use holdfast_storage::disk::{Disk, DiskOp};
-use holdfast_storage::engine::EngineEvent;
+use holdfast_storage::disk::{Buffer, Disk, DiskOp};
+use holdfast_storage::engine::{Engine, EngineEvent};
 
-use super::rig::Rig;
+use super::rig::{Rig, identity, options};
 
-/// An engine with two complete states on its disk. The newer superblock was written, but perhaps
-/// not synced.
-fn killed_at_the_superblock(rng: &mut Rng) -> Rig {
+/// An engine with two complete states on its disk. Its next operation writes the newer superblock.
+fn at_the_superblock(rng: &mut Rng) -> Rig {
     let mut rig = Rig::lived(20, 20, rng);
     rig.absorb(rng);
     rig.publish();
@@ -17,9 +18,23 @@ fn killed_at_the_superblock(rng: &mut Rng) -> Rig {
     while !is_superblock(&rig) {
         assert!(rig.complete_one().is_empty());
     }
-    let (_, op) = rig.ops.pop_front().expect("it is the superblock");
-    let DiskOp::Write { file, parts, .. } = op else { unreachable!("it is a write") };
-    rig.disk.perform(DiskOp::Write { file, parts, sync: false }).expect("it is written");
+    rig
+}
+
+/// Writes the waiting superblock without a sync. Its operation still waits.
+fn write_unsynced_superblock(rig: &Rig) {
+    let Some((_, DiskOp::Write { file, parts, .. })) = rig.ops.front() else {
+        unreachable!("a superblock waits")
+    };
+    let parts = parts.iter().map(|(offset, copy)| (*offset, Buffer::from_slice(copy))).collect();
+    let op = DiskOp::Write { file: file.clone(), parts, sync: false };
+    rig.disk.perform(op).expect("it is written");
+}
+
+/// The newer superblock was written, but perhaps not synced.
+fn killed_at_the_superblock(rng: &mut Rng) -> Rig {
+    let mut rig = at_the_superblock(rng);
+    write_unsynced_superblock(&rig);
     rig.ops.clear();
     rig
 }
@@ -75,15 +90,53 @@ fn an_engine_that_has_opened_on_a_full_disk_can_discard_both_states() {
 }
 
 #[test]
+fn a_crash_while_two_states_are_discarded_leaves_a_whole_state_or_none() {
+    let (mut whole, mut discarded) = (0, 0);
+    for seed in 0..30 {
+        let rng = &mut Rng::new(seed);
+        let mut rig = at_the_superblock(rng);
+        if seed % 3 > 0 {
+            write_unsynced_superblock(&rig);
+        }
+        rig.disk.set_full(true);
+        if seed % 3 == 2 {
+            rig.ops.clear();
+            rig.engine = rig.open(seed);
+        }
+        assert_eq!(rig.settle(), []);
+        let mut ops = Vec::new();
+        assert!(rig.engine.waits_for_room() && rig.engine.discard_state(&mut ops));
+        rig.ops.extend(ops);
+        while !rig.ops.is_empty() {
+            rig.complete_one();
+            // Only a crash between the marker's removal and its creation forgets the discarding.
+            let is_forgotten = matches!(rig.ops.front(), Some((_, DiskOp::Create { .. })));
+            for disk in [rig.disk.copy(), rig.disk.crash(Vec::new(), rng)].map(Arc::new) {
+                let engine = Engine::rescue(disk.clone(), identity(1), options(seed), &|_| true);
+                let (engine, names) = (engine.expect("it opens"), disk.names());
+                assert_eq!(engine.damage().places > 0, is_forgotten, "{seed}: {names:?}");
+                if engine.lacks_state() {
+                    assert_eq!(engine.has_discarded_state(), !is_forgotten, "{seed}: {names:?}");
+                    let small = ["superblock", ".manifest", ".discarded"];
+                    let is_small = |name: &String| small.iter().any(|end| name.ends_with(end));
+                    assert!(names.iter().all(is_small), "{seed}: {names:?}");
+                    discarded += 1;
+                } else {
+                    let mut states = rig.begun.iter().chain([&rig.durable]);
+                    let state = states.find(|state| state.mark == engine.checkpoint().1);
+                    state.expect("it is one of the two").assert_equal(&engine);
+                    whole += 1;
+                }
+            }
+        }
+    }
+    assert!(whole > 5 && discarded > 200, "{whole} whole states, {discarded} discarded ones");
+}
+
+#[test]
 fn a_superblock_waits_for_room() {
     let rng = &mut Rng::new(1);
-    let mut rig = Rig::lived(20, 20, rng);
-    rig.publish();
-    assert!(rig.begin_checkpoint());
-    while rig.ops.front().is_some_and(|(_, op)| op.file().is_none_or(|f| f.name() != "superblock"))
-    {
-        assert!(rig.complete_one().is_empty());
-    }
+    let mut rig = at_the_superblock(rng);
     rig.disk.set_full(true);
     assert!(rig.settle().is_empty());
     assert!(!rig.begin_checkpoint(), "the one before is not over");

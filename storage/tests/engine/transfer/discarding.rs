@@ -74,6 +74,33 @@ fn a_start_also_removes_the_files_that_the_discarded_state_does_not_name() {
 }
 
 #[test]
+fn a_snapshot_that_has_the_index_of_the_discarded_state_does_not_bring_that_state_back() {
+    let mut tried = 0;
+    for seed in 0..60 {
+        let rng = &mut Rng::new(seed);
+        let mut pair = outdated(rng);
+        let [offered, own] = pair.rigs.each_ref().map(|rig| rig.disk.names());
+        let lacks = |end| own.iter().any(|name| name.ends_with(end) && !offered.contains(name));
+        if lacks(".pages") || !lacks(".values") {
+            continue;
+        }
+        tried += 1;
+        let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+        assert!(receiver.engine.discard_state(&mut ops));
+        receiver.ops.extend(ops);
+        assert_eq!(receiver.settle(), []);
+        pair.ship(5);
+        pair.run_until_staged(rng);
+        pair.restart_receiver(true, rng);
+        assert!(pair.rigs[1].engine.has_discarded_state(), "{seed}");
+        pair.ship(5);
+        pair.run_until_staged(rng);
+        pair.install();
+    }
+    assert!(tried > 0);
+}
+
+#[test]
 fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
     let rng = &mut Rng::new(1);
     let mut pair = outdated(rng);
