@@ -3,19 +3,18 @@
 //! Leaves out who may decide that (`core/src/node/members/health/discarding.rs`).
 //!
 //! Laws:
-//!  1. The superblock and the manifest stay. A start finds a state whose page file is lost, and waits
-//!     for a snapshot, as every release with repairs does.
+//!  1. The superblock stays. A start finds a state whose files are lost, and waits for a snapshot.
 //!  2. The page file first becomes a marker by a rename, which needs no room. A start that finds the marker
 //!     removes the other files, so a crash leaves nothing in the snapshot's way. An empty marker stays
 //!     until a snapshot is installed, so that a start does not take the missing files for damage.
-//!  3. The marker has the highest sequence that a superblock on the disk may have, because a full disk can
-//!     leave two states. Beside it a start loads only a state that has all its files. A later superblock
-//!     voids the marker.
-//!  4. The key index stays in memory, because it has the members and the users. Reads of values fail.
+//!  3. A superblock that the full disk has refused may be on the disk, with a state of its own. So the
+//!     marker's name is the highest sequence that was tried, and it applies to each superblock up to that
+//!     one. While the marker applies, a start loads only a state that has all its files.
+//!  4. The key tree stays in memory, because it has the members and the users. Reads of values fail.
 //!
-//! Worked example: superblock 9 is durable, and the full disk has refused superblock 10. `…07.pages`
-//! becomes `…0a.discarded`, the other files of both states are removed, and then `…0a.discarded` is
-//! replaced by an empty file.
+//! Worked example: superblock 7 is durable, and the full disk has refused superblock 8. The page file of 7
+//! becomes `…08.discarded`, and the other files of both states are removed. Then `…08.discarded` is
+//! replaced by an empty file. The snapshot gets superblock 9.
 
 use std::sync::Arc;
 
@@ -57,6 +56,7 @@ impl Engine {
             return false;
         }
         self.abandon_checkpoint(Fault::new(CHECKPOINT, FOLDER, "the state is being discarded"));
+        self.receiver.forget_offer();
         let marker = Marker { sequence: self.sequence };
         let pages = Kind::Pages.file(self.durable.index.pages.id);
         self.operations.push(Purpose::Remove, DiskOp::Rename { from: pages, to: marker.file() });
@@ -92,8 +92,8 @@ impl Engine {
     }
 }
 
-/// Whether a state lacks a file because the member has removed it. Such a state is never loaded, even if an
-/// arriving snapshot has brought its index again.
+/// Whether a state lacks a file because the member has removed it. Its key tree may be there all the same,
+/// because an arriving snapshot can have the same files.
 pub(super) fn is_discarded(
     manifest: &Manifest,
     superblock: &Superblock,
@@ -138,7 +138,7 @@ impl Marker {
     /// Removes the files, and empties the marker. If the empty marker is not made, the next start reports
     /// damage, and waits for a snapshot all the same.
     fn removals(self, files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
-        // Value files go last, so that no start loads a state without them if the rename has failed.
+        // If the rename has failed, a start would load a key tree that has lost its values. So values go last.
         let mut files: Vec<_> = files.collect();
         files.sort_by_key(|file| matches!(Kind::parse(file.name()), Some((Kind::Values, _))));
         let removals = files.into_iter().chain([self.file()]).map(|file| DiskOp::Remove { file });

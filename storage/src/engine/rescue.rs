@@ -277,7 +277,8 @@ fn later_state(
         *id != known.manifest.id && mark.applied >= known.mark.applied && log_reaches(mark.applied)
     });
     later.retain(|(manifest, _)| !is_discarded(manifest, known, &files));
-    Ok(superblock_for(later, known, source))
+    let sequence = Marker::find(&files, known).map_or(known.sequence, |marker| marker.sequence);
+    Ok(superblock_for(later, &Superblock { sequence, ..known.clone() }, source))
 }
 
 /// The whole manifests of this cluster among the files.

@@ -183,6 +183,11 @@ impl Receiver {
         self.incoming.as_ref().is_some_and(|one| is_heard || !matches!(one.phase, Phase::Receiving))
     }
 
+    /// Forgets which files of the offer this member has already. The files that have arrived stay.
+    pub(crate) fn forget_offer(&mut self) {
+        self.incoming = None;
+    }
+
     /// Handles a `Stop` of the sender. The files that have arrived stay for the next attempt.
     pub(crate) fn stopped(&mut self, from: MemberId, number: u64) {
         let receiving = |incoming: &mut Incoming| {

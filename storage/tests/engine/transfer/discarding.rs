@@ -101,6 +101,31 @@ fn a_snapshot_that_has_the_index_of_the_discarded_state_does_not_bring_that_stat
 }
 
 #[test]
+fn a_transfer_that_has_skipped_discarded_files_begins_again() {
+    let mut tried = 0;
+    for seed in 0..10 {
+        let rng = &mut Rng::new(seed);
+        let mut pair = outdated(rng);
+        let before = pair.rigs[1].disk.names();
+        let is_new = |name: &String| name.ends_with(".values") && !before.contains(name);
+        pair.send_until(|pair| pair.rigs[1].disk.names().iter().any(is_new));
+        if pair.staged.is_some() {
+            continue;
+        }
+        pair.link.clear();
+        let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+        receiver.settle();
+        (0..10).for_each(|_| assert_eq!(receiver.tend(&mut Vec::new()), []));
+        assert!(receiver.engine.discard_state(&mut ops));
+        receiver.ops.extend(ops);
+        assert_eq!(receiver.settle(), []);
+        pair.finish();
+        tried += 1;
+    }
+    assert!(tried > 5, "{tried}");
+}
+
+#[test]
 fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
     let rng = &mut Rng::new(1);
     let mut pair = outdated(rng);

@@ -42,7 +42,7 @@ impl Pair {
     }
 
     /// Offers the checkpoint, and stops when `is_over`. Returns the bytes that were sent.
-    fn send_until(&mut self, mut is_over: impl FnMut(&Pair) -> bool) -> usize {
+    pub(super) fn send_until(&mut self, mut is_over: impl FnMut(&Pair) -> bool) -> usize {
         self.bytes = 0;
         self.ship(5);
         while self.shipped.is_none() && !is_over(self) {
@@ -52,7 +52,7 @@ impl Pair {
     }
 
     /// Sends and installs the checkpoint. Returns the bytes that were sent.
-    fn finish(&mut self) -> usize {
+    pub(super) fn finish(&mut self) -> usize {
         let bytes = self.send_until(|_| false);
         assert_eq!((self.shipped, self.refused), (Some(true), 0));
         self.install();
