@@ -270,8 +270,13 @@ impl History {
                 }
             }
         }
-        let dates = Dates::of(self);
-        stretches.into_iter().map(|stretch| dates.dated(stretch)).collect()
+        // A time of a wrong clock cannot be restored. The first time of the next stretch can.
+        let (dates, mut next) = (Dates::of(self), None);
+        for stretch in stretches.iter_mut().rev() {
+            *stretch = dates.dated(*stretch, next.unwrap_or(stretch.first.time));
+            next = Some(stretch.first.time);
+        }
+        stretches
     }
 
     /// Whether the log after a snapshot reaches a moment.

@@ -151,13 +151,12 @@ impl<'h> Dates<'h> {
         self.known.last().map(|last| last.time).max(recorded) >= Some(time)
     }
 
-    /// Gives a stretch the first and the last time that it restores.
-    pub(crate) fn dated(&self, Stretch { first, last }: Stretch) -> Stretch {
+    /// Gives a stretch the first and the last time that it restores. A stretch without a known time
+    /// gets `otherwise`.
+    pub(crate) fn dated(&self, Stretch { first, last }: Stretch, otherwise: Time) -> Stretch {
         let from = self.known.partition_point(|one| one.at < first.at);
         let to = self.known.partition_point(|one| one.at <= last.at);
-        // A piece after a gap cannot be restored without a snapshot before it.
-        let restores = |one: &&Reading| one.at <= last.at || one.source == Source::Snapshot;
-        let begins = self.known[from..].iter().find(restores).map_or(first.time, |one| one.time);
+        let begins = self.known[from..to].first().map_or(otherwise, |one| one.time);
         let piece = self.known[..to].iter().rfind(|one| one.source == Source::Piece);
         // A record that is later than the entries after a gap comes from a clock that was ahead.
         let next = self.known.get(to).map_or(Time(u64::MAX), |next| next.time);
@@ -185,7 +184,7 @@ impl<'h> Dates<'h> {
         let later = self.known.iter().find(|one| one.time > time && one.source == Source::Piece);
         let enough =
             later.and_then(|later| logs.iter().position(|log| log.name.end().at >= later.at));
-        let end = self.dated(Stretch { first, last }).last;
+        let end = self.dated(Stretch { first, last }, first.time).last;
         match enough {
             Some(enough) => logs.truncate(enough + 1),
             None if time <= end.time => {}

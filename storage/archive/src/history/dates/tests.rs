@@ -232,3 +232,11 @@ fn a_stretch_without_known_times_lists_no_time_of_a_piece_without_a_snapshot() {
     let history = ahead.gap(5).piece(&[10]).gap(5).base(20).piece(&[21]).history();
     assert_eq!(history.stretches()[0].first.time, at(20));
 }
+
+#[test]
+fn a_stretch_without_known_times_lists_the_first_time_of_the_next_one() {
+    let archive = Example::default().base(YEAR).piece(&[YEAR + 1]);
+    let archive = archive.gap(5).base(YEAR + 2).piece(&[50]).piece(&[90]);
+    assert_eq!(archive.listed(), [(at(50), at(50)), (at(50), at(90))]);
+    assert_eq!(archive.entry(50), 7);
+}
