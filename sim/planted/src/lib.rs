@@ -47,6 +47,9 @@ fn cargo(subcommand: &str) -> Result<Command, String> {
     let mut cargo = plain_cargo();
     cargo.args([subcommand, "--locked", "--manifest-path"]);
     cargo.arg(copy.copy.join("Cargo.toml")).arg("--target-dir").arg(target());
+    // Cargo would give a package without planted bugs the same files in both workspaces, and then miss
+    // changes of the original. Another path to the same wrapper keeps the files apart.
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", copy.workspace.join("sim/../.cargo/rustc"));
     Ok(cargo)
 }
 
