@@ -7,6 +7,7 @@
 //! it like a call from the network, with the same limits and permissions.
 
 pub mod election;
+pub mod endpoints;
 pub mod kv;
 pub mod lease;
 pub mod lock;
@@ -29,7 +30,8 @@ use crate::error::Error;
 /// Longer than a member tries a request with the default election timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client of a [`Member`](crate::Member) or a [`Cluster`](crate::Cluster) in this process.
+/// A client of a [`Member`](crate::Member) or a [`Cluster`](crate::Cluster) in this process, or of
+/// members on the [network](Client::connect).
 ///
 /// Clones are cheap, and share one connection. The connection runs on the tokio runtime of the
 /// first call, so give each runtime a client of its own.
@@ -37,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// Every call can fail in these ways:
 /// - [`Error::Rejected`](crate::Error::Rejected): the request has changed nothing.
-/// - [`Error::Stopped`](crate::Error::Stopped): no member is left to call.
+/// - [`Error::Stopped`](crate::Error::Stopped): no member in this process is left to call.
 /// - [`Error::Timeout`](crate::Error::Timeout) and
 ///   [`Error::Unavailable`](crate::Error::Unavailable): a write may or may not have taken effect.
 ///   The client repeats a read at another member, but never a put, delete or transaction that a

@@ -167,7 +167,11 @@ impl Member {
     }
 
     /// Stops the member in order. It hands over the leadership, lets open calls end, and saves its
-    /// state. A member that is not ready yet stops at once.
+    /// state. A member that is not ready yet stops at once, but waits for the recovery of the data, for
+    /// an import of etcd's data, and for the lookup of a peer's name.
+    ///
+    /// The stop waits for the disk without a limit. It gives up on a helper thread that hangs for five
+    /// seconds, and earlier on a name lookup. Such a thread ends later by itself.
     ///
     /// # Errors
     /// The member has [failed](Member::failed) before.

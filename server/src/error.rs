@@ -56,7 +56,7 @@ pub enum Error {
     },
 }
 
-/// What is wrong with a [`Config`](crate::Config).
+/// What is wrong with a [`Config`](crate::Config), or with [`Endpoints`](crate::Endpoints).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -77,10 +77,12 @@ pub enum ConfigError {
     DuplicateUrl(String),
     /// The member has peers, but does not listen for them.
     NoPeerListener,
-    /// TLS is configured, but the flags name this URL to listen on, which has no TLS.
+    /// TLS is configured, but this URL to listen on or to connect to has no TLS.
     UrlWithoutTls(String),
     /// The flags are invalid. The text is that of the program `holdfast`.
     Flags(String),
+    /// The endpoints are invalid. The text names a file for TLS by its flag in `etcdctl`.
+    Endpoints(String),
 }
 
 impl Error {
@@ -187,11 +189,20 @@ impl fmt::Display for ConfigError {
             ConfigError::UrlWithoutTls(url) => {
                 write!(f, "TLS is configured, but {url} has none: use https")
             }
-            ConfigError::Flags(message) => f.write_str(message),
+            ConfigError::Flags(message) | ConfigError::Endpoints(message) => f.write_str(message),
         }
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Error::Config(error) => Some(error),
+            Error::Removed(fault) | Error::Fault(fault) => Some(fault),
+            Error::Rejected(rejection) => Some(rejection),
+            _ => None,
+        }
+    }
+}
 
 impl std::error::Error for ConfigError {}

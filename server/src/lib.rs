@@ -1,7 +1,7 @@
 //! Holdfast, a replacement for etcd, as a part of your own program.
 //!
 //! Start a [`Member`] from a [`Config`], and call it with its [`Client`]. The client needs no
-//! socket.
+//! socket. [`Client::connect`] gives the same client for a cluster on the network.
 //!
 //! ```
 //! use holdfast_server::{Config, Member};
@@ -88,6 +88,17 @@
 //! - A member that was stopped or dropped has left no thread, open file, lock or port behind.
 //!
 //! The program `holdfast` runs its member through [`Member::run`].
+//!
+//! # Start times
+//!
+//! | start | ready after |
+//! |---|---|
+//! | `Config::temporary()` | 30 ms |
+//! | `Config::new(dir)`, first start | 75 ms |
+//! | `Config::new(dir)`, with a few keys | 20 ms |
+//! | `Cluster::start()` | 310 ms |
+//!
+//! The times are medians from `cargo test --test library start_times -- --nocapture`, on two virtual cores.
 
 #![warn(missing_docs)]
 
@@ -101,11 +112,12 @@ mod old_paths;
 pub use bytes::Bytes;
 pub use client::Client;
 pub use client::election::{Leadership, Observer};
+pub use client::endpoints::Endpoints;
 pub use client::kv::{Delete, Deleted, Entry, Get, Keys, Listing, Put, SortBy, Written};
 pub use client::lease::{Lease, Session};
 pub use client::lock::Lock;
 pub use client::txn::{Compare, Op, OpResult, Relation, Txn, TxnResult};
-pub use client::watch::{Event, EventKind, Watch, WatchOptions};
+pub use client::watch::{Changes, Event, EventKind, Watch, WatchOptions};
 pub use embedded::Member;
 pub use embedded::cluster::Cluster;
 pub use embedded::config::{Address, Config, Tls};

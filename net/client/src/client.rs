@@ -200,6 +200,16 @@ impl Client {
         Client { unreached: Some(Arc::default()), ..self }
     }
 
+    /// Why no endpoint is connected, with a line for each. Only an [explaining](Client::explaining)
+    /// client knows that.
+    #[doc(hidden)]
+    pub fn unreached(&self) -> Vec<String> {
+        self.unreached
+            .iter()
+            .flat_map(|unreached| unreached.lines().clone().into_values())
+            .collect()
+    }
+
     /// The same client without a time limit for its calls.
     pub fn patient(&self) -> Client {
         Client { deadline: None, ..self.clone() }

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use futures_util::{Stream, stream};
 use holdfast_client::watches::Watches;
 use holdfast_core::id::Revision;
 use holdfast_net::proto::{etcdserverpb as pb, mvccpb};
@@ -74,6 +75,9 @@ pub struct Watch {
 impl Watch {
     /// Waits for the next change. Dropping the future loses no change.
     ///
+    /// A transaction can change several keys. To apply all its changes together, or to resume with
+    /// [`WatchOptions::after`], use [`Watch::next_revision`].
+    ///
     /// # Errors
     /// The watch has ended, and later calls return the same error:
     /// - [`Error::Rejected`] with [`Rejection::Compacted`](crate::Rejection::Compacted): a
@@ -81,10 +85,36 @@ impl Watch {
     /// - [`Error::Unavailable`]: the cluster has had no leader for more than five seconds.
     /// - [`Error::Stopped`].
     pub async fn next(&mut self) -> Result<Event, Error> {
-        loop {
-            if let Some(event) = self.events.pop_front() {
-                return Ok(event);
-            }
+        self.receive().await?;
+        Ok(self.events.pop_front().expect("an event has arrived"))
+    }
+
+    /// Waits for the next revision that changes the watched keys, and returns all those changes that
+    /// [`Watch::next`] has not returned. Dropping the future loses no change.
+    ///
+    /// # Errors
+    /// As for [`Watch::next`].
+    pub async fn next_revision(&mut self) -> Result<Changes, Error> {
+        self.receive().await?;
+        // A member sends a revision in one message, unless the watch asks for fragments.
+        let revision = self.events[0].entry.modified;
+        let count = self.events.iter().take_while(|it| it.entry.modified == revision).count();
+        Ok(Changes { revision, events: self.events.drain(..count).collect() })
+    }
+
+    /// The results of [`Watch::next_revision`] as a stream. It ends after the first error.
+    pub fn into_stream(self) -> impl Stream<Item = Result<Changes, Error>> + Send + Unpin {
+        Box::pin(stream::unfold(Some(self), |watch| async move {
+            let mut watch = watch?;
+            let changes = watch.next_revision().await;
+            let rest = changes.is_ok().then_some(watch);
+            Some((changes, rest))
+        }))
+    }
+
+    /// Waits until there is an event.
+    async fn receive(&mut self) -> Result<(), Error> {
+        while self.events.is_empty() {
             if let Some(error) = &self.end {
                 return Err(error.clone());
             }
@@ -92,7 +122,18 @@ impl Watch {
             self.events.extend(message.answer.events.into_iter().map(Event::of));
             self.end = message.end.as_deref().map(Error::of_reason);
         }
+        Ok(())
     }
+}
+
+/// What one revision has changed in the watched keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Changes {
+    /// The revision. A watch [after](WatchOptions::after) it goes on without a gap.
+    pub revision: Revision,
+    /// The changes, in the order of their operations. There is at least one.
+    pub events: Vec<Event>,
 }
 
 /// One change of a key.

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_server::{
-    Compare, Config, Delete, Error, EventKind, Get, Keys, Member, OpResult, Put, Rejection,
-    Relation, Revision, SortBy, Txn, WatchOptions,
+    Compare, Config, Delete, Error, EventKind, Get, Keys, OpResult, Put, Rejection, Relation,
+    Revision, SortBy, Txn, WatchOptions,
 };
 
-use crate::{FREE_PORT, LONG, Outcome, channel, listed, temporary, until_count};
+use super::start;
+use crate::{FREE_PORT, LONG, Outcome, channel, listed, until_count};
 
 #[tokio::test]
 async fn keys_are_put_read_and_deleted() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     assert_eq!(client.get("a").await?, None);
     let first = client.put("a", "1").await?;
     let second = client.put_with(Put::new("a", [0xff]).with_previous()).await?;
@@ -31,7 +33,7 @@ async fn keys_are_put_read_and_deleted() -> Outcome {
 
 #[tokio::test]
 async fn ranges_have_bounds_orders_and_limits() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     for (key, value) in [("c", "1"), ("b/2", "4"), ("a", "3"), ("b/1", "2")] {
         client.put(key, value).await?;
     }
@@ -57,8 +59,8 @@ async fn ranges_have_bounds_orders_and_limits() -> Outcome {
 
 #[tokio::test]
 async fn refusals_have_types() -> Outcome {
-    let member = Member::start(Config::temporary().quota_bytes(1 << 20)).await?;
-    let client = member.client().with_timeout(Duration::MAX);
+    let (_member, client) = start(Config::temporary().quota_bytes(1 << 20)).await?;
+    let client = client.with_timeout(Duration::MAX);
     let rejected = |why| Some(Error::Rejected(why));
     let old = client.put("a", "1").await?;
     client.compact(client.put("a", "2").await?).await?;
@@ -74,7 +76,7 @@ async fn refusals_have_types() -> Outcome {
 
 #[tokio::test]
 async fn a_transaction_runs_one_branch() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let create = Txn::new().when(Compare::missing("a")).then(Put::new("a", "1"));
     let create = create.otherwise(Get::new("a")).otherwise(Txn::new().then(Delete::new("b")));
     let created = client.txn(create.clone()).await?;
@@ -106,7 +108,7 @@ async fn a_transaction_runs_one_branch() -> Outcome {
 
 #[tokio::test]
 async fn a_watch_reports_changes_from_now_or_from_a_revision() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let first = client.put("a", "1").await?;
     let mut new = client.watch(WatchOptions::new("a").with_previous()).await?;
     client.put("b", "1").await?;
@@ -126,8 +128,32 @@ async fn a_watch_reports_changes_from_now_or_from_a_revision() -> Outcome {
 }
 
 #[tokio::test]
+async fn a_watch_reports_whole_revisions() -> Outcome {
+    let (_member, client) = start(Config::temporary()).await?;
+    let both = Txn::new().then(Put::new("b", "1")).then(Put::new("a", "1"));
+    let (first, second) = (client.txn(both).await?.revision, client.delete(Keys::all()).await?);
+    let last = client.put("c", "1").await?;
+    let since_the_start = || client.watch(WatchOptions::new(Keys::all()).after(Revision(1)));
+
+    let mut stream = since_the_start().await?.into_stream();
+    for (revision, keys) in [(first, "ba"), (second.revision, "ab"), (last, "c")] {
+        let changes = stream.next().await.expect("it goes on")?;
+        let changed = Vec::from_iter(changes.events.iter().map(|event| event.entry.key[0]));
+        assert_eq!((changes.revision, &changed[..]), (revision, keys.as_bytes()));
+    }
+    let mut watch = since_the_start().await?;
+    watch.next().await?;
+    assert_eq!(watch.next_revision().await?.events.len(), 1, "it is the rest of the transaction");
+
+    client.compact(last).await?;
+    let ended: Vec<_> = since_the_start().await?.into_stream().collect().await;
+    assert_eq!(ended, [Err(Error::Rejected(Rejection::Compacted))]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn unread_watches_hold_up_nothing() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let mut watches = Vec::new();
     for _ in 0..4 {
         watches.push(client.watch("a").await?);
@@ -144,7 +170,7 @@ async fn unread_watches_hold_up_nothing() -> Outcome {
 
 #[tokio::test]
 async fn a_lease_is_renewed_and_revoked() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let lease = client.grant(LONG - Duration::from_millis(1)).await?;
     assert_eq!(lease.ttl, LONG);
     client.put_with(Put::new("a", "1").lease(lease.id)).await?;
@@ -159,7 +185,7 @@ async fn a_lease_is_renewed_and_revoked() -> Outcome {
 
 #[tokio::test]
 async fn a_session_keeps_its_lease_until_it_is_dropped() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let kept = client.session(Duration::from_secs(2)).await?;
     let revoked = client.session(Duration::from_secs(2)).await?;
     let dropped = client.session(LONG).await?;
@@ -179,8 +205,8 @@ async fn a_session_keeps_its_lease_until_it_is_dropped() -> Outcome {
 }
 
 #[tokio::test]
-async fn permissions_apply_without_a_socket_too() -> Outcome {
-    let member = Member::start(Config::temporary().listen_clients(FREE_PORT)).await?;
+async fn permissions_apply() -> Outcome {
+    let (member, client) = start(Config::temporary().listen_clients(FREE_PORT)).await?;
     let mut auth = pb::AuthClient::new(channel(&member.client_urls()[0]).await);
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let add = pb::AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
@@ -189,7 +215,6 @@ async fn permissions_apply_without_a_socket_too() -> Outcome {
     auth.user_grant_role(grant).await.expect("it is granted");
     auth.auth_enable(pb::AuthEnableRequest {}).await.expect("it is enabled");
 
-    let client = member.client();
     assert_eq!(client.get("a").await, Err(Error::Rejected(Rejection::UserEmpty)));
     assert!(matches!(client.watch("a").await, Err(Error::Rejected(_))));
     let wrong = client.with_user("root", "guess").get("a").await;

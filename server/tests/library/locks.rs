@@ -1,14 +1,15 @@
 //! Locks and elections.
 
 use holdfast_net::proto::v3lockpb;
-use holdfast_server::{Config, Error, Keys, Member, Txn};
+use holdfast_server::{Config, Error, Keys, Txn};
 use tokio::time::timeout;
 
-use crate::{BRIEF, FREE_PORT, LONG, Outcome, channel, temporary, until_count};
+use super::start;
+use crate::{BRIEF, FREE_PORT, LONG, Outcome, channel, until_count};
 
 #[tokio::test]
 async fn a_lock_has_one_holder_at_a_time() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let first = client.lock("door", LONG).await?;
     assert!(client.try_lock("door", LONG).await?.is_none());
     // A waiter that gives up leaves the line.
@@ -35,7 +36,7 @@ async fn a_lock_has_one_holder_at_a_time() -> Outcome {
 
 #[tokio::test]
 async fn a_holder_and_a_waiter_notice_the_loss_of_their_keys() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let lock = client.lock("door", LONG).await?;
     assert!(timeout(BRIEF, lock.lost()).await.is_err());
     let (waiter, deleted) = tokio::join!(client.lock("door", LONG), async {
@@ -49,16 +50,16 @@ async fn a_holder_and_a_waiter_notice_the_loss_of_their_keys() -> Outcome {
 
 #[tokio::test]
 async fn the_lock_of_another_client_is_the_same_lock() -> Outcome {
-    let member = Member::start(Config::temporary().listen_clients(FREE_PORT)).await?;
+    let (member, client) = start(Config::temporary().listen_clients(FREE_PORT)).await?;
     let mut other = v3lockpb::LockClient::new(channel(&member.client_urls()[0]).await);
     other.lock(v3lockpb::LockRequest { name: "door".into(), lease: 0 }).await.expect("it is free");
-    assert!(member.client().try_lock("door", LONG).await?.is_none());
+    assert!(client.try_lock("door", LONG).await?.is_none());
     Ok(())
 }
 
 #[tokio::test]
 async fn an_observer_follows_the_leaders() -> Outcome {
-    let (_member, client) = temporary().await?;
+    let (_member, client) = start(Config::temporary()).await?;
     let mut observer = client.observe("boss");
     let mut observed = async || observer.next().await.map(|leader| leader.map(|entry| entry.value));
     assert_eq!(observed().await?, None);

@@ -7,6 +7,7 @@ mod descriptors;
 mod faults;
 mod locks;
 mod member;
+mod network;
 mod process;
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -25,10 +26,14 @@ const LONG: Duration = Duration::from_secs(600);
 /// The time limit of something that must not happen.
 const BRIEF: Duration = Duration::from_millis(100);
 
-async fn temporary() -> Result<(Member, Client), Error> {
-    let member = Member::start(Config::temporary()).await?;
+async fn start(config: Config) -> Result<(Member, Client), Error> {
+    let member = Member::start(config).await?;
     let client = member.client();
     Ok((member, client))
+}
+
+async fn temporary() -> Result<(Member, Client), Error> {
+    start(Config::temporary()).await
 }
 
 /// These flags, with free ports in the place of the default ones.

@@ -35,7 +35,7 @@ impl Unreached {
         self.lines().values().for_each(|line| secure.report_once(line.clone()));
     }
 
-    fn lines(&self) -> MutexGuard<'_, BTreeMap<usize, String>> {
+    pub fn lines(&self) -> MutexGuard<'_, BTreeMap<usize, String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
