@@ -18,6 +18,7 @@ const CITED_MAX: usize = 40;
 const FACTS_MAX: usize = 100;
 const FAULTS_LISTED_MAX: usize = 500;
 const SLOWEST_LISTED: usize = 20;
+const OPERATIONS_LISTED_MAX: usize = 1000;
 /// The most bars for roles, and for faults, in the chart of the run and in that of a finding.
 const RUN_BARS_MAX: usize = 3000;
 const FINDING_BARS_MAX: usize = 200;
@@ -35,6 +36,7 @@ pub(crate) fn document(page: &Page) -> String {
         facts(page),
         fault_list(page),
         slowest(page),
+        operation_list(page),
     ];
     format!(
         "<!DOCTYPE html>\n<html lang='en'><head><meta charset='utf-8'>\n\
@@ -160,6 +162,15 @@ fn fault_list(page: &Page) -> String {
 fn slowest(page: &Page) -> String {
     let sorted = latency::slowest_first(page.operations.iter());
     folded("The slowest operations", &operation_table(sorted.into_iter().take(SLOWEST_LISTED)))
+}
+
+/// The last operations, because a failure usually ends the run.
+fn operation_list(page: &Page) -> String {
+    let mut operations: Vec<_> = page.operations.iter().collect();
+    operations.sort_by_key(|operation| operation.begin);
+    let earlier = operations.len().saturating_sub(OPERATIONS_LISTED_MAX);
+    let table = operation_table(operations.into_iter().skip(earlier));
+    folded("The operations in order", &(text::left_out(earlier, "earlier operation") + &table))
 }
 
 fn operation_table<'a>(operations: impl Iterator<Item = &'a Operation>) -> String {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::axis::Axis;
 use crate::page::{Operation, Outcome, Page, Role};
-use crate::text::{self, SHORT};
+use crate::text::{self, LONG, SHORT};
 
 const ROWS_MAX: usize = 64;
 const ROW_HEIGHT: u32 = 24;
@@ -53,18 +53,17 @@ pub(crate) fn operations(operations: &[Operation], axis: &Axis) -> String {
     let rows = operations.iter().zip(1..).map(|(operation, number)| {
         let (x, width) = axis.place(operation.begin, operation.end);
         let class = operation.outcome.name();
-        let label = text::data(&operation.text, SHORT);
-        // The text stands above the bar, and runs towards the side that has more room.
-        let (text_x, anchor) = if x < 50.0 { (x, "start") } else { (x + width, "end") };
         let mut shapes = format!(
-            "<text class='data' x='{text_x:.2}%' y='13' text-anchor='{anchor}'>{label}</text>\
-             <rect class='{class}' x='{x:.2}%' y='18' width='{width:.2}%' height='10' rx='2'/>"
+            "<rect class='{class}' x='{x:.2}%' y='2' width='{width:.2}%' height='10' rx='2'/>"
         );
         if operation.outcome == Outcome::Unknown {
-            shapes += &format!("<line class='open' x1='{x:.2}%' x2='100%' y1='23' y2='23'/>");
+            shapes += &format!("<line class='open' x1='{x:.2}%' x2='100%' y1='7' y2='7'/>");
         }
         let client = text::line(&operation.client, SHORT);
-        axis.row(&format!("<b class='number'>{number}</b> {client}"), 34, &shapes)
+        // Text in SVG cannot wrap, so the label has a row of its own above the bar.
+        let label = text::data(&operation.text, LONG);
+        let name = format!("<div><b class='number'>{number}</b> {client}</div>");
+        format!("{name}<p class='data'>{label}</p>\n{}", axis.row("", 16, &shapes))
     });
     rows.collect()
 }
@@ -99,9 +98,11 @@ fn shape(bar: &Bar, axis: &Axis) -> String {
     let Bar { class, label, .. } = bar;
     let (x, width) = axis.place(bar.begin, bar.end);
     let (begin, end) = (text::moment(bar.begin), text::moment(bar.end.max(bar.begin)));
-    let caption =
-        if width < 5.0 { String::new() } else { format!("<text x='4' y='14'>{label}</text>") };
-    // The inner `svg` cuts off a caption that is longer than its bar.
+    // Only HTML can end a long caption with an ellipsis. The tooltip has all of it.
+    let caption = match width < 5.0 {
+        true => String::new(),
+        false => format!("<foreignObject width='100%' height='20'><p>{label}</p></foreignObject>"),
+    };
     format!(
         "<svg class='bar {class}' x='{x:.2}%' y='2' width='{width:.2}%' height='20'>\
          <title>{label}: {begin} to {end}</title><rect width='100%' height='20'/>{caption}</svg>"
