@@ -458,17 +458,39 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
     headings.any(|heading| heading.replace(is_left_out, "").replace(' ', "-") == anchor)
 }
 
+fn is_in_manual(name: &str) -> bool {
+    name == "README.md" || name.starts_with("docs/") && name.ends_with(".md")
+}
+
 /// The table of flags is looked up, and not read.
 #[test]
 fn the_manual_is_short() {
-    let is_read = |name: &str| {
-        let is_page = name == "README.md" || name.starts_with("docs/") && name.ends_with(".md");
-        is_page && name != "docs/CONFIGURATION.md"
-    };
+    let is_read = |name: &str| is_in_manual(name) && name != "docs/CONFIGURATION.md";
     let pages = files().into_iter().filter(|(name, _)| is_read(name));
     let texts = pages.map(|(_, path)| fs::read_to_string(path).expect("a page is text"));
     let words: usize = texts.map(|text| text.split_whitespace().count()).sum();
     assert!(words <= MANUAL_WORDS_MAX, "{words} words: move corners into error messages");
+}
+
+/// Cargo compiles these files. Their heads are no part of the examples.
+#[test]
+fn each_example_in_the_manual_is_a_whole_source_file() {
+    let is_head = |line: &&str| {
+        line.is_empty() || line.starts_with("//!") || line.starts_with("#[should_panic")
+    };
+    let (sources, mut examples) = (sources(), 0);
+    for (name, path) in files().into_iter().filter(|(name, _)| is_in_manual(name)) {
+        let page = fs::read_to_string(path).expect("a page is text");
+        for code in page.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()) {
+            let is_it = |text: &str| text.lines().skip_while(is_head).eq(code.lines());
+            assert!(
+                sources.iter().any(|(_, text)| is_it(text)),
+                "no file has this of {name}:\n{code}"
+            );
+            examples += 1;
+        }
+    }
+    assert!(examples >= 3, "{examples}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod examples {
     mod leader;
     mod lock;
     mod renewal;
+    mod retry;
     mod watch;
 }
 mod ordered_faults;
