@@ -38,6 +38,7 @@ pub struct Relay {
     requested: Notify,
     /// Lets the connections return the bytes of withheld frames to their windows.
     withheld: Notify,
+    lost_answer: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +47,8 @@ struct State {
     connections: BTreeMap<u64, bool>,
     last_connection: u64,
     holds: Vec<Hold>,
-    loses_answer: bool,
+    /// The number of answers to writes that pass before one is lost.
+    loses_answer_after: Option<u64>,
     has_written: bool,
     /// The times to live of the granted leases.
     ttls: BTreeSet<Duration>,
@@ -145,7 +147,8 @@ impl Relay {
                 state.has_written |= is_write(*method);
                 match method {
                     _ if from == Side::Client => self.requested.notify_waiters(),
-                    _ if is_write(*method) && std::mem::take(&mut state.loses_answer) => {
+                    _ if is_write(*method) && is_due(&mut state.loses_answer_after) => {
+                        self.lost_answer.notify_one();
                         return None;
                     }
                     Method::LeaseGrant => state.ttls.extend(ttl(messages, &frame.bytes)),
@@ -163,12 +166,22 @@ impl Relay {
 
     /// Breaks the connection that brings the next answer to a write.
     pub fn lose_answer(&self) {
-        self.lock().loses_answer = true;
+        self.lose_answer_after(0);
+    }
+
+    /// The same after this number of further answers to writes.
+    pub fn lose_answer_after(&self, answers: u64) {
+        self.lock().loses_answer_after = Some(answers);
+    }
+
+    /// Waits until an answer was lost since the last call. Only one task may wait.
+    pub async fn next_lost_answer(&self) {
+        self.lost_answer.notified().await;
     }
 
     /// Takes [`Relay::lose_answer`] back.
     pub fn keep_answers(&self) {
-        self.lock().loses_answer = false;
+        self.lock().loses_answer_after = None;
     }
 
     /// Delays all bytes until this time has passed.
@@ -283,6 +296,11 @@ impl Hold {
             Hold::Events => false,
         }
     }
+}
+
+/// Counts down, and returns whether the count had reached zero.
+fn is_due(countdown: &mut Option<u64>) -> bool {
+    std::mem::replace(countdown, countdown.and_then(|left| left.checked_sub(1))) == Some(0)
 }
 
 /// Whether the method can change keys or leases.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use holdfast_testkit::etcd_client::{Client, Error, WatchOptions};
+use holdfast_testkit::etcd_client::{Client, ConnectOptions, Error, WatchOptions};
 use holdfast_testkit::{Cluster, simulate};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Follows the key until its watch ends. `last` has the revision and the version of the last change.
 async fn follow(client: &mut Client, last: &mut (i64, i64), resumes: bool) -> Result<(), Error> {
@@ -50,4 +50,26 @@ fn a_watch_that_resumes_at_its_revision_has_no_gap() {
 #[should_panic = "the watch has a gap"]
 fn a_watch_that_begins_anew_has_one() {
     simulate(0..200, |cluster| write_and_watch(cluster, false));
+}
+
+#[test]
+fn the_options_set_a_timeout_and_a_keep_alive() {
+    const SECOND: Duration = Duration::from_secs(1);
+    simulate([0], |cluster| async move {
+        cluster.stop_faults().await;
+        let pinging = ConnectOptions::new().with_keep_alive(6 * SECOND, SECOND);
+        for (options, waits) in [(ConnectOptions::new().with_timeout(SECOND), 1), (pinging, 7)] {
+            let process = cluster.process();
+            let mut client = process.etcd_client_with(options).await.unwrap();
+            client.put("a", "", None).await.unwrap();
+            let began = Instant::now();
+            tokio::spawn(process.cut_off(60 * SECOND));
+            sleep(SECOND / 10).await;
+            client.put("a", "", None).await.unwrap_err();
+            assert_eq!(began.elapsed().as_secs(), waits, "this is simulated time");
+        }
+        let user = ConnectOptions::new().with_user("root", "secret");
+        let refused = cluster.process().etcd_client_with(user).await.err().unwrap().to_string();
+        assert!(refused.contains("authentication is not enabled"), "{refused}");
+    });
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_faults::schedule::Kind;
 use holdfast_server::Client;
 use tokio::task::{JoinHandle, spawn_local};
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::world::faults::{self, Fault};
 use crate::world::{clients, world};
@@ -86,19 +86,37 @@ impl Process {
         clients::client(self.0)
     }
 
-    /// A new client of the crate `etcd-client`, without options. For options, pass
-    /// [`Process::channel`] to its `Client::from_channel`.
+    /// A new client of the crate `etcd-client`, without options.
     #[cfg(feature = "etcd-client")]
     pub async fn etcd_client(self) -> etcd_client::Client {
-        let client =
-            etcd_client::Client::from_channel(etcd_client::Channel::Tonic(self.channel()), None);
+        let client = self.etcd_client_with(etcd_client::ConnectOptions::new());
         client.await.expect("a client without a user makes no call yet")
+    }
+
+    /// The same with options. Timeouts and keep-alives work as over a network. The crate's own
+    /// `Client::from_channel` ignores both.
+    ///
+    /// # Errors
+    /// The login has failed, or the options ask for TLS, which the simulated members lack.
+    #[cfg(feature = "etcd-client")]
+    pub async fn etcd_client_with(
+        self,
+        options: etcd_client::ConnectOptions,
+    ) -> Result<etcd_client::Client, etcd_client::Error> {
+        let channel = self.channel_with(crate::etcd_options::endpoint_of(&options).await?);
+        etcd_client::Client::from_channel(etcd_client::Channel::Tonic(channel), Some(options)).await
     }
 
     /// A new channel of tonic 0.14, for any gRPC client. It connects to the next member when its
     /// connection has broken. It has no timeouts, and repeats no call.
     pub fn channel(self) -> Channel {
-        clients::channel(self.0)
+        self.channel_with(Endpoint::from_static(clients::URL))
+    }
+
+    /// The same with the timeouts, keep-alives and other settings of this endpoint. Its URL must begin
+    /// with `http://`, and does not choose the member.
+    pub fn channel_with(self, settings: Endpoint) -> Channel {
+        clients::channel(self.0, settings)
     }
 
     /// Starts a task that stands still during each [pause](Process::pause) of this process. A task of
@@ -111,7 +129,7 @@ impl Process {
     /// Loses the answer to the next put, delete, transaction, grant or revocation of a lease, or
     /// change of a lock or an election. The cluster carries out the call. Then its connection breaks.
     pub fn lose_answer(self) {
-        faults::lose_answer(self.0);
+        world().relay(self.0).lose_answer();
     }
 
     /// Lets no byte pass between this process and the members for this time. Then its connections

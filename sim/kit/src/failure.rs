@@ -27,6 +27,13 @@ const USUAL_CAUSES: &str = "The usual causes are:
   - threads, spawn_blocking, files, or state that outlives a run
 Call Cluster::allow_nondeterminism if you cannot remove the cause.";
 
+/// tokio's words for a socket in a runtime without I/O.
+const NO_SOCKETS: &str = "IO is disabled";
+
+const INSTEAD_OF_SOCKETS: &str = "The simulated members have no URLs, and a test cannot open sockets. Let \
+    your code take a client from its caller, and give it Cluster::client, Process::etcd_client_with or \
+    Process::channel_with. To test code that connects by URL, use `holdfast test-cluster`.";
+
 /// The message for a run that has failed.
 pub(crate) fn report(mut plan: Plan, mut run: Run) -> String {
     let replayed = check_replay(&plan, &run);
@@ -35,6 +42,7 @@ pub(crate) fn report(mut plan: Plan, mut run: Run) -> String {
     let (Failure { place, message, .. }, time) = (&failure, record.lasted.as_secs_f64());
     let mut lines =
         vec![format!("seed {} fails after {time:.3} s at {place}:\n{message}\n", plan.seed)];
+    lines.extend(message.contains(NO_SOCKETS).then(|| format!("{INSTEAD_OF_SOCKETS}\n")));
     lines.extend(failure.backtrace().map(ToString::to_string));
     lines.push(match (record.faults.len(), is_shrunk) {
         (0, _) => "It fails without any fault.".to_owned(),
@@ -106,7 +114,7 @@ fn shrink(plan: &mut Plan, run: &mut Run) -> bool {
 }
 
 /// The test harness names its threads after their tests.
-fn test_name() -> Option<String> {
+pub(crate) fn test_name() -> Option<String> {
     let is_path = |name: &&str| name.chars().all(|it| it.is_alphanumeric() || "_:".contains(it));
     std::thread::current().name().filter(is_path).filter(|name| *name != "main").map(str::to_owned)
 }

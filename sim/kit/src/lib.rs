@@ -10,6 +10,8 @@
 #![warn(missing_docs)]
 
 mod cluster;
+#[cfg(feature = "etcd-client")]
+mod etcd_options;
 mod failure;
 mod run;
 mod seeds;
@@ -19,8 +21,8 @@ pub use cluster::{Cluster, Process};
 #[cfg(feature = "etcd-client")]
 pub use etcd_client;
 pub use holdfast_server::{
-    Bytes, Client, Compare, Delete, Deleted, Entry, Error, Event, EventKind, Get, Keys, Leadership,
-    Lease, LeaseId, Listing, Lock, Observer, Op, OpResult, Put, Rejection, Relation, Revision,
-    Session, SortBy, Txn, TxnResult, Watch, WatchOptions, Written,
+    Bytes, Changes, Client, Compare, Delete, Deleted, Entry, Error, Event, EventKind, Get, Keys,
+    Leadership, Lease, LeaseId, Listing, Lock, Observer, Op, OpResult, Put, Rejection, Relation,
+    Revision, Session, SortBy, Txn, TxnResult, Watch, WatchOptions, Written,
 };
 pub use seeds::simulate;

@@ -1,6 +1,8 @@
 //! Runs a test with each of its seeds, until one fails.
 
+use std::io::Write;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use holdfast_sim_common::shrink::Mask;
 
@@ -11,8 +13,11 @@ use crate::run::{Plan, Test};
 /// One of this many seeds runs twice although it passes.
 const REPLAY_EVERY: usize = 10;
 
+/// The real time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+
 /// Runs `test` once for each seed, each time against a new cluster. A run ends with the future of
-/// `test`, and its other tasks are dropped then.
+/// `test`, and its other tasks are dropped then. A long test prints its progress every ten seconds.
 ///
 /// Two variables replace the arguments:
 /// - `HOLDFAST_TEST_SEEDS` has one seed, such as `17`, or a range, such as `0..5000`.
@@ -48,7 +53,13 @@ fn run_all(seeds: &mut dyn Iterator<Item = u64>, test: Test) -> Result<String, S
         Mask::parse(if text == "none" { "" } else { text }).ok().map(|numbers| numbers.0)
     })?;
     let (mut passed, mut faults, mut replays) = (0, 0, 0);
-    for seed in chosen.as_mut().map_or(seeds, |chosen| chosen) {
+    let seeds = chosen.as_mut().map_or(seeds, |chosen| chosen);
+    let (total, mut printed) = (seeds.size_hint().1, Instant::now());
+    for seed in seeds {
+        if printed.elapsed() >= PROGRESS_EVERY {
+            print_progress(passed, total);
+            printed = Instant::now();
+        }
         let plan = Plan { test: test.clone(), seed, only: only.clone() };
         let run = plan.run().map_err(|_| failure::stuck(&plan))?;
         if run.failure.is_some() {
@@ -64,6 +75,13 @@ fn run_all(seeds: &mut dyn Iterator<Item = u64>, test: Test) -> Result<String, S
         0 => Err("the test has not run, because its range of seeds is empty".to_owned()),
         _ => Ok(format!("seeds passed: {passed}; faults: {faults}; equal replays: {replays}")),
     }
+}
+
+fn print_progress(passed: usize, total: Option<usize>) {
+    let name = failure::test_name().unwrap_or_else(|| "simulate".to_owned());
+    let total = total.map(|total| format!(" of {total}")).unwrap_or_default();
+    // The test harness would keep the output of `eprintln!` until the end.
+    drop(std::io::stderr().write_all(format!("{name}: {passed}{total} seeds passed\n").as_bytes()));
 }
 
 fn variable<T>(

@@ -68,6 +68,7 @@ impl World {
 
     pub fn add_process(&self) -> usize {
         let mut relays = self.relays.borrow_mut();
+        tokio::task::spawn_local(faults::record_lost_answers(relays.len()));
         relays.push(Rc::default());
         relays.len() - 1
     }

@@ -20,6 +20,7 @@ use super::members::MEMBERS;
 use super::world;
 
 const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
+pub(crate) const URL: &str = "http://localhost";
 const PIPE_BYTES: usize = 256 << 10;
 
 /// How long a channel waits for a silent machine before it tries the next one.
@@ -40,9 +41,9 @@ pub(super) fn client_of(process: Option<usize>) -> Client {
     Client::new(routes(process).map(|route| Arc::new(route) as Arc<dyn LocalMember>))
 }
 
-pub(crate) fn channel(process: usize) -> Channel {
+pub(crate) fn channel(process: usize, settings: Endpoint) -> Channel {
     let (routes, attempts) = (routes(Some(process)), Arc::new(AtomicUsize::new(0)));
-    routes[0].endpoint().connect_with_connector_lazy(tower::service_fn(move |_| {
+    repeatable(settings).connect_with_connector_lazy(tower::service_fn(move |_| {
         let attempts = attempts.clone();
         async move {
             for _ in routes {
@@ -96,11 +97,15 @@ impl LocalMember for Route {
         false
     }
 
-    /// The crate `h2` forgets cancelled calls by the real clock, which a seed cannot repeat.
     fn endpoint(&self) -> Endpoint {
-        Endpoint::from_static("http://localhost")
-            .http2_reset_stream_duration(Duration::MAX)
-            .http2_max_concurrent_reset_streams(100_000)
-            .http2_max_local_error_reset_streams(None)
+        repeatable(Endpoint::from_static(URL))
     }
+}
+
+/// The crate `h2` forgets cancelled calls by the real clock, which a seed cannot repeat.
+fn repeatable(endpoint: Endpoint) -> Endpoint {
+    endpoint
+        .http2_reset_stream_duration(Duration::MAX)
+        .http2_max_concurrent_reset_streams(100_000)
+        .http2_max_local_error_reset_streams(None)
 }

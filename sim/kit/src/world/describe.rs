@@ -4,6 +4,7 @@
 use holdfast_net::call::Method;
 use holdfast_net::proto::{etcdserverpb as pb, mvccpb, v3lockpb};
 use pb::request_op::Request;
+use pb::response_op::Response;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
@@ -13,7 +14,7 @@ const SHOWN_ITEMS_MAX: usize = 4;
 pub(super) fn request(method: Method, message: &[u8]) -> String {
     let lease = |id: i64| format!("lease {id:x}");
     match method {
-        Method::Range => show(message, |it: pb::RangeRequest| keys(&it.key, &it.range_end)),
+        Method::Range => show(message, |it: pb::RangeRequest| range(&it)),
         Method::Put => show(message, |it: pb::PutRequest| pair(&it.key, &it.value)),
         Method::DeleteRange => {
             show(message, |it: pb::DeleteRangeRequest| keys(&it.key, &it.range_end))
@@ -42,16 +43,12 @@ pub(super) fn request(method: Method, message: &[u8]) -> String {
 pub(super) fn answer(method: Method, message: &[u8]) -> String {
     let lease = |id: i64, ttl: i64| format!("lease {id:x} has {ttl} s");
     match method {
-        Method::Range => show(message, |it: pb::RangeResponse| {
-            at(&list(&it.kvs, |kv| pair(&kv.key, &kv.value)), it.header)
-        }),
+        Method::Range => show(message, |it: pb::RangeResponse| at(&found(&it), it.header)),
         Method::Put => show(message, |it: pb::PutResponse| at("done", it.header)),
         Method::DeleteRange => show(message, |it: pb::DeleteRangeResponse| {
             at(&format!("{} deleted", it.deleted), it.header)
         }),
-        Method::Txn => show(message, |it: pb::TxnResponse| {
-            at(if it.succeeded { "true" } else { "false" }, it.header)
-        }),
+        Method::Txn => show(message, |it: pb::TxnResponse| at(&outcome(&it), it.header)),
         Method::Watch => show(message, |it: pb::WatchResponse| match it.compact_revision {
             0 if it.canceled => format!("cancelled {}", it.cancel_reason),
             0 if it.created => at("created", it.header),
@@ -88,11 +85,32 @@ fn condition(compare: &pb::Compare) -> String {
 
 fn operation(op: &pb::RequestOp) -> String {
     match &op.request {
-        Some(Request::RequestRange(it)) => format!("get {}", keys(&it.key, &it.range_end)),
+        Some(Request::RequestRange(it)) => format!("get {}", range(it)),
         Some(Request::RequestPut(it)) => format!("put {}", pair(&it.key, &it.value)),
         Some(Request::RequestDeleteRange(it)) => format!("delete {}", keys(&it.key, &it.range_end)),
         _ => "txn".to_owned(),
     }
+}
+
+fn range(request: &pb::RangeRequest) -> String {
+    let keys = keys(&request.key, &request.range_end);
+    let past = (request.revision > 0).then(|| format!(" at revision {}", request.revision));
+    let stale = if request.serializable { " serializable" } else { "" };
+    format!("{keys}{}{stale}", past.unwrap_or_default())
+}
+
+fn found(answer: &pb::RangeResponse) -> String {
+    list(&answer.kvs, |kv| pair(&kv.key, &kv.value))
+}
+
+/// The branch of a transaction, and what it has read.
+fn outcome(answer: &pb::TxnResponse) -> String {
+    let reads = answer.responses.iter().filter_map(|op| match op.response.as_ref()? {
+        Response::ResponseRange(it) => Some(format!(", read {}", found(it))),
+        Response::ResponseTxn(it) => Some(format!(", txn ({})", outcome(it))),
+        _ => None,
+    });
+    format!("{}{}", answer.succeeded, String::from_iter(reads))
 }
 
 fn event(event: &mvccpb::Event) -> String {

@@ -95,10 +95,14 @@ pub(crate) async fn stop() {
     sleep(SETTLE).await;
 }
 
-pub(crate) fn lose_answer(process: usize) {
-    let (world, text) = (world(), format!("p{process} loses the answer to its next write"));
-    world.record().fault(Kind::LoseAnswer.name(), Duration::ZERO, text);
-    world.relay(process).lose_answer();
+/// Records each lost answer of a process. The fault strikes only at the next write, which may never come.
+pub(crate) async fn record_lost_answers(process: usize) {
+    let relay = world().relay(process);
+    loop {
+        relay.next_lost_answer().await;
+        let text = format!("p{process} loses the answer to a write");
+        world().record().fault(Kind::LoseAnswer.name(), Duration::ZERO, text);
+    }
 }
 
 impl Fault {
@@ -108,7 +112,7 @@ impl Fault {
         let time = format!("{:.1} s", lasts.as_secs_f64());
         let down = if cuts_power { "without power" } else { "down" };
         match kind {
-            Kind::LoseAnswer => lose_answer(process),
+            Kind::LoseAnswer => world.relay(process).lose_answer(),
             Kind::KillLeader => {
                 let Some(leader) = members::leader().await else {
                     return tell("skipped, because no member leads".to_owned());

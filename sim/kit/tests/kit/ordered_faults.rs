@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_testkit::{Cluster, Error, Process, Rejection, simulate};
 use tokio::time::{Instant, sleep};
+use tonic::transport::Endpoint;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -81,6 +82,24 @@ fn a_channel_finds_the_members_after_overlapping_restarts() {
         tokio::join!(cluster.restart_all(9 * SECOND), meanwhile);
         status().await.unwrap();
         assert_eq!(process.client().get("a").await.unwrap().unwrap().value, "1");
+    });
+}
+
+#[test]
+fn a_channel_has_the_timeout_and_the_keep_alive_of_its_endpoint() {
+    calm(|_, victim| async move {
+        let plain = Endpoint::from_static("http://etcd");
+        let pinging =
+            plain.clone().http2_keep_alive_interval(6 * SECOND).keep_alive_timeout(SECOND);
+        for (settings, waits) in [(plain.timeout(SECOND), 1), (pinging, 7)] {
+            let mut maintenance = pb::MaintenanceClient::new(victim.channel_with(settings));
+            maintenance.status(pb::StatusRequest {}).await.unwrap();
+            let (fault, began) = (tokio::spawn(victim.cut_off(60 * SECOND)), Instant::now());
+            sleep(SECOND / 10).await;
+            maintenance.status(pb::StatusRequest {}).await.unwrap_err();
+            assert_eq!(began.elapsed().as_secs(), waits, "this is simulated time");
+            fault.await.unwrap();
+        }
     });
 }
 

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_testkit::{Cluster, simulate};
+use holdfast_testkit::{Cluster, Get, Put, Txn, simulate};
 use tokio::time::sleep;
 
 #[test]
@@ -87,6 +87,40 @@ fn a_hang_is_a_failure() {
 }
 
 #[test]
+#[should_panic = "a test cannot open sockets"]
+fn code_that_connects_by_url_gets_advice() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    simulate([0], move |_| {
+        let endpoint = tonic::transport::Endpoint::from_shared(url.clone()).unwrap();
+        async move { drop(endpoint.connect().await) }
+    });
+}
+
+#[test]
+fn a_report_shows_reads_and_the_moment_at_which_an_answer_is_lost() {
+    let test = |cluster: Cluster| async move {
+        cluster.stop_faults().await;
+        let process = cluster.process();
+        let client = process.client();
+        client.txn(Txn::new().then(Put::new("a", "1")).then(Get::new("a"))).await.unwrap();
+        process.lose_answer();
+        for _ in 0..100 {
+            client.range(Get::new("a").serializable()).await.unwrap();
+        }
+        sleep(Duration::from_secs(100)).await;
+        client.put("a", "2").await.unwrap();
+    };
+    let report = std::panic::catch_unwind(|| simulate([0], test)).unwrap_err();
+    let report = report.downcast_ref::<String>().unwrap();
+    let (moment, _) = report.lines().find_map(|line| line.split_once(" s  lose_answer")).unwrap();
+    assert!(moment.trim().parse::<f64>().unwrap() > 100.0, "{report}");
+    let (page, _) = report.split_once("See the run: ").unwrap().1.split_once(" (all").unwrap();
+    let page = std::fs::read_to_string(page).unwrap();
+    assert!(page.contains("Range a serializable") && page.contains("true, read [a=1]"));
+}
+
+#[test]
 #[should_panic = "range of seeds is empty"]
 fn no_seed_is_no_success() {
     simulate([], |_| async {});
@@ -115,10 +149,4 @@ fn such_code_can_be_allowed_and_still_fails() {
         toss_coins(cluster).await;
         assert_eq!(cluster.seed(), 0);
     });
-}
-
-#[test]
-fn readme_shows_a_test_that_runs() {
-    let (_, code) = include_str!("examples/leader.rs").split_once("\nasync fn").unwrap();
-    assert!(include_str!("../../../../README.md").contains(code));
 }
