@@ -25,6 +25,7 @@ use clap::{CommandFactory, Parser};
 use holdfast_cli::go_line;
 use holdfast_host::start::{self, supervisor};
 use holdfast_server::{Cluster, Config, Error};
+use holdfast_settings::config::is_setting;
 use signal_hook::consts::SIGINT;
 
 use child::{Child, Signals};
@@ -42,6 +43,7 @@ const NOT_FOUND: u8 = 127;
 ///
 /// The command finds the members' URLs, separated by commas, in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS.
 /// Give etcdctl no --endpoints there: it refuses a flag whose variable is set.
+/// The members have fixed settings, so a variable such as ETCD_AUTO_TLS is refused.
 /// The exit code is that of the command, or 125 if the cluster has failed.
 #[derive(Parser)]
 #[command(name = "holdfast test-cluster", no_binary_name = true)]
@@ -65,6 +67,13 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     static DESCRIPTION: LazyLock<clap::Command> = LazyLock::new(Arguments::command);
     // A malformed command line goes to clap unchanged, so that clap prints the error and the usage.
     let arguments = Arguments::parse_from(go_line::for_clap(&DESCRIPTION, &args).unwrap_or(args));
+    if let Some(name) = member_setting() {
+        say(format_args!(
+            "{name} is set, but the members of a test cluster have fixed settings. Unset it. If only \
+             your command needs it, write: holdfast test-cluster -- env {name}=… COMMAND"
+        ));
+        return ExitCode::from(OWN_FAILURE);
+    }
     // It raises the limit of open files. The relay needs two more for each connection.
     start::connections_max();
     let ended =
@@ -83,6 +92,12 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// The name of a variable that would configure a member. An empty one counts as not set.
+fn member_setting() -> Option<String> {
+    let names = std::env::vars_os().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name);
+    names.filter_map(|name| name.into_string().ok()).find(|name| is_setting(name))
+}
+
 async fn run(arguments: &Arguments) -> Result<ExitStatus, Error> {
     let mut signals = Signals::listen()?;
     // With etcd's timing, a busy machine causes no elections, and short leases last as in production.
@@ -97,9 +112,9 @@ async fn run(arguments: &Arguments) -> Result<ExitStatus, Error> {
         Err(code) => return Ok(ExitStatus::from_raw(i32::from(code) << 8)),
     };
     let seed = arguments.seed.unwrap_or_else(|| RandomState::new().hash_one(()) % 1_000_000);
-    let mut player = arguments.faults.then(|| Player::new(seed, child.as_ref()));
+    let player = arguments.faults.then(|| Player::new(seed, child.as_ref()));
     let faults = async {
-        let Some(player) = &mut player else { return pending().await };
+        let Some(player) = &player else { return pending().await };
         player.play(&mut cluster).await
     };
     let command = async {

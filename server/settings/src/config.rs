@@ -267,6 +267,14 @@ pub fn from_process() -> Result<Command, ConfigError> {
 
 type Variables = Vec<(String, String)>;
 
+/// Whether a member would take a setting from the variable with this name.
+#[doc(hidden)]
+pub fn is_setting(variable: &str) -> bool {
+    let flag = flags::of_variable(variable).and_then(|name| flags::find(&name));
+    // Scripts often have `ETCD_VERSION` for the release that they download.
+    flag.is_some_and(|flag| flag.standing == flags::Support::Served && flag.name != "version")
+}
+
 /// Decodes the arguments, and the variables whose names begin with `ETCD_`. No error contains a
 /// value, which can be a password.
 fn decoded(

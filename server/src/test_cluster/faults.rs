@@ -1,7 +1,13 @@
-//! Plays the faults of a seed on a real cluster, one after the other, and prints each.
+//! Plays the faults of a seed on a real cluster, and prints each when it strikes.
+//!
+//! The faults that take time follow each other. A lost answer takes none, so many are played beside them.
 
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use holdfast_core::support::rng::Rng;
+use holdfast_faults::relay::Relay;
 use holdfast_faults::schedule::{Kind, Planned, schedule};
 use holdfast_server::{Cluster, Error};
 use tokio::time::sleep;
@@ -15,30 +21,52 @@ const TTL_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Player<'a> {
     seed: u64,
     child: Option<&'a Child>,
-    began: Instant,
-    played: usize,
+    began: Cell<Instant>,
+    played: Cell<usize>,
 }
 
 impl<'a> Player<'a> {
     pub fn new(seed: u64, child: Option<&'a Child>) -> Player<'a> {
         say(format_args!("the faults of seed {seed} begin after the first connection"));
-        Player { seed, child, began: Instant::now(), played: 0 }
+        Player { seed, child, began: Cell::new(Instant::now()), played: Cell::new(0) }
     }
 
     /// Returns only if the cluster fails.
-    pub async fn play(&mut self, cluster: &mut Cluster) -> Error {
+    pub async fn play(&self, cluster: &mut Cluster) -> Error {
         // The command may compile first, which takes another time in each run.
         while !cluster.relay().was_used() {
             sleep(Duration::from_millis(10)).await;
         }
-        self.began = Instant::now();
-        let (mut faults, mut lasts) = (schedule(self.seed), Duration::ZERO);
+        self.began.set(Instant::now());
+        let relay = cluster.relay().clone();
+        tokio::select! {
+            biased;
+            never = self.lose_answers(&relay) => match never {},
+            error = self.play_in_turn(cluster) => error,
+        }
+    }
+
+    /// An answer passes between two lost ones, so that a client that retries gets on.
+    async fn lose_answers(&self, relay: &Relay) -> Infallible {
+        let mut rng = Rng::new(self.seed).fork(1);
+        loop {
+            relay.lose_answer_after(rng.between(1, 8));
+            relay.next_lost_answer().await;
+            self.played.update(|played| played + 1);
+            self.tell(Kind::LoseAnswer, "a write is committed, and its connection breaks");
+            sleep(Duration::from_millis(rng.between(100, 1_000))).await;
+        }
+    }
+
+    async fn play_in_turn(&self, cluster: &mut Cluster) -> Error {
+        let mut faults = schedule(self.seed).filter(|fault| fault.kind != Kind::LoseAnswer);
+        let mut lasts = Duration::ZERO;
         loop {
             let mut fault = faults.next().expect("a schedule has no end");
             // The command can work for at least half of the time.
             sleep(lasts.max(Duration::from_millis(fault.rng.between(500, 4_000)))).await;
             lasts = fault.lasts(cluster.relay().longest_ttl(TTL_MAX));
-            self.played += 1;
+            self.played.update(|played| played + 1);
             if let Err(error) = self.inject(cluster, fault, lasts).await {
                 say(format_args!("the faults end here: {error}"));
                 return error;
@@ -52,14 +80,10 @@ impl<'a> Player<'a> {
         mut fault: Planned,
         lasts: Duration,
     ) -> Result<(), Error> {
-        let (at, name) = (self.began.elapsed().as_secs_f64(), fault.kind.name());
-        let tell = |what: &str| say(format_args!("{at:6.1} s  {name}: {what}"));
+        let tell = |what: &str| self.tell(fault.kind, what);
         let time = format!("{:.1} s", lasts.as_secs_f64());
         match fault.kind {
-            Kind::LoseAnswer => {
-                tell("the next write is committed, and its connection breaks");
-                cluster.lose_answer();
-            }
+            Kind::LoseAnswer => unreachable!("answers are lost beside the other faults"),
             Kind::KillLeader => {
                 tell(&format!("the leader is down for {time}"));
                 cluster.kill_leader(lasts).await?;
@@ -97,9 +121,14 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
+    fn tell(&self, kind: Kind, what: &str) {
+        let at = self.began.get().elapsed().as_secs_f64();
+        say(format_args!("{at:6.1} s  {}: {what}", kind.name()));
+    }
+
     pub fn summarise(&self) {
-        match self.played {
-            0 => say("skipped all faults: the run has ended before the first one"),
+        match self.played.get() {
+            0 => say("warning: skipped all faults: the run has ended before the first one"),
             count => say(format_args!("faults played: {count}; --seed {} repeats them", self.seed)),
         }
     }

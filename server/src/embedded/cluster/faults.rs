@@ -3,6 +3,7 @@
 //! Worked example: `tokio::join!(cluster.cut_off(ttl * 2), lock.lost())` shows that the holder of a
 //! lock notices its loss.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_faults::relay::Relay;
@@ -100,7 +101,7 @@ impl Cluster {
     }
 
     #[doc(hidden)]
-    pub fn relay(&self) -> &Relay {
+    pub fn relay(&self) -> &Arc<Relay> {
         &self.relay.handle.relay
     }
 }

@@ -81,10 +81,25 @@ fn without_a_command_the_cluster_serves_until_a_signal() {
 }
 
 #[test]
-fn a_fault_is_printed_and_reaches_the_command() {
-    let script = r#"while "$holdfast" ctl put a 1; do sleep 0.1; done; exit 3"#;
-    let (code, _, errors) = Run::with_first_fault(Kind::LoseAnswer, script).end();
-    assert!(code == Some(3) && errors.contains(" s  lose_answer: "), "{errors}");
+fn lost_answers_are_printed_and_reach_the_command() {
+    let script =
+        r#"for failure in 1 2 3; do while "$holdfast" ctl put a 1; do :; done; done; exit 3"#;
+    let (code, _, errors) = Run::with_first_fault(Kind::CompactDuringReconnect, script).end();
+    assert!(code == Some(3) && errors.matches(" s  lose_answer: ").count() > 1, "{errors}");
+}
+
+#[test]
+fn a_setting_of_members_is_refused() {
+    let run = |name| {
+        let mut command = Command::new(binary());
+        command.args(["test-cluster", "--faults", "true"]).env(name, "true");
+        let Output { status, stderr, .. } = command.output().expect("the binary runs");
+        (status.code(), String::from_utf8_lossy(&stderr).into_owned())
+    };
+    let (code, errors) = run("ETCD_AUTO_TLS");
+    assert!(code == Some(125) && errors.contains("ETCD_AUTO_TLS is set"), "{errors}");
+    let (code, errors) = run("ETCD_VERSION");
+    assert!(code == Some(0) && errors.contains("warning: skipped all faults"), "{errors}");
 }
 
 #[test]
