@@ -81,7 +81,8 @@ pub enum ConfigError {
     UrlWithoutTls(String),
     /// The flags are invalid. The text is that of the program `holdfast`.
     Flags(String),
-    /// The endpoints are invalid. The text names a file for TLS by its flag in `etcdctl`.
+    /// The endpoints are invalid. In the text, `--cacert` stands for the file of `Endpoints::trust`, and
+    /// `--cert` and `--key` for those of `Endpoints::certificate`.
     Endpoints(String),
 }
 

@@ -85,7 +85,8 @@
 //! - A member takes no signals, prints nothing, changes no limit of the process, and never exits
 //!   it. It installs no allocator, logger or panic hook. It logs through the crate `tracing`.
 //! - A process may have any number of members.
-//! - A member that was stopped or dropped has left no thread, open file, lock or port behind.
+//! - A member that was stopped or dropped has left no open file, lock or port, and no thread unless
+//!   one hangs.
 //!
 //! The program `holdfast` runs its member through [`Member::run`].
 //!

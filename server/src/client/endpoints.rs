@@ -45,6 +45,8 @@ impl Client {
 #[must_use]
 pub struct Endpoints {
     urls: Vec<String>,
+    /// Whether a URL had a user or a password. The URLs are not kept then, so that no message shows them.
+    has_login: bool,
     authority: Option<String>,
     /// The certificate and its key.
     own: Option<(String, String)>,
@@ -54,7 +56,11 @@ impl Endpoints {
     /// URLs as `etcdctl --endpoints` takes them, such as `https://10.0.0.1:2379`.
     pub fn new(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Endpoints {
         let urls = urls.into_iter().map(|url| url.as_ref().trim().to_owned());
-        Endpoints { urls: urls.filter(|url| !url.is_empty()).collect(), ..Endpoints::default() }
+        let urls: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
+        match urls.iter().any(|url| url.contains('@') && !url.starts_with("unix")) {
+            true => Endpoints { has_login: true, ..Endpoints::default() },
+            false => Endpoints { urls, ..Endpoints::default() },
+        }
     }
 
     /// Trusts the authorities in this file, instead of the system's.
@@ -68,6 +74,10 @@ impl Endpoints {
     }
 
     fn transport(self) -> Result<Transport, ConfigError> {
+        if self.has_login {
+            let advice = "an endpoint has a user or a password: give them to Client::with_user";
+            return Err(ConfigError::Endpoints(advice.into()));
+        }
         if self.urls.is_empty() {
             return Err(ConfigError::Endpoints("there is no endpoint: give a member's URL".into()));
         }

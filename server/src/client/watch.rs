@@ -82,7 +82,8 @@ impl Watch {
     /// The watch has ended, and later calls return the same error:
     /// - [`Error::Rejected`] with [`Rejection::Compacted`](crate::Rejection::Compacted): a
     ///   compaction has removed changes that the watch had not reported.
-    /// - [`Error::Unavailable`]: the cluster has had no leader for more than five seconds.
+    /// - [`Error::Unavailable`]: the members have reported no leader for more than five seconds. While
+    ///   no member can be reached, the watch waits without a limit, as in etcd's client.
     /// - [`Error::Stopped`].
     pub async fn next(&mut self) -> Result<Event, Error> {
         self.receive().await?;

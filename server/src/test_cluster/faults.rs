@@ -53,7 +53,10 @@ impl<'a> Player<'a> {
             relay.lose_answer_after(rng.between(1, 8));
             relay.next_lost_answer().await;
             self.played.update(|played| played + 1);
-            self.tell(Kind::LoseAnswer, "a write is committed, and its connection breaks");
+            self.tell(
+                Kind::LoseAnswer,
+                "a write or a transaction is carried out, and its connection breaks",
+            );
             sleep(Duration::from_millis(rng.between(100, 1_000))).await;
         }
     }

@@ -55,11 +55,14 @@ async fn mutual_tls_needs_the_certificate_of_the_client() -> Outcome {
 async fn wrong_endpoints_are_named_at_once() {
     for (endpoints, named) in [
         (Endpoints::from(" , "), "no endpoint"),
+        (Endpoints::from("http://root:se,cret@127.0.0.1:1"), "with_user"),
         (Endpoints::from("ftp://127.0.0.1:1"), "ftp is not supported"),
         (Endpoints::from("127.0.0.1:1").trust("no-such.crt"), "no-such.crt"),
         (Endpoints::from("http://127.0.0.1:1").trust("ca.crt"), "use https"),
     ] {
+        let shown = format!("{endpoints:?}");
         let error = Client::connect(endpoints).await.expect_err("it is wrong");
+        assert!(!format!("{shown} {error:?}").contains("cret"), "{shown} {error:?}");
         let source = error.source().and_then(|source| source.downcast_ref::<ConfigError>());
         assert!(source.is_some_and(|source| source.to_string().contains(named)), "{error}");
     }
