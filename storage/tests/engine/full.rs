@@ -79,9 +79,7 @@ fn an_engine_that_has_opened_on_a_full_disk_can_discard_both_states() {
     rig.engine = rig.open(1);
     assert!(rig.engine.waits_for_room());
 
-    let mut ops = Vec::new();
-    assert!(rig.engine.discard_state(&mut ops));
-    rig.ops.extend(ops);
+    assert!(rig.discard_state());
     rig.disk.set_full(false);
     assert_eq!(rig.settle(), []);
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
@@ -104,9 +102,7 @@ fn a_crash_while_two_states_are_discarded_leaves_a_whole_state_or_none() {
             rig.engine = rig.open(seed);
         }
         assert_eq!(rig.settle(), []);
-        let mut ops = Vec::new();
-        assert!(rig.engine.waits_for_room() && rig.engine.discard_state(&mut ops));
-        rig.ops.extend(ops);
+        assert!(rig.engine.waits_for_room() && rig.discard_state());
         while !rig.ops.is_empty() {
             rig.complete_one();
             // Only a crash between the marker's removal and its creation forgets the discarding.

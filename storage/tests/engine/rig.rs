@@ -145,6 +145,14 @@ impl Rig {
         begun
     }
 
+    /// Orders the removal of the state's files. Returns false if the engine refuses that.
+    pub fn discard_state(&mut self) -> bool {
+        let mut ops = Vec::new();
+        let is_discarded = self.engine.discard_state(&mut ops);
+        self.ops.extend(ops);
+        is_discarded
+    }
+
     /// Performs the oldest waiting operation.
     pub fn complete_one(&mut self) -> Vec<EngineEvent> {
         let Some((token, op)) = self.ops.pop_front() else { return Vec::new() };

@@ -23,11 +23,10 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
     for seed in 0..60 {
         let rng = &mut Rng::new(seed);
         let mut pair = outdated(rng);
-        let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+        let receiver = &mut pair.rigs[1];
         assert!(receiver.engine.discardable_bytes() > 0);
-        assert!(receiver.engine.discard_state(&mut ops));
-        assert!(!receiver.engine.discard_state(&mut ops), "it is gone");
-        receiver.ops.extend(ops);
+        assert!(receiver.discard_state());
+        assert!(!receiver.discard_state(), "it is gone");
         if seed % 3 == 0 {
             assert_eq!(receiver.settle(), []);
             if seed % 2 == 0 {
@@ -62,11 +61,10 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
 fn a_start_also_removes_the_files_that_the_discarded_state_does_not_name() {
     let rng = &mut Rng::new(1);
     let mut pair = outdated(rng);
-    let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+    let receiver = &mut pair.rigs[1];
     let file = FileName::new("data", "00000000000000ee.values");
     receiver.disk.perform(DiskOp::Create { file, len: 4096 }).expect("is made");
-    assert!(receiver.engine.discard_state(&mut ops));
-    receiver.ops.extend(ops);
+    assert!(receiver.discard_state());
     assert_eq!(receiver.complete_one(), []);
     pair.restart_receiver(false, rng);
     let names = pair.rigs[1].disk.names();
@@ -85,9 +83,8 @@ fn a_snapshot_that_has_the_index_of_the_discarded_state_does_not_bring_that_stat
             continue;
         }
         tried += 1;
-        let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
-        assert!(receiver.engine.discard_state(&mut ops));
-        receiver.ops.extend(ops);
+        let receiver = &mut pair.rigs[1];
+        assert!(receiver.discard_state());
         assert_eq!(receiver.settle(), []);
         pair.ship(5);
         pair.run_until_staged(rng);
@@ -113,11 +110,10 @@ fn a_transfer_that_has_skipped_discarded_files_begins_again() {
             continue;
         }
         pair.link.clear();
-        let (receiver, mut ops) = (&mut pair.rigs[1], Vec::new());
+        let receiver = &mut pair.rigs[1];
         receiver.settle();
         (0..10).for_each(|_| assert_eq!(receiver.tend(&mut Vec::new()), []));
-        assert!(receiver.engine.discard_state(&mut ops));
-        receiver.ops.extend(ops);
+        assert!(receiver.discard_state());
         assert_eq!(receiver.settle(), []);
         pair.finish();
         tried += 1;
@@ -131,7 +127,7 @@ fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
     let mut pair = outdated(rng);
     pair.ship(5);
     pair.run_until_staged(rng);
-    assert!(!pair.rigs[1].engine.discard_state(&mut Vec::new()));
+    assert!(!pair.rigs[1].discard_state());
     pair.install();
 }
 
@@ -149,9 +145,7 @@ fn a_superblock_that_waits_for_room_does_not_keep_the_state() {
     assert_eq!(rig.settle(), []);
     assert!(rig.engine.waits_for_room());
 
-    let mut ops = Vec::new();
-    assert!(rig.engine.discard_state(&mut ops));
-    rig.ops.extend(ops);
+    assert!(rig.discard_state());
     rig.disk.set_full(false);
     assert!(matches!(rig.settle()[..], [EngineEvent::CheckpointFailed { .. }]));
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
