@@ -170,8 +170,8 @@ impl Member {
     /// state. A member that is not ready yet stops at once, but waits for the recovery of the data, for
     /// an import of etcd's data, and for the lookup of a peer's name.
     ///
-    /// The stop waits for the disk without a limit. It gives up on a helper thread that hangs for five
-    /// seconds, and earlier on a name lookup. Such a thread ends later by itself.
+    /// The stop waits for the disk without a limit. It waits five seconds for a helper thread that
+    /// hangs, and less for the lookup of a name. A thread that is left behind ends later by itself.
     ///
     /// # Errors
     /// The member has [failed](Member::failed) before.

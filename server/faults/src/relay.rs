@@ -169,7 +169,7 @@ impl Relay {
         self.lose_answer_after(0);
     }
 
-    /// The same after this number of further answers to writes.
+    /// Lets this number of answers to writes pass, and then acts as [`Relay::lose_answer`].
     pub fn lose_answer_after(&self, answers: u64) {
         self.lock().loses_answer_after = Some(answers);
     }

@@ -93,7 +93,7 @@ impl Process {
         client.await.expect("a client without a user makes no call yet")
     }
 
-    /// The same with options. Timeouts and keep-alives work as over a network. The crate's own
+    /// Like [`Process::etcd_client`], with options. Timeouts and keep-alives work as over a network. The crate's own
     /// `Client::from_channel` ignores both.
     ///
     /// # Errors
@@ -113,8 +113,8 @@ impl Process {
         self.channel_with(Endpoint::from_static(clients::URL))
     }
 
-    /// The same with the timeouts, keep-alives and other settings of this endpoint. Its URL must begin
-    /// with `http://`, and does not choose the member.
+    /// Like [`Process::channel`], with the timeouts and keep-alives of `settings`. The kit chooses the
+    /// member, so any URL that begins with `http://` will do.
     pub fn channel_with(self, settings: Endpoint) -> Channel {
         clients::channel(self.0, settings)
     }

@@ -270,7 +270,8 @@ impl History {
                 }
             }
         }
-        // A time of a wrong clock cannot be restored. The first time of the next stretch can.
+        // A restore refuses the times that a wrong clock has given. So a stretch that has only such times
+        // is listed with the first time of the next stretch.
         let (dates, mut next) = (Dates::of(self), None);
         for stretch in stretches.iter_mut().rev() {
             *stretch = dates.dated(*stretch, next.unwrap_or(stretch.first.time));
