@@ -2,13 +2,15 @@
 //!
 //! `method.rs` has the methods, and `link.rs` a single connection. Laws: 1. the endpoints are tried
 //! in order, the next one when the last has failed or has been silent for a moment; 2. when a
-//! connection is lost, or its member cannot serve, the next call goes to the endpoint after it; 3.
-//! a failed call that may have changed data is not repeated, unless the repetition does no harm; 4.
-//! a call has no time limit, unless the client has a deadline ([`Client::until`]).
+//! connection is lost, or its member cannot serve or does not answer in time, the next call goes to the
+//! endpoint after it; 3. a failed call that may have changed data is not repeated, unless the repetition
+//! does no harm; 4. a call has no time limit, unless the client has a deadline ([`Client::until`]).
 //!
 //! Worked example: with `--endpoints a:2379,b:2379`, the member `a` accepts connections, but never
 //! answers. `b` answers a `get` a quarter of a second later.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use holdfast_net::proto::stub::Rpc;
 use prost::Message;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::Endpoint;
@@ -393,14 +395,23 @@ impl Client {
             let mut attempt = 1;
             loop {
                 let (link, token) = self.link().await?;
-                let fault = match link.ask(path, metadata(&token), request.clone()).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(fault) => fault,
+                let fault = tokio::select! {
+                    biased;
+                    answer = link.ask(path, metadata(&token), request.clone()) => match answer {
+                        Ok(answer) => return Ok(answer),
+                        Err(fault) => fault,
+                    },
+                    never = self.leave_at_deadline(&link) => match never {},
                 };
                 let next = Next::after(&fault, is_repeatable, has_others);
                 match next {
                     _ if attempt == ATTEMPTS_MAX => return Err(fault.status.into()),
-                    Next::GiveUp => return Err(fault.status.into()),
+                    Next::GiveUp => {
+                        if has_others && fault.status.code() == Code::Unavailable {
+                            self.leave(&link).await;
+                        }
+                        return Err(fault.status.into());
+                    }
                     Next::LogIn if !self.can_renew_identity(fault.status.message()) => {
                         return Err(fault.status.into());
                     }
@@ -410,6 +421,15 @@ impl Client {
                 sleep(BETWEEN_ATTEMPTS).await;
             }
         })
+    }
+
+    /// A member that is frozen, or cut off from its peers, would let the next call time out, too.
+    async fn leave_at_deadline(&self, link: &Link) -> Infallible {
+        if let Some(deadline) = self.deadline.filter(|_| self.targets.len() > 1) {
+            sleep_until(deadline).await;
+            self.leave(link).await;
+        }
+        pending().await
     }
 
     /// The connection in use, or a new one, and the caller's token.
