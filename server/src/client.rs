@@ -41,9 +41,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// - [`Error::Rejected`](crate::Error::Rejected): the request has changed nothing.
 /// - [`Error::Stopped`](crate::Error::Stopped): no member in this process is left to call.
 /// - [`Error::Timeout`](crate::Error::Timeout) and
-///   [`Error::Unavailable`](crate::Error::Unavailable): a write may or may not have taken effect.
-///   The client repeats a read at another member, but never a put, delete or transaction that a
-///   member may have got. It does repeat grants and revocations of leases.
+///   [`Error::Unavailable`](crate::Error::Unavailable): a write may have taken effect, or may still do
+///   so after later ones. The next call goes to another member. The client repeats a read there, but
+///   never a put, delete or transaction that a member may have got. It does repeat grants and
+///   revocations of leases.
 #[derive(Clone, Debug)]
 pub struct Client {
     transport: Transport,

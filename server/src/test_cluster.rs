@@ -48,10 +48,13 @@ const NOT_FOUND: u8 = 127;
 #[derive(Parser)]
 #[command(name = "holdfast test-cluster", no_binary_name = true)]
 struct Arguments {
-    /// Lose answers, kill the leader, cut clients off, pause the command, compact, and restart all
-    /// members
+    /// Lose and delay answers, break and silence connections, pause the command, compact, and kill,
+    /// freeze and isolate members
     #[arg(long)]
     faults: bool,
+    /// Also kill the command and its children with SIGKILL, and start it again at once
+    #[arg(long, requires_all = ["faults", "command"])]
+    crash: bool,
     /// The seed that chooses the faults [default: a random one]
     #[arg(long, value_name = "N", requires = "faults")]
     seed: Option<u64>,
@@ -112,7 +115,7 @@ async fn run(arguments: &Arguments) -> Result<ExitStatus, Error> {
         Err(code) => return Ok(ExitStatus::from_raw(i32::from(code) << 8)),
     };
     let seed = arguments.seed.unwrap_or_else(|| RandomState::new().hash_one(()) % 1_000_000);
-    let player = arguments.faults.then(|| Player::new(seed, child.as_ref()));
+    let player = arguments.faults.then(|| Player::new(seed, child.as_ref(), arguments.crash));
     let faults = async {
         let Some(player) = &player else { return pending().await };
         player.play(&mut cluster).await
@@ -159,8 +162,8 @@ fn start_command(command: &[OsString], endpoints: &str) -> Result<Option<Child>,
     };
     say(format_args!("three members serve at {endpoints}"));
     let mut command = std::process::Command::new(program);
-    let started = command.args(args).envs(VARIABLES.map(|name| (name, endpoints))).spawn();
-    started.map(|child| Some(Child::new(child))).map_err(|error| {
+    command.args(args).envs(VARIABLES.map(|name| (name, endpoints)));
+    Child::start(command).map(Some).map_err(|error| {
         say(format_args!("cannot run {program:?}: {error}"));
         if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
     })

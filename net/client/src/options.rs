@@ -47,6 +47,11 @@ pub enum Caller {
     Token(Secret),
 }
 
+/// The interval between pings while a call or a watch is open, and the wait for their answers. etcd
+/// closes a connection that pings more often than every five seconds.
+#[doc(hidden)]
+pub const PINGS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
+
 /// The largest request that etcd's client sends by default, in bytes.
 pub const SEND_MAX: usize = 2 * 1024 * 1024;
 

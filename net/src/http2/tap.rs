@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-use super::frame::{END_HEADERS, END_STREAM, HEAD, Head, Kind, PRIORITY, put_window, unpadded};
+use super::frame::{
+    END_HEADERS, END_STREAM, HEAD, Head, Kind, PADDED, PRIORITY, put_head, put_window, unpadded,
+};
 use super::hpack::Decoder;
 use super::piece::PREFIX;
 use crate::call::Method;
@@ -38,6 +40,8 @@ pub struct Frame {
     pub bytes: Bytes,
     /// `None` if the frame neither carries data of a call nor ends one.
     pub part: Option<CallPart>,
+    /// Where in `bytes` each message of `part` ends.
+    message_ends: Vec<usize>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -84,7 +88,33 @@ struct Messages {
     seen_bytes: usize,
 }
 
+impl Frame {
+    fn plain(bytes: Bytes, part: Option<CallPart>) -> Frame {
+        Frame { bytes, part, message_ends: Vec::new() }
+    }
+
+    /// Adds a shorter frame that ends with this many messages. It is empty if the frame has no such message.
+    pub fn put_first_messages(&self, count: usize, out: &mut Vec<u8>) {
+        let end = count.checked_sub(1).and_then(|last| self.message_ends.get(last));
+        if let (Some(end), Some(head)) = (end, self.bytes.first_chunk().map(Head::read)) {
+            let data = &self.bytes[data_start(&head)..*end];
+            put_head(out, Kind::Data, 0, (head.stream, data.len()));
+            out.extend_from_slice(data);
+        }
+    }
+}
+
+/// The place of the data in a DATA frame. The length of the padding precedes it.
+fn data_start(head: &Head) -> usize {
+    HEAD + usize::from(head.has(PADDED))
+}
+
 impl Tap {
+    /// Whether the client certainly waits for no answer.
+    pub fn is_idle(&self) -> bool {
+        self.calls.is_empty() && self.directions[Side::Client as usize].is_http2 == Some(true)
+    }
+
     pub fn push(&mut self, from: Side, bytes: &[u8]) {
         self.directions[from as usize].unread.extend_from_slice(bytes);
     }
@@ -112,7 +142,7 @@ impl Tap {
         if is_http2.is_none() && from == Side::Client {
             if unread.starts_with(PREFACE) {
                 *is_http2 = Some(true);
-                return Some(Frame { bytes: unread.split_to(PREFACE.len()).freeze(), part: None });
+                return Some(Frame::plain(unread.split_to(PREFACE.len()).freeze(), None));
             } else if PREFACE.starts_with(unread) {
                 return None;
             }
@@ -120,12 +150,15 @@ impl Tap {
         // A member begins HTTP/2 with the length of its short SETTINGS frame.
         if !*is_http2.get_or_insert(from == Side::Member && first == 0) {
             let bytes = unread.split().freeze();
-            return Some(Frame { part: self.gateway_part(from, &bytes), bytes });
+            let part = self.gateway_part(from, &bytes);
+            return Some(Frame::plain(bytes, part));
         }
         let head = Head::read(unread.first_chunk()?);
         let length = Some(HEAD + head.length).filter(|length| *length <= unread.len())?;
         let bytes = unread.split_to(length).freeze();
-        Some(Frame { part: self.part(from, head, &bytes[HEAD..]), bytes })
+        let mut message_ends = Vec::new();
+        let part = self.part(from, head, &bytes[HEAD..], &mut message_ends);
+        Some(Frame { bytes, part, message_ends })
     }
 
     /// Relies on a client that writes each request line at once, after the previous answer.
@@ -143,12 +176,23 @@ impl Tap {
         })
     }
 
-    fn part(&mut self, from: Side, head: Head, payload: &[u8]) -> Option<CallPart> {
+    fn part(
+        &mut self,
+        from: Side,
+        head: Head,
+        payload: &[u8],
+        ends: &mut Vec<usize>,
+    ) -> Option<CallPart> {
         let stream = head.stream;
         let content = match head.kind {
             Kind::Data => {
                 let (method, messages) = self.calls.get_mut(&stream)?;
-                let content = Content::Data(messages[from as usize].cut(unpadded(&head, payload)?));
+                let mut complete = Vec::new();
+                messages[from as usize].cut(unpadded(&head, payload)?, |message, end| {
+                    complete.push(message);
+                    ends.push(data_start(&head) + end);
+                });
+                let content = Content::Data(complete);
                 return Some(CallPart { stream, method: *method, content });
             }
             Kind::Headers | Kind::Continuation => self.headers(from, head, payload)?,
@@ -182,17 +226,17 @@ impl Tap {
 }
 
 impl Messages {
-    fn cut(&mut self, mut data: &[u8]) -> Vec<Vec<u8>> {
-        let mut complete = Vec::new();
+    /// `complete` gets each message, with the place of its end in `whole`.
+    fn cut(&mut self, whole: &[u8], mut complete: impl FnMut(Vec<u8>, usize)) {
+        let mut data = whole;
         while !data.is_empty() {
             let (taken, rest) = data.split_at(self.missing_bytes().min(data.len()));
             keep(&mut self.kept, taken);
             (self.seen_bytes, data) = (self.seen_bytes + taken.len(), rest);
             if self.missing_bytes() == 0 {
-                complete.push(std::mem::take(self).kept.split_off(PREFIX));
+                complete(std::mem::take(self).kept.split_off(PREFIX), whole.len() - data.len());
             }
         }
-        complete
     }
 
     /// The bytes until the end of the prefix, and from then on until the end of the message.
@@ -209,7 +253,6 @@ fn keep(kept: &mut Vec<u8>, more: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http2::frame::put_head;
 
     fn frame(kind: Kind, flags: u8, payload: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -250,6 +293,19 @@ mod tests {
             assert_eq!(parts(&mut tap, Side::Member, &end, size), [ended]);
             assert!(tap.calls.is_empty());
         }
+    }
+
+    #[test]
+    fn a_frame_is_shortened_to_its_first_messages() {
+        let mut tap = Tap::default();
+        let open = frame(Kind::Headers, END_HEADERS, b"\x04\x19/etcdserverpb.Watch/Watch");
+        parts(&mut tap, Side::Client, &[PREFACE.to_vec(), open].concat(), 100);
+        tap.push(Side::Member, &frame(Kind::Data, PADDED, b"\x01\0\0\0\0\x01a\0\0\0\0\x01b\0"));
+        let (both, mut first) = (tap.next(Side::Member).expect("it is whole"), Vec::new());
+        both.put_first_messages(0, &mut first);
+        both.put_first_messages(1, &mut first);
+        assert_eq!(first, frame(Kind::Data, 0, b"\0\0\0\0\x01a"));
+        assert!(!tap.is_idle());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Carries the connections of some clients to the members, and disturbs them on demand.
 //!
-//! The relay uses only tokio's clock, so it runs in simulated time, too.
+//! The relay uses only tokio's clock, so it runs in simulated time, too. This file has the faults, and
+//! `relay/connection.rs` applies them to the bytes.
 //!
 //! Laws:
 //!  1. A client sees nothing that a real network and a slow member could not show it. A connection
@@ -10,25 +11,17 @@
 //! Worked example: after [`Relay::lose_answer`], a put reaches its member and is committed. The relay
 //! sees the first frame of the answer, and closes the connection instead of passing it on.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+mod connection;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_net::call::Method;
-use holdfast_net::http2::tap::{CallPart, Content, Side, Tap};
-use holdfast_net::proto::etcdserverpb::LeaseGrantResponse;
-use prost::Message;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use holdfast_net::http2::tap::Side;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::schedule::Kind;
-
-const READ_BYTES: usize = 16 << 10;
-
-/// No fault waits for the end of a longer lease.
-const TTL_SECONDS_MAX: i64 = 600;
 
 #[derive(Debug, Default)]
 pub struct Relay {
@@ -39,19 +32,42 @@ pub struct Relay {
     /// Lets the connections return the bytes of withheld frames to their windows.
     withheld: Notify,
     lost_answer: Notify,
+    broken_stream: Notify,
+}
+
+/// What the owner of a relay knows of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Path {
+    /// The index of the member.
+    pub member: Option<usize>,
+    /// The time after which a client with TCP keep-alives notices a half-open connection.
+    pub probes_after: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The open connections that no fault has broken, each with whether it has carried a watch.
-    connections: BTreeMap<u64, bool>,
+    /// The open connections that no fault has ended, by their numbers.
+    connections: BTreeMap<u64, Connection>,
     last_connection: u64,
+    /// The connections up to this number carry nothing any more.
+    last_dead: u64,
+    /// The number of dead connections whose client has not noticed that.
+    half_open: usize,
     holds: Vec<Hold>,
     /// The number of answers to writes that pass before one is lost.
     loses_answer_after: Option<u64>,
+    /// For each coming break, the number of messages of streams that pass before it.
+    breaks_streams_after: VecDeque<usize>,
     has_written: bool,
     /// The times to live of the granted leases.
     ttls: BTreeSet<Duration>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    member: Option<usize>,
+    has_watch: bool,
+    has_stream: bool,
 }
 
 /// What a fault keeps back while it lasts.
@@ -59,111 +75,22 @@ struct State {
 enum Hold {
     /// All bytes, which arrive afterwards.
     Pause,
+    /// The bytes of the members, which arrive afterwards.
+    Answers,
+    /// All bytes to and from this member, which arrive afterwards.
+    Member(usize),
     /// All bytes of the connections whose number modulo 64 has its bit set. They break afterwards.
     Cut(u64),
     /// The answers of watches. Their connections break afterwards.
     Events,
+    /// The news that the connections up to this number are dead.
+    End(u64),
 }
 
 /// Changes the state when it is dropped.
 struct AtDrop<'a, F: Fn(&mut State)>(&'a Relay, F);
 
 impl Relay {
-    /// Passes bytes both ways, until an end or a fault closes the connection. `see` gets the parts of
-    /// calls that were passed.
-    pub async fn carry(
-        &self,
-        client: impl AsyncRead + AsyncWrite,
-        member: impl AsyncRead + AsyncWrite,
-        see: impl FnMut(Side, CallPart),
-    ) {
-        let number = self.lock().add_connection();
-        let _open = AtDrop(self, |state| _ = state.connections.remove(&number));
-        let ((from_client, to_client), (from_member, to_member)) =
-            (tokio::io::split(client), tokio::io::split(member));
-        let observers = Mutex::new((Tap::default(), see));
-        let filter = |from: Side, bytes: &[u8]| {
-            let (tap, see) = &mut *observers.lock().unwrap_or_else(PoisonError::into_inner);
-            tap.push(from, bytes);
-            self.filter(number, from, tap, see)
-        };
-        let requests = async {
-            drop(self.pump((number, Side::Client), from_client, to_member, &filter).await);
-            // The member may still answer a client that has closed its half.
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            () = self.until(|state| !state.connections.contains_key(&number)) => {}
-            () = requests => {}
-            _ = self.pump((number, Side::Member), from_member, to_client, &filter) => {}
-        }
-    }
-
-    async fn pump(
-        &self,
-        (number, side): (u64, Side),
-        mut from: impl AsyncRead + Unpin,
-        mut to: impl AsyncWrite + Unpin,
-        filter: impl Fn(Side, &[u8]) -> Option<Vec<u8>>,
-    ) -> io::Result<()> {
-        let mut buffer = vec![0; READ_BYTES];
-        let mut withheld = self.withheld.notified();
-        loop {
-            let length = tokio::select! {
-                biased;
-                read = from.read(&mut buffer) => read.ok().filter(|length| *length > 0),
-                () = withheld, if side == Side::Client => Some(0),
-            };
-            withheld = self.withheld.notified();
-            self.until(|state| !state.holds.iter().any(|hold| hold.silences(number))).await;
-            match length.and_then(|length| filter(side, &buffer[..length])) {
-                Some(passed) => to.write_all(&passed).await?,
-                None => return to.shutdown().await,
-            }
-        }
-    }
-
-    /// The bytes of the tap's frames that may pass; `None` if the connection must break.
-    fn filter(
-        &self,
-        number: u64,
-        from: Side,
-        tap: &mut Tap,
-        mut see: impl FnMut(Side, CallPart),
-    ) -> Option<Vec<u8>> {
-        let (state, mut passed) = (&mut *self.lock(), Vec::new());
-        let has_watch = state.connections.get_mut(&number)?;
-        let starves = from == Side::Member && state.holds.contains(&Hold::Events);
-        while let Some(frame) = tap.next(from) {
-            if starves && let Some(CallPart { method: Method::Watch, content, .. }) = &frame.part {
-                let Content::Data(_) = content else { return None };
-                tap.withhold(&frame);
-                self.withheld.notify_waiters();
-                continue;
-            }
-            if let Some(CallPart { method, content: Content::Data(messages), .. }) = &frame.part {
-                *has_watch |= *method == Method::Watch;
-                state.has_written |= is_write(*method);
-                match method {
-                    _ if from == Side::Client => self.requested.notify_waiters(),
-                    _ if is_write(*method) && is_due(&mut state.loses_answer_after) => {
-                        self.lost_answer.notify_one();
-                        return None;
-                    }
-                    Method::LeaseGrant => state.ttls.extend(ttl(messages, &frame.bytes)),
-                    _ => {}
-                }
-            }
-            passed.extend_from_slice(&frame.bytes);
-            frame.part.into_iter().for_each(|part| see(from, part));
-        }
-        if from == Side::Client {
-            tap.refund(&mut passed);
-        }
-        Some(passed)
-    }
-
     /// Breaks the connection that brings the next answer to a write.
     pub fn lose_answer(&self) {
         self.lose_answer_after(0);
@@ -179,9 +106,22 @@ impl Relay {
         self.lost_answer.notified().await;
     }
 
-    /// Takes [`Relay::lose_answer`] back.
+    /// Lets this number of messages of streams pass, and breaks the connection that brings the next one.
+    /// The count begins after the breaks that were ordered earlier.
+    pub fn break_stream(&self, after: usize) {
+        self.lock().breaks_streams_after.push_back(after);
+    }
+
+    /// Waits until a stream was broken since the last call. Only one task may wait.
+    pub async fn next_broken_stream(&self) {
+        self.broken_stream.notified().await;
+    }
+
+    /// Takes [`Relay::lose_answer`] and [`Relay::break_stream`] back.
     pub fn keep_answers(&self) {
-        self.lock().loses_answer_after = None;
+        let mut state = self.lock();
+        state.loses_answer_after = None;
+        state.breaks_streams_after.clear();
     }
 
     /// Delays all bytes until this time has passed.
@@ -189,10 +129,34 @@ impl Relay {
         self.hold(Hold::Pause, sleep(lasts)).await;
     }
 
+    /// Delays the bytes of the members until this time has passed.
+    pub async fn delay_answers(&self, lasts: Duration) {
+        self.hold(Hold::Answers, sleep(lasts)).await;
+    }
+
+    /// Delays all bytes to and from one member until this time has passed.
+    pub async fn pause_member(&self, member: usize, lasts: Duration) {
+        self.hold(Hold::Member(member), sleep(lasts)).await;
+    }
+
     /// Silences old and new connections for this time, and then breaks them. Each bit of `share`
     /// selects a 64th of the connections.
     pub async fn cut_off(&self, share: u64, lasts: Duration) {
         self.hold(Hold::Cut(share), sleep(lasts)).await;
+    }
+
+    /// Silences the present connections for ever. After this time, a connection breaks as soon as its
+    /// client has sent something. A connection without an open call breaks at once then, because
+    /// its next call could only fail.
+    pub async fn leave_half_open(&self, lasts: Duration) {
+        let last = self.lock().last_connection;
+        self.lock().last_dead = last;
+        self.hold(Hold::End(last), sleep(lasts)).await;
+    }
+
+    /// Whether a client has not noticed the end of a connection.
+    pub fn has_half_open(&self) -> bool {
+        self.lock().half_open > 0
     }
 
     /// Withholds the answers of watches during `work`, and then breaks their connections. Other calls
@@ -233,11 +197,17 @@ impl Relay {
     /// Whether the clients do what a fault of this kind disturbs.
     pub fn is_exposed_to(&self, kind: Kind) -> bool {
         let state = self.lock();
-        state.connections.values().any(|has_watch| match kind {
+        state.connections.values().any(|connection| match kind {
             Kind::LoseAnswer => state.has_written,
-            Kind::CompactDuringReconnect => *has_watch,
+            Kind::CompactDuringReconnect => connection.has_watch,
+            Kind::BreakStream | Kind::LeaveHalfOpen => connection.has_stream,
             _ => true,
         })
+    }
+
+    /// The member of each open connection, if it is known.
+    pub fn members(&self) -> Vec<usize> {
+        self.lock().connections.values().filter_map(|connection| connection.member).collect()
     }
 
     pub fn was_used(&self) -> bool {
@@ -271,70 +241,40 @@ impl<F: Fn(&mut State)> Drop for AtDrop<'_, F> {
 }
 
 impl State {
-    fn add_connection(&mut self) -> u64 {
+    fn add_connection(&mut self, member: Option<usize>) -> u64 {
         self.last_connection += 1;
-        self.connections.insert(self.last_connection, false);
+        let connection = Connection { member, has_watch: false, has_stream: false };
+        self.connections.insert(self.last_connection, connection);
         self.last_connection
     }
 
     fn release(&mut self, hold: Hold) {
         let at = self.holds.iter().position(|held| *held == hold);
         self.holds.remove(at.expect("each hold is released once"));
-        self.connections.retain(|number, has_watch| match hold {
-            Hold::Pause => true,
-            Hold::Cut(_) => !hold.silences(*number),
-            Hold::Events => !*has_watch,
+        self.connections.retain(|number, connection| match hold {
+            Hold::Pause | Hold::Answers | Hold::Member(_) | Hold::End(_) => true,
+            Hold::Cut(share) => !is_in(share, *number),
+            Hold::Events => !connection.has_watch,
         });
     }
-}
 
-impl Hold {
-    fn silences(self, connection: u64) -> bool {
-        match self {
+    /// Whether the bytes of this sender must wait.
+    fn silences(&self, number: u64, from: Side) -> bool {
+        let member = self.connections.get(&number).and_then(|connection| connection.member);
+        self.holds.iter().any(|hold| match *hold {
             Hold::Pause => true,
-            Hold::Cut(share) => (share >> (connection % 64)) & 1 == 1,
-            Hold::Events => false,
-        }
+            Hold::Answers => from == Side::Member,
+            Hold::Member(paused) => member == Some(paused),
+            Hold::Cut(share) => is_in(share, number),
+            Hold::Events | Hold::End(_) => false,
+        })
+    }
+
+    fn hides_end_of(&self, number: u64) -> bool {
+        self.holds.iter().any(|hold| matches!(hold, Hold::End(last) if number <= *last))
     }
 }
 
-/// Counts down, and returns whether the count had reached zero.
-fn is_due(countdown: &mut Option<u64>) -> bool {
-    std::mem::replace(countdown, countdown.and_then(|left| left.checked_sub(1))) == Some(0)
-}
-
-/// Whether the method can change keys or leases.
-fn is_write(method: Method) -> bool {
-    use Method::*;
-    [Put, DeleteRange, Txn, LeaseGrant, LeaseRevoke, Lock, Unlock, Campaign, Proclaim, Resign]
-        .contains(&method)
-}
-
-/// The time to live in the answer to a grant. An answer of the JSON gateway has no gRPC message.
-fn ttl(messages: &[Vec<u8>], bytes: &[u8]) -> Option<Duration> {
-    let seconds = match messages.first() {
-        Some(message) => LeaseGrantResponse::decode(&message[..]).ok()?.ttl,
-        None => str::from_utf8(bytes)
-            .ok()?
-            .split_once(r#""TTL":""#)?
-            .1
-            .split_once('"')?
-            .0
-            .parse()
-            .ok()?,
-    };
-    (0..=TTL_SECONDS_MAX).contains(&seconds).then(|| Duration::from_secs(seconds.unsigned_abs()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn grants_are_read_from_grpc_and_from_json() {
-        let grant = |ttl| [LeaseGrantResponse { ttl, ..Default::default() }.encode_to_vec()];
-        assert_eq!(ttl(&grant(6), b""), Some(Duration::from_secs(6)));
-        assert_eq!(ttl(&[], br#"{"ID":"7","TTL":"6"}"#), Some(Duration::from_secs(6)));
-        assert_eq!(ttl(&grant(TTL_SECONDS_MAX + 1), b""), None);
-    }
+fn is_in(share: u64, connection: u64) -> bool {
+    (share >> (connection % 64)) & 1 == 1
 }

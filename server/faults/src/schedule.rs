@@ -1,6 +1,6 @@
 //! Draws an endless sequence of faults from a seed.
 //!
-//! Law: each round of six faults has every kind once. So a short run meets them all.
+//! Law: each round has every kind of fault. So a short run meets them all.
 
 use std::time::Duration;
 
@@ -23,16 +23,37 @@ pub enum Kind {
     CompactDuringReconnect,
     /// Every connection is refused for a while.
     RestartAll,
+    /// One member stops in order, as in a rolling upgrade. Its streams end.
+    RestartMember,
+    /// One member stands still. Then it carries out calls that their clients have given up.
+    FreezeMember,
+    /// One member reaches no peer. It answers serializable reads from its old state.
+    IsolateMember,
+    /// Requests arrive, and their answers are late. A call that has timed out has happened.
+    DelayAnswers,
+    /// Connections die, and a client that only listens never learns that.
+    LeaveHalfOpen,
+    /// A connection breaks between two messages of a stream.
+    BreakStream,
+    /// A client's program dies between two of its steps, and is started again.
+    Crash,
 }
 
 impl Kind {
-    const ALL: [Kind; 6] = [
+    const ALL: [Kind; 13] = [
         Kind::LoseAnswer,
         Kind::KillLeader,
         Kind::CutOff,
         Kind::Pause,
         Kind::CompactDuringReconnect,
         Kind::RestartAll,
+        Kind::RestartMember,
+        Kind::FreezeMember,
+        Kind::IsolateMember,
+        Kind::DelayAnswers,
+        Kind::LeaveHalfOpen,
+        Kind::BreakStream,
+        Kind::Crash,
     ];
 
     /// The name of the method that orders this fault.
@@ -44,7 +65,25 @@ impl Kind {
             Kind::Pause => "pause",
             Kind::CompactDuringReconnect => "compact_during_reconnect",
             Kind::RestartAll => "restart_all",
+            Kind::RestartMember => "restart_member",
+            Kind::FreezeMember => "freeze_member",
+            Kind::IsolateMember => "isolate_member",
+            Kind::DelayAnswers => "delay_answers",
+            Kind::LeaveHalfOpen => "leave_half_open",
+            Kind::BreakStream => "break_stream",
+            Kind::Crash => "crash",
         }
+    }
+
+    /// Whether the fault waits for a message, and then takes no time.
+    pub fn is_trap(self) -> bool {
+        matches!(self, Kind::LoseAnswer | Kind::BreakStream)
+    }
+
+    /// Whether a client can wait for the end of the fault until its timeouts strike.
+    fn may_last_long(self) -> bool {
+        use Kind::*;
+        [CutOff, Pause, RestartAll, FreezeMember, IsolateMember, DelayAnswers].contains(&self)
     }
 }
 
@@ -61,25 +100,49 @@ impl Planned {
     /// The duration of the fault for a client whose longest lease has this time to live.
     pub fn lasts(&self, ttl: Duration) -> Duration {
         match self.kind {
-            Kind::LoseAnswer => Duration::ZERO,
+            kind if kind.is_trap() => Duration::ZERO,
             Kind::CutOff | Kind::Pause if self.outlasts_leases => {
                 self.lasts.max(ttl + EXPIRY_DELAY_MAX)
             }
             _ => self.lasts,
         }
     }
+
+    /// The same fault, which outlasts `limit` only to outlast a lease.
+    #[must_use]
+    pub fn at_most(self, limit: Duration) -> Planned {
+        Planned { lasts: self.lasts.min(limit), ..self }
+    }
+}
+
+/// For each of up to three breaks in a row, the number of messages of streams that pass before it. A
+/// later break hits the stream that resumes after the earlier one.
+pub fn stream_breaks(rng: &mut Rng) -> Vec<usize> {
+    (0..rng.between(1, 3)).map(|_| [0, 1, 1, 1, 2, 3, 5][rng.below(7) as usize]).collect()
 }
 
 pub fn schedule(seed: u64) -> impl Iterator<Item = Planned> {
-    let (mut rng, mut round) = (Rng::new(seed), Vec::new());
+    schedule_with(seed, &[])
+}
+
+/// Like [`schedule`], with these further faults in each round.
+pub fn schedule_with(seed: u64, further: &[Kind]) -> impl Iterator<Item = Planned> {
+    let (mut rng, mut round) = (Rng::new(seed), Vec::<Kind>::new());
     std::iter::repeat_with(move || {
         if round.is_empty() {
-            round.extend(Kind::ALL);
+            round.extend(Kind::ALL.iter().chain(further));
         }
+        let kind = round.swap_remove(rng.below(round.len() as u64) as usize);
+        // The usual timeouts of clients are 5, 10, 15 and 30 s.
+        let (least, most) = match rng.below(10) {
+            0..=2 if kind.may_last_long() => (30, 120),
+            3..=4 if kind.may_last_long() => (120, 400),
+            _ => (2, 30),
+        };
         Planned {
-            kind: round.swap_remove(rng.below(round.len() as u64) as usize),
+            kind,
             rng: Rng::new(rng.next()),
-            lasts: Duration::from_millis(100 * rng.between(2, 30)),
+            lasts: Duration::from_millis(100 * rng.between(least, most)),
             outlasts_leases: rng.chance(70),
         }
     })
@@ -91,9 +154,9 @@ mod tests {
 
     #[test]
     fn each_round_has_every_kind_in_the_order_of_its_seed() {
-        let kinds = |seed| Vec::from_iter(schedule(seed).take(18).map(|fault| fault.kind));
+        let kinds = |seed| Vec::from_iter(schedule(seed).take(39).map(|fault| fault.kind));
         assert_eq!(kinds(1), kinds(1));
         assert_ne!(kinds(1), kinds(2));
-        assert!(kinds(1).chunks(6).all(|round| Kind::ALL.iter().all(|kind| round.contains(kind))));
+        assert!(kinds(1).chunks(13).all(|round| Kind::ALL.iter().all(|kind| round.contains(kind))));
     }
 }

@@ -34,6 +34,7 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_core::api::response::Member;
@@ -172,6 +173,8 @@ pub struct Peers {
     complained: RefCell<BTreeMap<MemberId, Vec<String>>>,
     /// The time up to which the rate limit of warnings about accepted connections is used up.
     next_complaint: Cell<Instant>,
+    /// All messages are lost while this number is not zero. Only the owner of a test cluster raises it.
+    isolations: OnceCell<Arc<AtomicUsize>>,
 }
 
 impl Peers {
@@ -199,6 +202,7 @@ impl Peers {
             observer,
             complained: RefCell::new(BTreeMap::new()),
             next_complaint: Cell::new(Instant(0)),
+            isolations: OnceCell::new(),
         })
     }
 
@@ -211,6 +215,16 @@ impl Peers {
     #[doc(hidden)]
     pub fn limit_strangers(&self, max: usize) {
         self.strangers.max.set(max.min(STRANGERS_MAX));
+    }
+
+    /// Loses all messages to and from the peers while this number is not zero.
+    #[doc(hidden)]
+    pub fn isolate_while(&self, isolations: Arc<AtomicUsize>) {
+        self.isolations.get_or_init(|| isolations);
+    }
+
+    fn is_isolated(&self) -> bool {
+        self.isolations.get().is_some_and(|count| count.load(Ordering::Relaxed) > 0)
     }
 
     /// Whether `more` further connections would reach the limit for unidentified ones.
@@ -226,7 +240,7 @@ impl Peers {
         let queues = self.queues.borrow();
         let Some(queue) = queues.get(&to) else { return };
         let bytes = weight(&message);
-        if !queue.connected.get() {
+        if !queue.connected.get() || self.is_isolated() {
             return queue.tally.sent_failures.add(1);
         }
         if queue.bytes.get() + bytes > QUEUE_BYTES_MAX {
@@ -460,6 +474,9 @@ impl Peers {
 
     /// Passes a peer's message to the driver.
     fn deliver(&self, runtime: &impl Runtime, from: MemberId, message: Message) {
+        if self.is_isolated() {
+            return;
+        }
         if let Message::Transfer(transfer) = &message {
             self.count_received_transfer(runtime.now(), from, transfer);
         }

@@ -4,19 +4,14 @@
 //! answers, and the other one when that member fails.
 
 use std::path::Path;
-use std::time::Duration;
 
 use holdfast_client::client::Client as Transport;
-use holdfast_client::options::{Caller, Options, RECEIVE_MAX};
+use holdfast_client::options::{Caller, Options, PINGS, RECEIVE_MAX};
 use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_client::target::Target;
 
 use super::{Client, TIMEOUT};
 use crate::error::{ConfigError, Error};
-
-/// The interval between pings while a call or a watch is open, and the wait for their answers. etcd
-/// closes a connection that pings more often than every five seconds.
-const PINGS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 
 impl Client {
     /// Connects to a cluster of Holdfast or of etcd over the network. Pass [`Endpoints`], or their

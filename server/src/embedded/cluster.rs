@@ -66,7 +66,11 @@ struct Seat {
 
 /// The way of a client to the latest run of a member, through the relay or past it.
 #[derive(Debug)]
-struct LatestRun(Weak<Mutex<Arc<Shared>>>, Option<RelayHandle>);
+struct LatestRun {
+    index: usize,
+    run: Weak<Mutex<Arc<Shared>>>,
+    relay: Option<RelayHandle>,
+}
 
 impl Cluster {
     /// Starts three members with [`Config::temporary`], and waits until all are ready.
@@ -106,7 +110,7 @@ impl Cluster {
             let member = Member::spawn(config.clone())?;
             cluster.seats.push(Seat {
                 relay_address,
-                listener: Some(cluster.relay.handle.listen(relay_address, &member)?),
+                listener: Some(cluster.relay.handle.listen(relay_address, index, &member)?),
                 config,
                 client_urls: member.client_urls().to_vec(),
                 latest: Arc::new(Mutex::new(member.shared.clone())),
@@ -125,8 +129,11 @@ impl Cluster {
     }
 
     fn client_through(&self, relay: Option<&RelayHandle>) -> Client {
-        let latest =
-            self.seats.iter().map(|seat| LatestRun(Arc::downgrade(&seat.latest), relay.cloned()));
+        let latest = self.seats.iter().enumerate().map(|(index, seat)| LatestRun {
+            index,
+            run: Arc::downgrade(&seat.latest),
+            relay: relay.cloned(),
+        });
         Client::new(latest.map(|run| Arc::new(run) as Arc<dyn LocalMember>))
     }
 
@@ -198,7 +205,7 @@ impl Cluster {
     fn spawn(&mut self, index: usize) -> Result<(), Error> {
         let seat = &mut self.seats[index];
         let member = Member::spawn(seat.config.clone())?;
-        seat.listener = Some(self.relay.handle.listen(seat.relay_address, &member)?);
+        seat.listener = Some(self.relay.handle.listen(seat.relay_address, index, &member)?);
         *seat.latest.lock().unwrap_or_else(PoisonError::into_inner) = member.shared.clone();
         seat.member = Some(member);
         Ok(())
@@ -262,7 +269,7 @@ impl Seat {
 
 impl LatestRun {
     fn get(&self) -> Option<Arc<Shared>> {
-        let latest = self.0.upgrade()?;
+        let latest = self.run.upgrade()?;
         Some(latest.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 }
@@ -270,8 +277,8 @@ impl LatestRun {
 impl LocalMember for LatestRun {
     fn connect(&self) -> Option<DuplexStream> {
         let stream = self.get()?.connect()?;
-        Some(match &self.1 {
-            Some(relay) => relay.connect(stream),
+        Some(match &self.relay {
+            Some(relay) => relay.connect(self.index, stream),
             None => stream,
         })
     }
@@ -281,6 +288,6 @@ impl LocalMember for LatestRun {
     }
 
     fn is_gone(&self) -> bool {
-        self.0.strong_count() == 0
+        self.run.strong_count() == 0
     }
 }

@@ -1,4 +1,4 @@
-//! The command of `holdfast test-cluster`: its end, its signals and its pauses.
+//! The command of `holdfast test-cluster`: its end, its signals, its pauses and its crashes.
 //!
 //! The command stays in the process group of its caller, so that it can use the terminal. A pause
 //! therefore finds the command's descendants in `/proc`.
@@ -9,7 +9,9 @@
 use std::cell::RefCell;
 use std::fs::{self, File};
 use std::future::poll_fn;
-use std::process::ExitStatus;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -22,7 +24,10 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// Deeper processes go on during a pause.
 const GENERATIONS_MAX: usize = 32;
 
-pub(super) struct Child(RefCell<std::process::Child>);
+pub(super) struct Child {
+    command: RefCell<Command>,
+    process: RefCell<std::process::Child>,
+}
 
 /// Stopped processes, parents first. They continue when this value is dropped.
 pub(super) struct Paused(Vec<Pid>);
@@ -31,14 +36,26 @@ pub(super) struct Paused(Vec<Pid>);
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Child {
-    pub fn new(process: std::process::Child) -> Child {
-        Child(RefCell::new(process))
+    pub fn start(mut command: Command) -> io::Result<Child> {
+        Ok(Child { process: RefCell::new(command.spawn()?), command: RefCell::new(command) })
+    }
+
+    /// Kills the command and its descendants, and starts it again. A command that has ended stays so.
+    pub fn crash(&self) -> Result<(), Fault> {
+        // A stopped process starts no child that would escape.
+        send(std::mem::take(&mut self.pause().0).into_iter().rev(), Signal::KILL);
+        let failed = |error| Fault::system("cannot start the command again", "the process", error);
+        let process = &mut *self.process.borrow_mut();
+        if process.wait().map_err(failed)?.signal() == Some(Signal::KILL.as_raw()) {
+            *process = self.command.borrow_mut().spawn().map_err(failed)?;
+        }
+        Ok(())
     }
 
     pub async fn ended(&self) -> Result<ExitStatus, Fault> {
         let failed = |error| Fault::system("cannot wait for the command", "the process", error);
         loop {
-            if let Some(status) = self.0.borrow_mut().try_wait().map_err(failed)? {
+            if let Some(status) = self.process.borrow_mut().try_wait().map_err(failed)? {
                 return Ok(status);
             }
             tokio::time::sleep(CHECK_EVERY).await;
@@ -47,7 +64,7 @@ impl Child {
 
     /// `None` after the end, when another process may have the number.
     fn pid(&self) -> Option<Pid> {
-        let process = &mut *self.0.borrow_mut();
+        let process = &mut *self.process.borrow_mut();
         matches!(process.try_wait(), Ok(None)).then(|| Pid::from_child(process))
     }
 

@@ -1,6 +1,7 @@
 //! Plays the faults of a seed on a real cluster, and prints each when it strikes.
 //!
-//! The faults that take time follow each other. A lost answer takes none, so many are played beside them.
+//! The faults that take time follow each other. Lost answers and broken streams take none, so many are
+//! played beside them.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -8,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::support::rng::Rng;
 use holdfast_faults::relay::Relay;
-use holdfast_faults::schedule::{Kind, Planned, schedule};
+use holdfast_faults::schedule::{Kind, Planned, schedule, stream_breaks};
 use holdfast_server::{Cluster, Error};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::child::Child;
 use super::say;
@@ -18,17 +19,22 @@ use super::say;
 /// The longest lease that a fault outlasts. It is the default of a session in etcd's Go client.
 const TTL_MAX: Duration = Duration::from_secs(60);
 
+/// A fault that outlasts no lease still outlasts a timeout of ten seconds. Longer ones would leave a run few
+/// faults.
+const LASTS_MAX: Duration = Duration::from_secs(12);
+
 pub(super) struct Player<'a> {
     seed: u64,
     child: Option<&'a Child>,
+    may_crash: bool,
     began: Cell<Instant>,
     played: Cell<usize>,
 }
 
 impl<'a> Player<'a> {
-    pub fn new(seed: u64, child: Option<&'a Child>) -> Player<'a> {
+    pub fn new(seed: u64, child: Option<&'a Child>, may_crash: bool) -> Player<'a> {
         say(format_args!("the faults of seed {seed} begin after the first connection"));
-        Player { seed, child, began: Cell::new(Instant::now()), played: Cell::new(0) }
+        Player { seed, child, may_crash, began: Cell::new(Instant::now()), played: Cell::new(0) }
     }
 
     /// Returns only if the cluster fails.
@@ -42,6 +48,7 @@ impl<'a> Player<'a> {
         tokio::select! {
             biased;
             never = self.lose_answers(&relay) => match never {},
+            never = self.break_streams(&relay) => match never {},
             error = self.play_in_turn(cluster) => error,
         }
     }
@@ -52,8 +59,7 @@ impl<'a> Player<'a> {
         loop {
             relay.lose_answer_after(rng.between(1, 8));
             relay.next_lost_answer().await;
-            self.played.update(|played| played + 1);
-            self.tell(
+            self.strike(
                 Kind::LoseAnswer,
                 "a write or a transaction is carried out, and its connection breaks",
             );
@@ -61,15 +67,30 @@ impl<'a> Player<'a> {
         }
     }
 
+    async fn break_streams(&self, relay: &Relay) -> Infallible {
+        let mut rng = Rng::new(self.seed).fork(2);
+        loop {
+            sleep(Duration::from_millis(rng.between(0, 8_000))).await;
+            for after in stream_breaks(&mut rng) {
+                relay.break_stream(after);
+                relay.next_broken_stream().await;
+                self.strike(
+                    Kind::BreakStream,
+                    "a connection breaks before the next message of a stream",
+                );
+            }
+        }
+    }
+
     async fn play_in_turn(&self, cluster: &mut Cluster) -> Error {
-        let mut faults = schedule(self.seed).filter(|fault| fault.kind != Kind::LoseAnswer);
+        let is_played = |kind: Kind| !kind.is_trap() && (kind != Kind::Crash || self.may_crash);
+        let mut faults = schedule(self.seed).filter(|fault| is_played(fault.kind));
         let mut lasts = Duration::ZERO;
         loop {
-            let mut fault = faults.next().expect("a schedule has no end");
+            let mut fault = faults.next().expect("a schedule has no end").at_most(LASTS_MAX);
             // The command can work for at least half of the time.
             sleep(lasts.max(Duration::from_millis(fault.rng.between(500, 4_000)))).await;
             lasts = fault.lasts(cluster.relay().longest_ttl(TTL_MAX));
-            self.played.update(|played| played + 1);
             if let Err(error) = self.inject(cluster, fault, lasts).await {
                 say(format_args!("the faults end here: {error}"));
                 return error;
@@ -83,14 +104,44 @@ impl<'a> Player<'a> {
         mut fault: Planned,
         lasts: Duration,
     ) -> Result<(), Error> {
-        let tell = |what: &str| self.tell(fault.kind, what);
+        let tell = |what: &str| self.strike(fault.kind, what);
         let time = format!("{:.1} s", lasts.as_secs_f64());
+        let member = victim(cluster, &mut fault.rng);
         match fault.kind {
-            Kind::LoseAnswer => unreachable!("answers are lost beside the other faults"),
             Kind::KillLeader => {
                 tell(&format!("the leader is down for {time}"));
                 cluster.kill_leader(lasts).await?;
             }
+            Kind::RestartAll => {
+                tell(&format!("all members are down for {time}"));
+                cluster.restart_all(lasts).await?;
+            }
+            Kind::RestartMember => {
+                tell(&format!("m{member} stops in order, and is down for {time}"));
+                cluster.restart_member(member, lasts).await?;
+            }
+            Kind::FreezeMember => {
+                tell(&format!("m{member} stands still for {time}"));
+                cluster.freeze_member(member, lasts).await;
+            }
+            Kind::IsolateMember => {
+                tell(&format!("m{member} reaches its clients, but no peer, for {time}"));
+                cluster.isolate_member(member, lasts).await;
+            }
+            _ => self.hit_clients(cluster, fault, lasts).await?,
+        }
+        Ok(())
+    }
+
+    async fn hit_clients(
+        &self,
+        cluster: &Cluster,
+        mut fault: Planned,
+        lasts: Duration,
+    ) -> Result<(), Error> {
+        let tell = |what: &str| self.strike(fault.kind, what);
+        let time = format!("{:.1} s", lasts.as_secs_f64());
+        match fault.kind {
             // Two holders of a lock meet only if one of them still reaches the cluster.
             Kind::CutOff if fault.rng.chance(50) => {
                 tell(&format!(
@@ -111,17 +162,33 @@ impl<'a> Player<'a> {
             Kind::CompactDuringReconnect => {
                 tell(&format!("watches get nothing for {time}, and break after a compaction"));
                 if let Err(error) = cluster.compact_during_reconnect(lasts).await {
-                    tell(&format!(
+                    self.tell(fault.kind, &format!(
                         "skipped the compaction, which needs a majority and no authentication: {error}"
                     ));
                 }
             }
-            Kind::RestartAll => {
-                tell(&format!("all members are down for {time}"));
-                cluster.restart_all(lasts).await?;
+            Kind::DelayAnswers => {
+                tell(&format!("requests pass, and their answers wait for {time}"));
+                cluster.delay_answers(lasts).await;
             }
+            Kind::LeaveHalfOpen => {
+                tell("all connections die without a sign; only a client that sends notices that");
+                cluster.leave_half_open(lasts).await;
+            }
+            Kind::Crash => {
+                // Most programs sleep most of the time.
+                drop(timeout(lasts, cluster.relay().next_request()).await);
+                tell("the command is killed, and starts again");
+                self.child.map_or(Ok(()), Child::crash)?;
+            }
+            kind => unreachable!("{kind:?} is no fault of clients that takes time"),
         }
         Ok(())
+    }
+
+    fn strike(&self, kind: Kind, what: &str) {
+        self.played.update(|played| played + 1);
+        self.tell(kind, what);
     }
 
     fn tell(&self, kind: Kind, what: &str) {
@@ -135,4 +202,11 @@ impl<'a> Player<'a> {
             count => say(format_args!("faults played: {count}; --seed {} repeats them", self.seed)),
         }
     }
+}
+
+/// The first member from a random place on that has a client, or else that runs. The command may have removed one.
+fn victim(cluster: &Cluster, rng: &mut Rng) -> usize {
+    let (first, used) = (rng.below(cluster.size() as u64) as usize, cluster.relay().members());
+    let members = (first..cluster.size()).chain(0..first);
+    members.min_by_key(|at| (!used.contains(at), cluster.member(*at).is_none())).unwrap_or(first)
 }

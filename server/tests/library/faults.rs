@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use holdfast_net::proto::etcdserverpb as pb;
-use holdfast_server::{Cluster, Error, Put, Rejection};
+use holdfast_net::proto::stub::Streaming;
+use holdfast_server::{Cluster, Error, Get, Put, Rejection};
 use pb::watch_request::RequestUnion;
 use tokio::time::timeout;
 use tonic::codegen::tokio_stream;
@@ -35,11 +36,7 @@ async fn a_client_that_is_cut_off_loses_its_lease() -> Outcome {
     let session = client.session(Duration::from_secs(3)).await?;
     client.put_with(Put::new("a", "1").lease(session.lease())).await?;
     let mut watch = direct.watch("a").await?;
-    tokio::select! {
-        biased;
-        () = cluster.cut_off(LONG) => panic!("the lease is still alive"),
-        deleted = watch.next() => deleted?,
-    };
+    during(cluster.cut_off(LONG), watch.next()).await?;
     session.lost().await;
     assert_eq!(client.get("a").await?, None);
     Ok(())
@@ -78,11 +75,8 @@ async fn a_starved_watch_does_not_use_up_the_window_of_its_connection() -> Outco
             pb::KvClient::new(channel.clone()).put(put.clone()).await.expect("it is answered");
         }
     };
-    tokio::select! {
-        biased;
-        _ = cluster.compact_during_reconnect(LONG) => panic!("the puts have no answer"),
-        () = puts => Ok(()),
-    }
+    during(cluster.compact_during_reconnect(LONG), puts).await;
+    Ok(())
 }
 
 #[tokio::test]
@@ -97,14 +91,100 @@ async fn a_watch_survives_restarts_and_reports_a_compaction() -> Outcome {
 
     // The fault begins at its first poll, and cannot end before its second.
     let mut fault = std::pin::pin!(cluster.compact_during_reconnect(BRIEF));
-    tokio::select! {
-        biased;
-        _ = &mut fault => panic!("the fault has ended at once"),
-        () = async {} => {}
-    }
+    during(&mut fault, async {}).await;
     client.put("a", "2").await?;
     client.put("a", "3").await?;
     fault.await?;
     assert_eq!(watch.next().await, Err(Error::Rejected(Rejection::Compacted)));
+    Ok(())
+}
+
+/// Runs `work` during a fault, and ends the fault afterwards.
+async fn during<T>(fault: impl Future, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        _ = fault => panic!("the fault has ended first"),
+        done = work => done,
+    }
+}
+
+async fn watch_a(url: &str) -> Result<Streaming<pb::WatchResponse>, tonic::Status> {
+    let create =
+        pb::WatchCreateRequest { key: "a".into(), start_revision: 1, ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut client = pb::WatchClient::new(channel(url).await);
+    Ok(client.watch(tokio_stream::once(create)).await?.into_inner())
+}
+
+#[tokio::test]
+async fn a_frozen_member_carries_out_an_old_write_after_a_newer_one() -> Outcome {
+    let cluster = Cluster::start().await?;
+    let leader = cluster.leader().await?;
+    let (frozen, other) = ((leader + 1) % 3, cluster.member(leader).expect("it runs").client());
+    let mut remote = pb::KvClient::new(channel(&cluster.client_urls()[frozen]).await);
+    let put = |value: &'static str| pb::PutRequest {
+        key: "a".into(),
+        value: value.into(),
+        ..Default::default()
+    };
+    remote.put(put("first")).await.expect("it is connected");
+    let mut old = std::pin::pin!(remote.put(put("old")));
+    let newer = async {
+        timeout(BRIEF, &mut old).await.expect_err("the member stands still");
+        other.put("a", "new").await
+    };
+    during(cluster.freeze_member(frozen, LONG), newer).await?;
+    old.await.expect("the member has gone on");
+    assert_eq!(listed(&other, "a").await?, "a=old");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_isolated_member_answers_from_its_old_state_until_it_catches_up() -> Outcome {
+    let cluster = Cluster::start().await?;
+    let leader = cluster.leader().await?;
+    let [near, far] =
+        [leader, (leader + 1) % 3].map(|at| cluster.member(at).expect("it runs").client());
+    near.put("a", "old").await?;
+    let stale = async {
+        while far.put("a", "new").await.is_err() {}
+        near.with_timeout(BRIEF).get("a").await.expect_err("a linearizable read needs a majority");
+        near.range(Get::new("a").serializable()).await
+    };
+    assert_eq!(during(cluster.isolate_member(leader, LONG), stale).await?.entries[0].value, "old");
+    assert_eq!(listed(&near, "a").await?, "a=new");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_write_happens_while_its_answer_waits() -> Outcome {
+    let cluster = Cluster::start().await?;
+    let (client, direct) = (cluster.client(), cluster.member(0).expect("it runs").client());
+    client.put("b", "1").await?;
+    let (mut watch, mut put) = (direct.watch("a").await?, std::pin::pin!(client.put("a", "1")));
+    during(cluster.delay_answers(LONG), during(&mut put, watch.next())).await?;
+    put.await.map(drop)
+}
+
+#[tokio::test]
+async fn a_watch_on_a_half_open_connection_gets_neither_events_nor_an_error() -> Outcome {
+    let cluster = Cluster::start().await?;
+    let mut watch = watch_a(&cluster.client_urls()[0]).await.expect("it is created");
+    watch.message().await.expect("it is created");
+    cluster.leave_half_open(Duration::ZERO).await;
+    cluster.client().put("a", "1").await?;
+    timeout(BRIEF, watch.message()).await.expect_err("the connection is silent");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stream_breaks_between_its_first_answer_and_its_first_event() -> Outcome {
+    let mut cluster = Cluster::start().await?;
+    cluster.client().put("a", "1").await?;
+    cluster.restart_member(0, Duration::ZERO).await?;
+    cluster.break_stream(1);
+    let mut watch = watch_a(&cluster.client_urls()[0]).await.expect("it is created");
+    assert!(watch.message().await.expect("one message arrives").is_some_and(|first| first.created));
+    watch.message().await.expect_err("the connection has broken");
     Ok(())
 }

@@ -1,15 +1,21 @@
-//! Gets the timeouts and keep-alives out of the options of the crate `etcd-client`.
+//! Makes the channel of the crate `etcd-client`, with the timeouts and keep-alives of its options.
 //!
 //! The options have no getters, and the crate applies these settings only to endpoints that it makes
 //! itself. So it makes one for a channel that leads nowhere, and hands it over as a new endpoint.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use etcd_client::{BalancedChannelBuilder, Channel, Client, ConnectOptions, Error};
 use tokio::sync::mpsc::{Sender, channel};
 use tonic::transport::Endpoint;
 use tonic::transport::channel::Change;
+use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-use crate::world::clients::URL;
+use crate::world::clients::{self, URL};
+use crate::world::members::MEMBERS;
+use crate::world::processes::Owner;
 
 type Updates = Sender<Change<tonic::transport::Uri, Endpoint>>;
 
@@ -24,7 +30,19 @@ impl BalancedChannelBuilder for Nowhere {
     }
 }
 
-pub(crate) async fn endpoint_of(options: &ConnectOptions) -> Result<Endpoint, Error> {
+/// Like a client with all endpoints, the channel has a connection to each member and spreads its calls.
+pub(crate) async fn channel_of(owner: Owner, options: &ConnectOptions) -> Result<Channel, Error> {
+    let (settings, calls) = (endpoint_of(options).await?, Arc::new(AtomicUsize::new(0)));
+    let channels: [_; MEMBERS] =
+        std::array::from_fn(|at| clients::channel(owner, settings.clone(), at));
+    let spread = tower::service_fn(move |request| {
+        let channel = channels[calls.fetch_add(1, Ordering::Relaxed) % MEMBERS].clone();
+        async move { Ok(channel.oneshot(request).await?) }
+    });
+    Ok(Channel::Custom(BoxCloneSyncService::new(spread)))
+}
+
+async fn endpoint_of(options: &ConnectOptions) -> Result<Endpoint, Error> {
     let (updates, mut updated) = channel(1);
     let client =
         Client::connect_with_balanced_channel([URL], Some(options.clone()), Nowhere(updates)).await;

@@ -16,6 +16,11 @@ pub(crate) const FAULTS_VARIABLE: &str = "HOLDFAST_TEST_FAULTS";
 /// No further run of the search for the fewest faults begins after this real time.
 const SHRINK_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// If a failure needs more faults, [`LATER_SEEDS_MAX`] further seeds may show it with fewer. Often a fault
+/// only brings the test to the moment of a later one.
+const FEW_FAULTS: usize = 2;
+const LATER_SEEDS_MAX: usize = 100;
+
 /// The most faults in the message, and the most operations in the table of the page.
 const LISTED_MAX: usize = 40;
 
@@ -34,10 +39,23 @@ const INSTEAD_OF_SOCKETS: &str = "The simulated members have no URLs, and a test
     your code take a client from its caller, and give it Cluster::client, Process::etcd_client_with or \
     Process::channel_with. To test code that connects by URL, use `holdfast test-cluster`.";
 
-/// The message for a run that has failed.
-pub(crate) fn report(mut plan: Plan, mut run: Run) -> String {
-    let replayed = check_replay(&plan, &run);
-    let is_shrunk = replayed.is_ok() && shrink(&mut plan, &mut run);
+/// The message for a run that has failed, or for a simpler one among the `later` plans.
+pub(crate) fn report(mut plan: Plan, mut run: Run, later: impl Iterator<Item = Plan>) -> String {
+    let (replayed, deadline) = (check_replay(&plan, &run), Instant::now() + SHRINK_TIME_MAX);
+    let is_shrunk = replayed.is_ok() && shrink(&mut plan, &mut run, deadline);
+    for mut other in later.take(if is_shrunk { LATER_SEEDS_MAX } else { 0 }) {
+        if run.record.faults.len() <= FEW_FAULTS || Instant::now() >= deadline {
+            break;
+        }
+        let Ok(mut other_run) = other.run() else { break };
+        if place(&other_run) == place(&run)
+            && shrink(&mut other, &mut other_run, deadline)
+            && other_run.record.faults.len() < run.record.faults.len()
+            && check_replay(&other, &other_run).is_ok()
+        {
+            (plan, run) = (other, other_run);
+        }
+    }
     let (record, failure) = (run.record, run.failure.expect("the run has failed"));
     let (Failure { place, message, .. }, time) = (&failure, record.lasted.as_secs_f64());
     let mut lines =
@@ -95,13 +113,12 @@ pub(crate) fn check_replay(plan: &Plan, first: &Run) -> Result<(), String> {
 }
 
 /// Leaves out faults while the test fails at the same place. Returns whether the search has ended.
-fn shrink(plan: &mut Plan, run: &mut Run) -> bool {
-    let place = |run: &Run| run.failure.as_ref().map(|failure| failure.place.clone());
-    let (count, began, mut is_complete) = (run.record.planned_faults, Instant::now(), true);
+fn shrink(plan: &mut Plan, run: &mut Run, deadline: Instant) -> bool {
+    let (count, mut is_complete) = (run.record.planned_faults, true);
     let others = |numbers: &BTreeSet<u32>| (0..count).filter(|it| !numbers.contains(it)).collect();
     let left_out = Mask(plan.only.as_ref().map(others).unwrap_or_default());
     let mut still_fails = |mask: &Mask| {
-        is_complete &= began.elapsed() < SHRINK_TIME_MAX;
+        is_complete &= Instant::now() < deadline;
         let smaller = Plan { only: Some(others(&mask.0)), ..plan.clone() };
         let other = is_complete.then(|| smaller.run().ok()).flatten();
         let same = other.filter(|other| place(other) == place(run));
@@ -111,6 +128,10 @@ fn shrink(plan: &mut Plan, run: &mut Run) -> bool {
         shrink_mask(count, left_out, still_fails);
     }
     is_complete
+}
+
+fn place(run: &Run) -> Option<&str> {
+    run.failure.as_ref().map(|failure| failure.place.as_str())
 }
 
 /// The test harness names its threads after their tests.

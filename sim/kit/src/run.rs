@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::world::record::Record;
-use crate::world::{World, faults, members};
+use crate::world::{World, members, player};
 
 /// A run is stuck if its tasks have never all waited during this many real seconds.
 const STUCK_SECONDS: u32 = 30;
@@ -102,12 +102,12 @@ impl Plan {
         let world = World::enter(self.seed);
         let test = spawn_local(async move {
             members::start().await;
-            spawn_local(faults::play(self.only));
+            spawn_local(player::play(self.only));
             (self.test)(Cluster(())).await;
             drop(passed.set(None));
         });
         let overdue = async {
-            while world.began.elapsed() < world.time_limit.get() {
+            while !world.is_overdue() {
                 sleep(Duration::from_secs(1)).await;
             }
         };
@@ -122,6 +122,7 @@ impl Plan {
                 world.time_limit.get()
             ))),
         };
+        let failure = failure.map(|failure| failure.with_half_open(world.half_open()));
         let outcome =
             failure.as_ref().map(|failure| format!("the test fails at {}", failure.place));
         let record = world.record().finish(outcome.as_deref().unwrap_or("the test passes"));
@@ -140,6 +141,15 @@ impl Failure {
             message: panic.payload_as_str().unwrap_or("a panic without a message").to_owned(),
             backtrace: Arc::new(Backtrace::capture()),
         }
+    }
+
+    /// Adds advice if this process still waits on a dead connection.
+    fn with_half_open(mut self, process: Option<usize>) -> Failure {
+        self.message.extend(process.map(|process| format!(
+            "\nA connection of p{process} is half open. A client notices that only with keep-alives or \
+             timeouts: see Process::channel_with and Process::etcd_client_with."
+        )));
+        self
     }
 
     /// The backtrace, if `RUST_BACKTRACE` has asked for one.

@@ -19,6 +19,9 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Runs `test` once for each seed, each time against a new cluster. A run ends with the future of
 /// `test`, and its other tasks are dropped then. A long test prints its progress every ten seconds.
 ///
+/// If a failure needs more than two faults, the next hundred seeds may show it with fewer. The report is
+/// about the simplest run.
+///
 /// Two variables replace the arguments:
 /// - `HOLDFAST_TEST_SEEDS` has one seed, such as `17`, or a range, such as `0..5000`.
 /// - `HOLDFAST_TEST_FAULTS` has the numbers of the only faults to inject, such as `2,5-7`, or `none`.
@@ -55,15 +58,15 @@ fn run_all(seeds: &mut dyn Iterator<Item = u64>, test: Test) -> Result<String, S
     let (mut passed, mut faults, mut replays) = (0, 0, 0);
     let seeds = chosen.as_mut().map_or(seeds, |chosen| chosen);
     let (total, mut printed) = (seeds.size_hint().1, Instant::now());
-    for seed in seeds {
+    let mut plans = seeds.map(|seed| Plan { test: test.clone(), seed, only: only.clone() });
+    while let Some(plan) = plans.next() {
         if printed.elapsed() >= PROGRESS_EVERY {
             print_progress(passed, total);
             printed = Instant::now();
         }
-        let plan = Plan { test: test.clone(), seed, only: only.clone() };
         let run = plan.run().map_err(|_| failure::stuck(&plan))?;
         if run.failure.is_some() {
-            return Err(failure::report(plan, run));
+            return Err(failure::report(plan, run, plans));
         }
         if passed % REPLAY_EVERY == 0 && !run.record.may_differ {
             failure::check_replay(&plan, &run)?;

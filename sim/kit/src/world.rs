@@ -9,6 +9,8 @@ mod describe;
 pub(crate) mod faults;
 pub(crate) mod members;
 mod network;
+pub(crate) mod player;
+pub(crate) mod processes;
 pub(crate) mod record;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -16,14 +18,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
-use holdfast_faults::relay::Relay;
 use tokio::time::Instant;
 
 use members::{HostState, MEMBERS};
 use network::Network;
+use processes::ProcessState;
 use record::Record;
 
 const TIME_LIMIT: Duration = Duration::from_secs(2 * 3600);
+
+const LASTS_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 thread_local!(static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) });
 
@@ -32,15 +36,19 @@ pub(crate) fn world() -> Rc<World> {
     world.expect("a simulated cluster works only on the thread of its test: use tokio::spawn")
 }
 
+/// The moment after this time. A fault may last for `Duration::MAX`, which no clock can add.
+fn after(lasts: Duration) -> Instant {
+    Instant::now() + lasts.min(LASTS_MAX)
+}
+
 pub(crate) struct World {
     pub seed: u64,
     pub began: Instant,
     pub time_limit: Cell<Duration>,
     hosts: [RefCell<HostState>; MEMBERS],
     network: Network,
-    /// One for each process of the test.
-    relays: RefCell<Vec<Rc<Relay>>>,
-    player: faults::Player,
+    processes: RefCell<Vec<Rc<ProcessState>>>,
+    player: player::Player,
     record: RefCell<Record>,
 }
 
@@ -54,8 +62,8 @@ impl World {
             time_limit: Cell::new(TIME_LIMIT),
             hosts: std::array::from_fn(|host| RefCell::new(HostState::new(rng.fork(host as u64)))),
             network: Network::new(rng.fork(MEMBERS as u64)),
-            relays: RefCell::default(),
-            player: faults::Player::default(),
+            processes: RefCell::default(),
+            player: player::Player::default(),
             record: RefCell::new(Record::new(began)),
         });
         WORLD.set(Some(world.clone()));
@@ -66,14 +74,24 @@ impl World {
         self.record.borrow_mut()
     }
 
-    pub fn add_process(&self) -> usize {
-        let mut relays = self.relays.borrow_mut();
-        tokio::task::spawn_local(faults::record_lost_answers(relays.len()));
-        relays.push(Rc::default());
-        relays.len() - 1
+    /// The seed's faults can keep a correct program waiting, so their time does not count.
+    pub fn is_overdue(&self) -> bool {
+        self.began.elapsed().saturating_sub(self.player.total.get()) >= self.time_limit.get()
     }
 
-    pub fn relay(&self, process: usize) -> Rc<Relay> {
-        self.relays.borrow().get(process).expect("a process belongs to one run").clone()
+    pub fn add_process(&self) -> usize {
+        let mut processes = self.processes.borrow_mut();
+        tokio::task::spawn_local(faults::record_traps(processes.len()));
+        processes.push(Rc::new(ProcessState::new()));
+        processes.len() - 1
+    }
+
+    pub fn process(&self, index: usize) -> Rc<ProcessState> {
+        self.processes.borrow().get(index).expect("a process belongs to one run").clone()
+    }
+
+    /// The first process that has not noticed the end of a connection.
+    pub fn half_open(&self) -> Option<usize> {
+        self.processes.borrow().iter().position(|process| process.relay.has_half_open())
     }
 }

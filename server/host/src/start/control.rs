@@ -6,7 +6,8 @@
 //! Worked example: the owner waits for [`Control::ready`], and calls the member over the stream of
 //! [`Control::connect`]. After [`Control::stop`] the member gives no more streams.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
 
 use holdfast_core::id::MemberId;
 use holdfast_core::store::Fault;
@@ -49,6 +50,17 @@ pub(super) enum Request {
     Serve(DuplexStream),
     /// Tell the peers to which messages can be sent.
     ConnectedPeers(oneshot::Sender<Vec<MemberId>>),
+    /// Block the member's thread until the sender is dropped.
+    Freeze(mpsc::Receiver<()>),
+}
+
+/// A fault of a test cluster's member. It ends when this value is dropped.
+struct Isolation<'a>(&'a AtomicUsize);
+
+impl Drop for Isolation<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// The state that one run of a member shares with its owner.
@@ -63,6 +75,8 @@ pub struct Control {
     leader: AtomicU64,
     /// Whether the start has repaired the log from the archive, before any metric could count that.
     pub(super) has_repaired_log: AtomicBool,
+    /// The number of faults that cut the member off from its peers.
+    pub(super) isolations: Arc<AtomicUsize>,
 }
 
 impl Control {
@@ -92,6 +106,22 @@ impl Control {
         let (answer, answered) = oneshot::channel();
         self.requests.get()?.send(Request::ConnectedPeers(answer)).ok()?;
         answered.await.ok()
+    }
+
+    /// Blocks the thread of a ready member during `work`. That thread must not be the caller's.
+    #[doc(hidden)]
+    pub async fn frozen<T>(&self, work: impl Future<Output = T>) -> T {
+        let (_thaw, thawed) = mpsc::channel();
+        drop(self.requests.get().map(|queue| queue.send(Request::Freeze(thawed))));
+        work.await
+    }
+
+    /// Loses all messages between a ready member and its peers during `work`.
+    #[doc(hidden)]
+    pub async fn isolated<T>(&self, work: impl Future<Output = T>) -> T {
+        self.isolations.fetch_add(1, Ordering::Relaxed);
+        let _isolation = Isolation(&self.isolations);
+        work.await
     }
 
     /// The member's id, once its data directory is open.

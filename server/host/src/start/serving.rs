@@ -92,6 +92,7 @@ fn serve_owner<R: Runtime>(member: &Member<R>, control: Arc<Control>) {
     // The other end is in this process, and cannot vanish without closing the connection.
     options.keepalive = None;
     let (services, streams) = (member.services.clone(), member.streams.clone());
+    member.peers.isolate_while(control.isolations.clone());
     let (peers, mut requests) = (member.peers.clone(), control.set_ready());
     let runtime = member.runtime.clone();
     member.runtime.spawn(async move {
@@ -108,6 +109,7 @@ fn serve_owner<R: Runtime>(member: &Member<R>, control: Arc<Control>) {
                     // Sending fails if the owner has stopped waiting.
                     drop(answer.send(connected));
                 }
+                Request::Freeze(thawed) => _ = thawed.recv(),
             }
         }
     });

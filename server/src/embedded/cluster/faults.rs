@@ -14,15 +14,48 @@ use super::Cluster;
 use crate::error::Error;
 
 /// Faults. Each future ends with its fault, so run the code under test beside it. The relay cannot
-/// read TLS: `lose_answer` and `compact_during_reconnect` leave such connections alone.
+/// read TLS: `lose_answer`, `break_stream` and `compact_during_reconnect` leave such connections alone.
 ///
-/// Dropping a future ends a fault of connections at once. Killed members then stay down until
+/// Dropping a future ends its fault at once. But killed and stopped members stay down until
 /// [`Cluster::restart`].
 impl Cluster {
     /// Loses the answer to the next put, delete, transaction, grant or revocation of a lease, or
     /// change of a lock or an election. The cluster carries out the call. Then its connection breaks.
     pub fn lose_answer(&self) {
         self.relay().lose_answer();
+    }
+
+    /// Lets this number of messages of streams arrive, and breaks the connection that brings the next one.
+    /// Watches and renewals of leases are streams. A further call adds a break after this one.
+    pub fn break_stream(&self, after: usize) {
+        self.relay().break_stream(after);
+    }
+
+    /// Lets all requests pass, and delays the answers until this time has passed.
+    pub async fn delay_answers(&self, lasts: Duration) {
+        self.relay().delay_answers(lasts).await;
+    }
+
+    /// Lets the present connections of clients die without a sign. New connections work. After this time, a
+    /// dead connection breaks as soon as its client has sent something, such as a ping. One without an open
+    /// call breaks at once then. TCP keep-alives do not help, because the relay's end answers them.
+    pub async fn leave_half_open(&self, lasts: Duration) {
+        self.relay().leave_half_open(lasts).await;
+    }
+
+    /// Stops a running member for this time, as SIGSTOP stops a process. Its port still accepts connections
+    /// and requests. The member handles them afterwards.
+    pub async fn freeze_member(&self, index: usize, lasts: Duration) {
+        let Some(member) = self.member(index) else { return sleep(lasts).await };
+        // The member serves clients on further threads, too.
+        member.shared.control.frozen(self.relay().pause_member(index, lasts)).await;
+    }
+
+    /// Loses all messages between a running member and its peers for this time. The member still answers
+    /// its clients as far as it can.
+    pub async fn isolate_member(&self, index: usize, lasts: Duration) {
+        let Some(member) = self.member(index) else { return sleep(lasts).await };
+        member.shared.control.isolated(sleep(lasts)).await;
     }
 
     /// Lets no byte pass between clients and members for this time. Then the connections break.
@@ -58,6 +91,20 @@ impl Cluster {
         self.kill(leader).await?;
         sleep(lasts).await;
         self.spawn(leader)?;
+        self.ready_unless_removed().await
+    }
+
+    /// Stops a member in order, as a rolling upgrade does, and restarts it after this time.
+    ///
+    /// # Errors
+    /// Those of [`Cluster::restart`].
+    pub async fn restart_member(&mut self, index: usize, lasts: Duration) -> Result<(), Error> {
+        match self.stop(index).await {
+            Err(Error::Removed(_)) => return Ok(()),
+            stopped => stopped?,
+        }
+        sleep(lasts).await;
+        self.spawn(index)?;
         self.ready_unless_removed().await
     }
 

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::options::PINGS;
 use holdfast_core::store::Fault;
-use holdfast_faults::relay::Relay;
+use holdfast_faults::relay::{Path, Relay};
 use holdfast_host::start::supervisor;
 use holdfast_net::runtime::tokio_runtime::bind;
 use tokio::io::{DuplexStream, duplex};
@@ -24,6 +25,9 @@ const BACKLOG: u32 = 4096;
 
 /// The pause after a failed accept. The process may have no descriptor left.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
+
+/// A client in memory sends no pings. It notices a half-open connection when `Client::connect` would.
+const PROBES_AFTER: Duration = PINGS.0.saturating_add(PINGS.1);
 
 /// Dropping it closes all connections, and waits for the thread.
 #[derive(Debug)]
@@ -69,17 +73,23 @@ impl Drop for RelayThread {
 }
 
 impl RelayHandle {
-    /// The client's end of a connection that leads through the relay to `member`.
-    pub fn connect(&self, member: DuplexStream) -> DuplexStream {
+    /// The client's end of a connection that leads through the relay to the member with this index.
+    pub fn connect(&self, index: usize, member: DuplexStream) -> DuplexStream {
+        let path = Path { member: Some(index), probes_after: Some(PROBES_AFTER) };
         let ((outer, inner), relay) = (duplex(PIPE_BYTES), self.relay.clone());
         if let Some(event_loop) = self.event_loop.upgrade() {
-            event_loop.spawn(async move { relay.carry(inner, member, |_, _| ()).await });
+            event_loop.spawn(async move { relay.carry_on(path, inner, member, |_, _| ()).await });
         }
         outer
     }
 
     /// Takes connections for a member until it ends. They wait until the member is ready.
-    pub fn listen(&self, address: SocketAddr, member: &Member) -> Result<JoinHandle<()>, Error> {
+    pub fn listen(
+        &self,
+        address: SocketAddr,
+        index: usize,
+        member: &Member,
+    ) -> Result<JoinHandle<()>, Error> {
         let event_loop = self.event_loop.upgrade().ok_or(Error::Stopped)?;
         let _entered = event_loop.enter();
         let listener = bind(address, false).and_then(|socket| socket.listen(BACKLOG));
@@ -91,13 +101,13 @@ impl RelayHandle {
             tokio::select! {
                 biased;
                 _ = shared.outcome.wait() => {}
-                () = accept(listener, target, relay) => {}
+                () = accept(listener, (index, target), relay) => {}
             }
         }))
     }
 }
 
-async fn accept(listener: TcpListener, target: SocketAddr, relay: Arc<Relay>) {
+async fn accept(listener: TcpListener, (index, target): (usize, SocketAddr), relay: Arc<Relay>) {
     loop {
         let Ok((client, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_AGAIN).await;
@@ -107,7 +117,8 @@ async fn accept(listener: TcpListener, target: SocketAddr, relay: Arc<Relay>) {
         tokio::spawn(async move {
             let member = TcpStream::connect(target).await?;
             client.set_nodelay(true).and(member.set_nodelay(true))?;
-            relay.carry(client, member, |_, _| ()).await;
+            let path = Path { member: Some(index), probes_after: None };
+            relay.carry_on(path, client, member, |_, _| ()).await;
             std::io::Result::Ok(())
         });
     }

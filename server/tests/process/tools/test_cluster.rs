@@ -28,7 +28,8 @@ impl Run {
     fn with_first_fault(kind: Kind, script: &str) -> Run {
         let seed = (0..100).find(|seed| schedule(*seed).next().is_some_and(|it| it.kind == kind));
         let seed = seed.expect("some seed begins with it").to_string();
-        Run::start(&["--faults", "--seed", &seed, "--", "sh", "-c", script])
+        let crash = if kind == Kind::Crash { "--crash" } else { "--" };
+        Run::start(&["--faults", "--seed", &seed, crash, "sh", "-c", script])
     }
 
     fn first_line(&mut self) -> String {
@@ -58,9 +59,10 @@ fn the_command_has_the_endpoints_the_output_and_the_exit_code() {
 
 #[test]
 fn mistakes_are_named() {
-    let mistakes: [(&[&str], i32, &str); 3] = [
+    let mistakes: [(&[&str], i32, &str); 4] = [
         (&["--", "no-such-program"], 127, "cannot run \"no-such-program\""),
         (&["--seed", "1"], 2, "--faults"),
+        (&["--faults", "--crash"], 2, "<COMMAND>"),
         (&["--faults", "--", "true"], 0, "the command has not connected"),
     ];
     for (run, wanted, text) in mistakes.map(|(args, code, text)| (Run::start(args), code, text)) {
@@ -115,4 +117,14 @@ fn a_signal_ends_a_pause_and_the_command_can_clean_up() {
     run.terminate();
     let (code, output, errors) = run.end();
     assert_eq!((code, &*output), (Some(4), "OK\n"), "{errors}");
+}
+
+#[test]
+fn a_crash_kills_the_command_and_its_children_and_starts_it_again() {
+    let script = r#"child=$("$holdfast" ctl get child --print-value-only)
+        [ -z "$child" ] || exit 5
+        sleep 1000 & until "$holdfast" ctl put child $!; do :; done; wait"#;
+    // A child that has survived would keep the output open.
+    let (code, _, errors) = Run::with_first_fault(Kind::Crash, script).end();
+    assert!(code == Some(5) && errors.contains(" s  crash: "), "{errors}");
 }

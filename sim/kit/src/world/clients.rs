@@ -7,16 +7,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_client::local::LocalMember;
+use holdfast_client::options::PINGS;
+use holdfast_faults::relay::Path;
 use holdfast_server::Client;
 use holdfast_sim_host::{CLIENT_PORT, address};
 use hyper_util::rt::TokioIo;
-use tokio::io::{DuplexStream, duplex};
+use tokio::io::{DuplexStream, copy, copy_bidirectional, duplex, sink};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tonic::transport::{Channel, Endpoint};
 
 use super::calls::Calls;
 use super::members::MEMBERS;
+use super::processes::Owner;
 use super::world;
 
 const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
@@ -26,29 +29,27 @@ const PIPE_BYTES: usize = 256 << 10;
 /// How long a channel waits for a silent machine before it tries the next one.
 const DIAL_PATIENCE: Duration = Duration::from_millis(250);
 
-/// The way from a process to a member. The kit's own client has no process, and meets no faults.
+/// The way from a process to a member. The kit's own client has no owner, and meets no faults.
 #[derive(Clone, Copy, Debug)]
 struct Route {
-    process: Option<usize>,
+    owner: Option<Owner>,
     member: usize,
 }
 
-pub(crate) fn client(process: usize) -> Client {
-    client_of(Some(process))
+pub(crate) fn client(owner: Option<Owner>) -> Client {
+    Client::new(routes(owner, 0).map(|route| Arc::new(route) as Arc<dyn LocalMember>))
 }
 
-pub(super) fn client_of(process: Option<usize>) -> Client {
-    Client::new(routes(process).map(|route| Arc::new(route) as Arc<dyn LocalMember>))
-}
-
-pub(crate) fn channel(process: usize, settings: Endpoint) -> Channel {
-    let (routes, attempts) = (routes(Some(process)), Arc::new(AtomicUsize::new(0)));
-    repeatable(settings).connect_with_connector_lazy(tower::service_fn(move |_| {
+/// A channel that first tries the member that lies `skipped` places after the first one of its process.
+pub(crate) fn channel(owner: Owner, settings: Endpoint, skipped: usize) -> Channel {
+    let (routes, attempts) = (routes(Some(owner), skipped), Arc::new(AtomicUsize::new(0)));
+    let probes_after = settings.get_tcp_keepalive();
+    simulated(settings, Some(owner)).connect_with_connector_lazy(tower::service_fn(move |_| {
         let attempts = attempts.clone();
         async move {
             for _ in routes {
-                let (stream, accepted) =
-                    routes[attempts.fetch_add(1, Ordering::Relaxed) % MEMBERS].open();
+                let route = routes[attempts.fetch_add(1, Ordering::Relaxed) % MEMBERS];
+                let (stream, accepted) = route.open(probes_after);
                 if let Ok(Ok(())) = tokio::time::timeout(DIAL_PATIENCE, accepted).await {
                     return Ok(TokioIo::new(stream));
                 }
@@ -59,25 +60,37 @@ pub(crate) fn channel(process: usize, settings: Endpoint) -> Channel {
 }
 
 /// The processes begin with different members.
-fn routes(process: Option<usize>) -> [Route; MEMBERS] {
-    std::array::from_fn(|step| Route { process, member: (process.unwrap_or(0) + step) % MEMBERS })
+fn routes(owner: Option<Owner>, skipped: usize) -> [Route; MEMBERS] {
+    let first = owner.map_or(0, |owner| owner.process) + skipped;
+    std::array::from_fn(|step| Route { owner, member: (first + step) % MEMBERS })
 }
 
 impl Route {
     /// The client's end of a new connection, and the news that the member has accepted it.
-    fn open(self) -> (DuplexStream, oneshot::Receiver<()>) {
-        let (world, (outer, mut inner), (accept, accepted)) =
-            (world(), duplex(PIPE_BYTES), oneshot::channel());
-        spawn_local(async move {
+    fn open(self, probes_after: Option<Duration>) -> (DuplexStream, oneshot::Receiver<()>) {
+        let ((outer, mut inner), (accept, accepted)) = (duplex(PIPE_BYTES), oneshot::channel());
+        let dial = async move {
             let remote = (address(self.member), CLIENT_PORT).into();
-            let Ok(mut stream) = world.network.dial(CLIENTS, remote).await else { return };
-            _ = accept.send(());
-            let Some(process) = self.process else {
-                return drop(tokio::io::copy_bidirectional(&mut inner, &mut stream).await);
+            world().network.dial(CLIENTS, remote).await.inspect(|_| _ = accept.send(()))
+        };
+        spawn_local(async move {
+            let Some(owner) = self.owner else {
+                let Ok(mut stream) = dial.await else { return };
+                return drop(copy_bidirectional(&mut inner, &mut stream).await);
             };
-            let mut calls = Calls::new(process, self.member);
-            world.relay(process).carry(inner, stream, |from, part| calls.see(from, part)).await;
+            let mut calls = Calls::new(owner.process, self.member);
+            let carried = owner.until_crash(async {
+                let Ok(stream) = dial.await else { return };
+                let path = Path { member: Some(self.member), probes_after };
+                let see = |from, part| calls.see(from, part);
+                world().process(owner.process).relay.carry_on(path, &mut inner, stream, see).await;
+            });
+            let has_crashed = carried.await.is_none();
             calls.close();
+            // A task of `tokio::spawn` outlives its program. An error would let it act.
+            if has_crashed {
+                drop(copy(&mut inner, &mut sink()).await);
+            }
         });
         (outer, accepted)
     }
@@ -85,7 +98,7 @@ impl Route {
 
 impl LocalMember for Route {
     fn connect(&self) -> Option<DuplexStream> {
-        Some(self.open().0)
+        Some(self.open(None).0)
     }
 
     /// A client of the network learns of a failure only from its connection.
@@ -97,15 +110,26 @@ impl LocalMember for Route {
         false
     }
 
+    /// It has the keep-alives of `Client::connect`.
     fn endpoint(&self) -> Endpoint {
-        repeatable(Endpoint::from_static(URL))
+        let pinging = Endpoint::from_static(URL).http2_keep_alive_interval(PINGS.0);
+        simulated(pinging.keep_alive_timeout(PINGS.1), self.owner)
     }
 }
 
 /// The crate `h2` forgets cancelled calls by the real clock, which a seed cannot repeat.
-fn repeatable(endpoint: Endpoint) -> Endpoint {
-    endpoint
+fn simulated(endpoint: Endpoint, owner: Option<Owner>) -> Endpoint {
+    let endpoint = endpoint
         .http2_reset_stream_duration(Duration::MAX)
         .http2_max_concurrent_reset_streams(100_000)
-        .http2_max_local_error_reset_streams(None)
+        .http2_max_local_error_reset_streams(None);
+    owner.into_iter().fold(endpoint, Endpoint::executor)
+}
+
+/// The tasks of a connection stand still in a pause. Otherwise their pings would time out.
+impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Owner {
+    fn execute(&self, task: F) {
+        let state = world().process(self.process);
+        spawn_local(async move { state.relay.between_pauses(task).await });
+    }
 }

@@ -1,15 +1,18 @@
-//! Starts and kills the members. They have the default flags of the program, and small log files.
+//! Starts, freezes, isolates and ends the members. They have the default flags of the program, and small log files.
 
 mod machine;
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::node;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
-use holdfast_host::start::control::{Control, Failure};
+use holdfast_host::start::control::{Control, Failure, Stop};
 use holdfast_sim_common::disk::{Latency, SimDisk};
 use holdfast_sim_host::{CLIENT_PORT, PEER_PORT, address};
 use tokio::task::{AbortHandle, spawn_local};
@@ -27,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// The machine of the member with this index.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Host(pub usize);
+pub(crate) struct Host(pub usize);
 
 pub(super) struct HostState {
     rng: Rng,
@@ -37,6 +40,9 @@ pub(super) struct HostState {
     boot_id: u128,
     /// The number of faults that keep the member down.
     holds: usize,
+    /// The number of faults that keep its tasks still.
+    freezes: usize,
+    frozen_tasks: Vec<Waker>,
     process: Option<(AbortHandle, Arc<Control>)>,
     tasks: Vec<AbortHandle>,
     status: Option<Status>,
@@ -51,6 +57,8 @@ impl HostState {
             mark: None,
             boot_id: 1,
             holds: 0,
+            freezes: 0,
+            frozen_tasks: Vec::new(),
             process: None,
             tasks,
             status: None,
@@ -72,26 +80,38 @@ pub(crate) async fn start() {
     assert!(ready().await, "the simulated cluster does not start: this is a bug of Holdfast");
 }
 
-/// Waits until each running member serves and knows a leader.
+/// Waits until the members that no fault hits serve, and follow the same leader.
 pub(super) async fn ready() -> bool {
-    let is_ready = |state: &mut HostState| {
-        let has_leader = state.status.is_some_and(|status| status.leader.is_some());
-        state.process.as_ref().is_none_or(|(_, control)| control.is_serving() && has_leader)
+    let leader_of = |state: &mut HostState| {
+        let (_, control) = state.process.as_ref()?;
+        let status = state.status.filter(|_| control.is_serving());
+        Some(status.and_then(|status| Some((status.term, status.leader?))))
     };
-    eventually(|| hosts().all(|host| host.with(is_ready)).then_some(())).await.is_some()
+    let is_ready = || {
+        let leaders = Vec::from_iter(working().filter_map(|host| host.with(leader_of)));
+        leaders.iter().all(|leader| leader.is_some() && *leader == leaders[0]).then_some(())
+    };
+    within(PATIENCE, is_ready).await.is_some()
+}
+
+/// The members that are neither frozen nor isolated.
+fn working() -> impl Iterator<Item = Host> {
+    hosts().filter(|host| {
+        host.with(|state| state.freezes == 0) && !world().network.is_isolated(address(host.0))
+    })
 }
 
 /// Waits for a leader, and returns the one with the highest term.
-pub(super) async fn leader() -> Option<Host> {
-    eventually(|| {
-        let statuses = hosts().filter_map(|host| Some((host.with(|state| state.status)?, host)));
+pub(crate) async fn leader() -> Option<Host> {
+    within(PATIENCE, || {
+        let statuses = working().filter_map(|host| Some((host.with(|state| state.status)?, host)));
         let leaders = statuses.filter(|(status, _)| status.role == Role::Leader);
         leaders.max_by_key(|(status, _)| status.term).map(|(_, host)| host)
     })
     .await
 }
 
-async fn eventually<T>(find: impl Fn() -> Option<T>) -> Option<T> {
+pub(super) async fn within<T>(patience: Duration, find: impl Fn() -> Option<T>) -> Option<T> {
     let search = async {
         loop {
             match find() {
@@ -100,7 +120,7 @@ async fn eventually<T>(find: impl Fn() -> Option<T>) -> Option<T> {
             }
         }
     };
-    timeout(PATIENCE, search).await.ok()
+    timeout(patience, search).await.ok()
 }
 
 /// Kills the members, and starts them again after this time.
@@ -128,13 +148,61 @@ pub(super) async fn take_down(victims: &[Host], lasts: Duration, cuts_power: boo
 }
 
 impl Host {
+    /// Stops the member in order, and starts it again after this time.
+    pub(super) async fn restart(self, lasts: Duration) {
+        let control = || self.with(|state| state.process.as_ref().map(|(_, it)| it.clone()));
+        if let Some(stopping) = control() {
+            stopping.stop(Stop::Orderly);
+            let has_ended = || control().is_none_or(|now| !Arc::ptr_eq(&now, &stopping));
+            within(PATIENCE, || has_ended().then_some(())).await;
+        }
+        take_down(&[self], lasts, false).await;
+    }
+
+    pub(super) async fn freeze(self, lasts: Duration) {
+        self.with(|state| state.freezes += 1);
+        world().record().freeze(self.0);
+        sleep(lasts).await;
+        let (status, tasks) = self.with(|state| {
+            state.freezes -= 1;
+            (state.status, std::mem::take(&mut state.frozen_tasks))
+        });
+        if self.with(|state| state.freezes == 0) {
+            world().record().role(self.0, status.as_ref());
+        }
+        tasks.into_iter().for_each(Waker::wake);
+        ready().await;
+    }
+
+    pub(super) async fn isolate(self, lasts: Duration) {
+        world().network.isolate(address(self.0), lasts);
+        sleep(lasts).await;
+        ready().await;
+    }
+
+    /// Starts a task of the member, which stands still while the member is frozen.
+    fn spawn_task(self, task: impl Future<Output = ()> + 'static) -> AbortHandle {
+        let task = spawn_local(async move {
+            let mut task = pin!(task);
+            poll_fn(|context| match self.with(|state| state.freezes) {
+                0 => task.as_mut().poll(context),
+                _ => {
+                    self.with(|state| state.frozen_tasks.push(context.waker().clone()));
+                    Poll::Pending
+                }
+            })
+            .await;
+        });
+        task.abort_handle()
+    }
+
     fn with<T>(self, work: impl FnOnce(&mut HostState) -> T) -> T {
         work(&mut world().hosts[self.0].borrow_mut())
     }
 
     fn start(self) {
         let control = Arc::new(Control::default());
-        let process = spawn_local(self.run_process(control.clone())).abort_handle();
+        let process = self.spawn_task(self.run_process(control.clone()));
         self.with(|state| state.process = Some((process, control)));
     }
 

@@ -3,6 +3,7 @@
 //! Laws:
 //!  1. Bytes arrive in order, after one to three milliseconds. tokio's timers know no shorter time.
 //!  2. A machine without power refuses no connection and closes none, until its power returns.
+//!  3. The bytes between an isolated member and its peers arrive when the isolation has ended.
 //!
 //! A write never waits. The windows of HTTP/2 and of Raft bound the bytes on their way.
 
@@ -17,28 +18,36 @@ use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 use holdfast_server::Bytes;
+use holdfast_sim_host::PEER_PORT;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::after;
 
 /// The time to set up a connection.
 const HANDSHAKE: Duration = Duration::from_millis(2);
 
 pub(crate) type Listener = UnboundedReceiver<Stream>;
 
-/// The time from which a machine has power.
-type PoweredFrom = Rc<Cell<Instant>>;
+/// The times from which a machine has power, and reaches its peers.
+struct Machine {
+    powered_from: Cell<Instant>,
+    linked_from: Cell<Instant>,
+}
 
 pub(super) struct Network {
     rng: RefCell<Rng>,
     listeners: RefCell<BTreeMap<SocketAddr, UnboundedSender<Stream>>>,
-    machines: RefCell<BTreeMap<IpAddr, PoweredFrom>>,
+    machines: RefCell<BTreeMap<IpAddr, Rc<Machine>>>,
 }
 
 /// One end of a connection.
 pub(crate) struct Stream {
     rng: Rng,
-    powered_from: PoweredFrom,
+    own: Rc<Machine>,
+    /// The other end, if both ends are members.
+    peer: Option<Rc<Machine>>,
     /// Bytes with the time of their arrival. An empty chunk marks the end.
     outgoing: UnboundedSender<(Instant, Bytes)>,
     incoming: UnboundedReceiver<(Instant, Bytes)>,
@@ -62,10 +71,14 @@ impl Network {
     }
 
     pub async fn dial(&self, own: IpAddr, remote: SocketAddr) -> io::Result<Stream> {
-        sleep_until(self.powered_from(remote.ip()).get().max(Instant::now() + HANDSHAKE)).await;
-        let end = |machine, outgoing, incoming| Stream {
+        let (near, far) = (self.machine(own), self.machine(remote.ip()));
+        let is_peer = remote.port() == PEER_PORT;
+        let reached = far.reaches(is_peer.then_some(&near));
+        sleep_until(reached.max(Instant::now() + HANDSHAKE)).await;
+        let end = |own: &Rc<Machine>, other: &Rc<Machine>, outgoing, incoming| Stream {
             rng: Rng::new(self.rng.borrow_mut().next()),
-            powered_from: self.powered_from(machine),
+            own: own.clone(),
+            peer: is_peer.then(|| other.clone()),
             outgoing,
             incoming,
             next: None,
@@ -74,17 +87,36 @@ impl Network {
         let (forth, back) = (unbounded_channel(), unbounded_channel());
         let listeners = self.listeners.borrow();
         let queued =
-            listeners.get(&remote).and_then(|it| it.send(end(remote.ip(), back.0, forth.1)).ok());
-        queued.map(|()| end(own, forth.0, back.1)).ok_or(ErrorKind::ConnectionRefused.into())
+            listeners.get(&remote).and_then(|it| it.send(end(&far, &near, back.0, forth.1)).ok());
+        queued
+            .map(|()| end(&near, &far, forth.0, back.1))
+            .ok_or(ErrorKind::ConnectionRefused.into())
     }
 
     pub fn cut_power(&self, machine: IpAddr, lasts: Duration) {
-        self.powered_from(machine).set(Instant::now() + lasts);
+        self.machine(machine).powered_from.update(|from| from.max(after(lasts)));
     }
 
-    fn powered_from(&self, machine: IpAddr) -> PoweredFrom {
-        let mut machines = self.machines.borrow_mut();
-        machines.entry(machine).or_insert_with(|| Rc::new(Cell::new(Instant::now()))).clone()
+    pub fn isolate(&self, machine: IpAddr, lasts: Duration) {
+        self.machine(machine).linked_from.update(|from| from.max(after(lasts)));
+    }
+
+    pub fn is_isolated(&self, machine: IpAddr) -> bool {
+        self.machine(machine).linked_from.get() > Instant::now()
+    }
+
+    fn machine(&self, address: IpAddr) -> Rc<Machine> {
+        let now = || Cell::new(Instant::now());
+        let new = || Rc::new(Machine { powered_from: now(), linked_from: now() });
+        self.machines.borrow_mut().entry(address).or_insert_with(new).clone()
+    }
+}
+
+impl Machine {
+    /// The time from which its bytes get to this peer, or to a client.
+    fn reaches(&self, peer: Option<&Rc<Machine>>) -> Instant {
+        let linked = peer.map(|peer| peer.linked_from.get().max(self.linked_from.get()));
+        self.powered_from.get().max(linked.unwrap_or_else(Instant::now)).max(Instant::now())
     }
 }
 
@@ -92,7 +124,7 @@ impl Stream {
     fn send(&mut self, bytes: Bytes) {
         let delay = Duration::from_millis(self.rng.between(1, 3));
         // The reader of this end learns that the other end is gone.
-        drop(self.outgoing.send((self.powered_from.get().max(Instant::now()) + delay, bytes)));
+        drop(self.outgoing.send((self.own.reaches(self.peer.as_ref()) + delay, bytes)));
     }
 }
 

@@ -112,6 +112,11 @@ impl Record {
         self.members[member].observe(now, role, status.map(|status| status.term.0));
     }
 
+    pub fn freeze(&mut self, member: usize) {
+        let now = self.line(&format!("m{member} is frozen"));
+        self.members[member].observe(now, Role::Paused, None);
+    }
+
     /// Ends the record. What happens afterwards is not compared.
     pub fn finish(&mut self, outcome: &str) -> Record {
         let now = self.line(outcome);

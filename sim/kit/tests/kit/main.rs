@@ -1,13 +1,35 @@
-//! The tests of the kit. `examples` has five classic bugs of etcd's clients, each with its mended
+//! The tests of the kit. `examples` has classic bugs of etcd's clients, each with its mended
 //! version.
 
 mod examples {
+    mod crash;
+    mod created;
     mod increment;
+    mod late_write;
     mod leader;
     mod lock;
     mod renewal;
     mod retry;
+    pub mod silent_watch;
+    mod stale_read;
+    mod timeout;
     mod watch;
 }
 mod ordered_faults;
 mod reports;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use holdfast_testkit::{Cluster, simulate};
+
+/// Checks that one of 200 seeds fails with this message, and that at most three faults are left in its report.
+fn finds<F: Future<Output = ()> + 'static>(
+    message: &str,
+    test: impl Fn(Cluster) -> F + Send + Sync + 'static,
+) {
+    let report =
+        catch_unwind(AssertUnwindSafe(|| simulate(0..200, test))).expect_err("it is found");
+    let report = report.downcast_ref::<String>().expect("a report is text");
+    let (failure, faults) = report.split_once("The fewest faults that cause it:").expect(report);
+    assert!(failure.contains(message) && faults.matches(" s  ").count() <= 3, "{report}");
+}

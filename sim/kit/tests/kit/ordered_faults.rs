@@ -1,11 +1,15 @@
 //! Each fault that a test orders has the effect that its method promises.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_net::proto::etcdserverpb as pb;
-use holdfast_testkit::{Cluster, Error, Process, Rejection, simulate};
-use tokio::time::{Instant, sleep};
+use holdfast_testkit::{Cluster, Error, Get, Process, Rejection, simulate};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
+
+use crate::examples::silent_watch::{pinging, watch};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -89,9 +93,8 @@ fn a_channel_finds_the_members_after_overlapping_restarts() {
 fn a_channel_has_the_timeout_and_the_keep_alive_of_its_endpoint() {
     calm(|_, victim| async move {
         let plain = Endpoint::from_static("http://etcd");
-        let pinging =
-            plain.clone().http2_keep_alive_interval(6 * SECOND).keep_alive_timeout(SECOND);
-        for (settings, waits) in [(plain.timeout(SECOND), 1), (pinging, 7)] {
+        let quick = plain.clone().http2_keep_alive_interval(6 * SECOND).keep_alive_timeout(SECOND);
+        for (settings, waits) in [(plain.timeout(SECOND), 1), (quick, 7)] {
             let mut maintenance = pb::MaintenanceClient::new(victim.channel_with(settings));
             maintenance.status(pb::StatusRequest {}).await.unwrap();
             let (fault, began) = (tokio::spawn(victim.cut_off(60 * SECOND)), Instant::now());
@@ -100,6 +103,138 @@ fn a_channel_has_the_timeout_and_the_keep_alive_of_its_endpoint() {
             assert_eq!(began.elapsed().as_secs(), waits, "this is simulated time");
             fault.await.unwrap();
         }
+    });
+}
+
+#[test]
+fn a_frozen_member_carries_out_a_write_that_its_client_has_given_up() {
+    calm(|cluster, process| async move {
+        let client = process.client().with_timeout(3 * SECOND);
+        client.put("a", "0").await.unwrap();
+        let meanwhile = async {
+            sleep(SECOND / 10).await;
+            assert_eq!(client.put("a", "old").await, Err(Error::Timeout));
+            client.put("a", "new").await.expect("the client has left the silent member");
+        };
+        // A leader would learn that it was replaced, and drop the write.
+        while cluster.leader().await == Some(0) {
+            cluster.restart_member(0, SECOND).await;
+        }
+        client.get("a").await.unwrap();
+        tokio::join!(cluster.freeze_member(0, 9 * SECOND), meanwhile);
+        sleep(SECOND).await;
+        assert_eq!(client.get("a").await.unwrap().unwrap().value, "old");
+    });
+}
+
+#[test]
+fn an_isolated_member_answers_from_its_old_state_and_the_client_leaves_it() {
+    calm(|cluster, process| async move {
+        let (client, other) = (process.client(), cluster.client());
+        client.put("a", "old").await.unwrap();
+        tokio::spawn(cluster.isolate_member(0, Duration::MAX));
+        sleep(5 * SECOND).await;
+        other.put("a", "new").await.unwrap();
+        assert_eq!(
+            client.range(Get::new("a").serializable()).await.unwrap().entries[0].value,
+            "old"
+        );
+        client.put("b", "1").await.expect_err("its member has no majority");
+        client.put("b", "2").await.expect("the client has left that member");
+    });
+}
+
+#[test]
+fn a_write_happens_while_its_answer_waits() {
+    calm(|cluster, victim| async move {
+        let client = victim.client().with_timeout(SECOND);
+        client.put("a", "1").await.unwrap();
+        tokio::spawn(victim.delay_answers(Duration::MAX));
+        assert_eq!(client.put("a", "2").await, Err(Error::Timeout));
+        assert_eq!(cluster.client().get("a").await.unwrap().unwrap().value, "2");
+    });
+}
+
+#[test]
+fn only_a_client_with_keep_alives_notices_a_half_open_connection() {
+    calm(|_, victim| async move {
+        let plain = Endpoint::from_static("http://etcd");
+        let probing = plain.clone().tcp_keepalive(Some(30 * SECOND));
+        for (settings, notices) in [(pinging(), true), (probing, true), (plain, false)] {
+            let channel = victim.channel_with(settings);
+            let mut stream = watch(channel.clone(), "a", 0).await.unwrap();
+            assert!(stream.message().await.unwrap().unwrap().created);
+            let (idle, mut resuming) = (victim.client(), victim.client().watch("a").await.unwrap());
+            idle.put("b", "").await.unwrap();
+            sleep(SECOND).await;
+            victim.leave_half_open(Duration::ZERO).await;
+            sleep(SECOND).await;
+            idle.put("a", "").await.expect("an idle connection has broken");
+            assert_eq!(timeout(60 * SECOND, stream.message()).await.is_ok(), notices);
+            resuming.next().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_stream_breaks_after_each_number_of_messages() {
+    calm(|_, victim| async move {
+        let first = victim.client().put("a", "").await.unwrap();
+        for after in 0..2 {
+            victim.break_stream(after);
+            let mut arrived = 0;
+            if let Ok(mut stream) = watch(victim.channel(), "a", first.0).await {
+                while stream.message().await.is_ok() {
+                    arrived += 1;
+                }
+            }
+            assert_eq!(arrived, after);
+        }
+    });
+}
+
+#[test]
+fn a_crash_ends_the_tasks_of_a_program_and_leaves_its_lease() {
+    calm(|cluster, victim| async move {
+        let (starts, ticks) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
+        let counted = ticks.clone();
+        let program = victim.run(move |process| {
+            let (start, ticks) = (starts.replace(starts.get() + 1), counted.clone());
+            async move {
+                let _lock = process.client().lock("door", 20 * SECOND).await.unwrap();
+                process.spawn(async move {
+                    sleep(2 * SECOND).await;
+                    ticks.update(|ticks| ticks + 1);
+                });
+                sleep(3 * SECOND).await;
+                start
+            }
+        });
+        let (began, own) = (Instant::now(), victim.client());
+        sleep(SECOND).await;
+        victim.crash(SECOND).await;
+        assert_eq!((program.await.unwrap(), ticks.get()), (1, 1));
+        assert!(began.elapsed() > 20 * SECOND, "the second run has waited for the old lease");
+        own.put("a", "").await.expect("the test's own client has outlived the crash");
+        cluster.client().lock("door", SECOND).await.map(drop).unwrap();
+    });
+}
+
+#[test]
+#[should_panic = "only if Process::run"]
+fn a_process_without_a_program_cannot_crash() {
+    calm(|_, victim| victim.crash(SECOND));
+}
+
+#[test]
+fn a_long_pause_breaks_no_connection() {
+    calm(|_, victim| async move {
+        let channel = victim.channel_with(pinging());
+        let mut stream = watch(channel.clone(), "a", 0).await.unwrap();
+        stream.message().await.unwrap();
+        victim.pause(60 * SECOND).await;
+        victim.client().put("a", "").await.unwrap();
+        assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
     });
 }
 

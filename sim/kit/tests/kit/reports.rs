@@ -12,8 +12,9 @@ use tokio::time::sleep;
 fn a_late_put_fails() {
     simulate(0..200, |cluster| async move {
         let client = cluster.client();
+        let _may_fail = client.put("<key>", "1").await;
         sleep(Duration::from_secs(30)).await;
-        client.put("<key>", "1").await.unwrap();
+        client.put("<key>", "2").await.unwrap();
     });
 }
 
@@ -83,6 +84,17 @@ fn a_hang_is_a_failure() {
     simulate([0], |cluster| {
         cluster.set_time_limit(Duration::from_secs(20));
         std::future::pending()
+    });
+}
+
+#[test]
+fn long_faults_do_not_use_up_the_time_limit() {
+    simulate(0..20, |cluster| async move {
+        cluster.set_time_limit(Duration::from_secs(120));
+        let client = cluster.client();
+        while client.grant(Duration::from_secs(600)).await.is_err() {}
+        sleep(Duration::from_secs(10)).await;
+        cluster.stop_faults().await;
     });
 }
 

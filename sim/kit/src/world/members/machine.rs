@@ -105,7 +105,7 @@ impl Runtime for Host {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        let task = tokio::task::spawn_local(task).abort_handle();
+        let task = self.spawn_task(task);
         self.with(|state| {
             if state.tasks.len() == state.tasks.capacity() {
                 state.tasks.retain(|task| !task.is_finished());

@@ -1,6 +1,6 @@
 //! The test that docs/TESTING.md shows. It fails, because its retry can write twice.
 
-#[should_panic = "lose_answer"]
+#[should_panic = "left: 2"]
 #[test]
 fn a_put_counts_once() {
     holdfast_testkit::simulate(0..200, |cluster| async move {

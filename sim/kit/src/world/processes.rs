@@ -1,0 +1,125 @@
+//! The processes of the test: their tasks, which a pause stops, and their programs, which a crash ends.
+//!
+//! Law: no task of a program is polled after its crash. So none sees that the others are dropped.
+//!
+//! Worked example: a program holds a lock, and crashes. The dropped lock tries to revoke its lease. The
+//! client of the lock has died with the program, so the lease stays until it expires.
+
+use std::cell::{Cell, RefCell};
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::time::Duration;
+
+use holdfast_faults::relay::Relay;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep_until};
+
+use super::{after, world};
+
+pub(crate) struct ProcessState {
+    pub relay: Relay,
+    /// The tasks that start its programs again.
+    programs: RefCell<Vec<AbortHandle>>,
+    crashes: Cell<u32>,
+    crashed: Notify,
+    down_until: Cell<Instant>,
+    polled: Notify,
+}
+
+/// To whom a task or a client belongs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Owner {
+    pub process: usize,
+    /// For a program, the number of crashes before its start. What the test itself owns outlives a crash.
+    pub life: Option<u32>,
+}
+
+impl ProcessState {
+    pub fn new() -> ProcessState {
+        ProcessState {
+            relay: Relay::default(),
+            programs: RefCell::default(),
+            crashes: Cell::new(0),
+            crashed: Notify::new(),
+            down_until: Cell::new(Instant::now()),
+            polled: Notify::new(),
+        }
+    }
+
+    pub fn has_had_program(&self) -> bool {
+        !self.programs.borrow().is_empty()
+    }
+
+    pub fn has_program(&self) -> bool {
+        self.programs.borrow().iter().any(|program| !program.is_finished())
+    }
+
+    /// Ends the programs, which start again after this time.
+    pub async fn crash(&self, lasts: Duration) {
+        self.crashes.update(|crashes| crashes + 1);
+        self.down_until.update(|until| until.max(after(lasts)));
+        self.crashed.notify_waiters();
+        sleep_until(after(lasts)).await;
+    }
+
+    /// Waits until one of its tasks has reached its next `await`.
+    pub async fn next_await(&self) {
+        self.polled.notified().await;
+    }
+}
+
+impl Owner {
+    pub fn spawn<T: 'static>(self, task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+        spawn_local(async move {
+            let Some(done) = self.poll(task).await else { return pending().await };
+            done
+        })
+    }
+
+    /// Runs a program until it ends, and starts it again after each crash.
+    pub fn run<F: Future + 'static>(
+        self,
+        mut start: impl FnMut(Owner) -> F + 'static,
+    ) -> JoinHandle<F::Output> {
+        let state = world().process(self.process);
+        let program = spawn_local(async move {
+            let state = world().process(self.process);
+            loop {
+                while Instant::now() < state.down_until.get() {
+                    sleep_until(state.down_until.get()).await;
+                }
+                let owner = Owner { life: Some(state.crashes.get()), ..self };
+                if let Some(done) = owner.poll(async { start(owner).await }).await {
+                    return done;
+                }
+            }
+        });
+        state.programs.borrow_mut().push(program.abort_handle());
+        program
+    }
+
+    /// Polls `work` between the pauses of the process, and until a crash.
+    async fn poll<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        let (state, mut work) = (world().process(self.process), pin!(work));
+        let work = poll_fn(|context| {
+            state.polled.notify_waiters();
+            work.as_mut().poll(context)
+        });
+        self.until_crash(state.relay.between_pauses(work)).await
+    }
+
+    pub async fn until_crash<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        let state = world().process(self.process);
+        let crash = async {
+            while self.life.is_none_or(|life| life == state.crashes.get()) {
+                state.crashed.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = crash => None,
+            done = work => Some(done),
+        }
+    }
+}
