@@ -1,5 +1,5 @@
 //! The tests of the kit. `examples` has classic bugs of etcd's clients, each with its mended
-//! version.
+//! version. `reported` has five more from public reports, which were written without knowledge of the faults.
 
 mod examples {
     mod crash;
@@ -16,6 +16,13 @@ mod examples {
     mod watch;
 }
 mod ordered_faults;
+mod reported {
+    mod error_taken_for_empty;
+    mod leaked_lock;
+    mod never_registered_again;
+    mod phantom_leader;
+    mod relist_keeps_deleted;
+}
 mod reports;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
