@@ -42,9 +42,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// - [`Error::Stopped`](crate::Error::Stopped): no member in this process is left to call.
 /// - [`Error::Timeout`](crate::Error::Timeout) and
 ///   [`Error::Unavailable`](crate::Error::Unavailable): a write may have taken effect, or may still do
-///   so after later ones. The next call goes to another member. The client repeats a read there, but
-///   never a put, delete or transaction that a member may have got. It does repeat grants and
-///   revocations of leases.
+///   so after later ones. The next call goes to another member. Until its timeout, the client
+///   repeats reads, and grants and revocations of leases. It never repeats a put, delete or transaction
+///   that a member may have got.
 #[derive(Clone, Debug)]
 pub struct Client {
     transport: Transport,

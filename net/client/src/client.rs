@@ -9,8 +9,6 @@
 //! Worked example: with `--endpoints a:2379,b:2379`, the member `a` accepts connections, but never
 //! answers. `b` answers a `get` a quarter of a second later.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +23,7 @@ use holdfast_net::proto::stub::Rpc;
 use prost::Message;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::Endpoint;
@@ -77,6 +75,12 @@ struct Line {
     at: usize,
     /// The token of the caller; `None` before the first login.
     token: Option<Token>,
+}
+
+impl Line {
+    fn uses(&self, link: &Link) -> bool {
+        self.link.as_ref().is_some_and(|current| current.is(link))
+    }
 }
 
 /// The token of a caller. `None` for a caller without a user, or if authentication is off.
@@ -349,19 +353,31 @@ impl Client {
     /// endpoint.
     pub async fn leave(&self, link: &Link) {
         let mut line = self.line.lock().await;
-        if line.link.as_ref().is_some_and(|current| current.is(link)) {
+        if line.uses(link) {
             line.link = None;
             line.at = (line.at + 1) % self.targets.len();
         }
     }
 
     /// Gives up the connection in use, whose member does not answer. Does nothing while a new
-    /// connection is being made.
+    /// connection is being made, or if the client has just left a member.
     pub fn move_on(&self) {
-        if let Ok(mut line) = self.line.try_lock() {
-            line.link = None;
+        self.move_on_if(|_| true);
+    }
+
+    /// The lock of the line is held until some member answers, so a call that has failed does not wait for it.
+    fn move_on_if(&self, is_meant: impl FnOnce(&Line) -> bool) {
+        if let Ok(mut line) = self.line.try_lock()
+            && is_meant(&line)
+            && line.link.take().is_some()
+        {
             line.at = (line.at + 1) % self.targets.len();
         }
+    }
+
+    /// Like [`Client::move_on`], unless another connection has replaced this one.
+    pub(crate) fn move_on_from(&self, link: &Link) {
+        self.move_on_if(|line| line.uses(link));
     }
 
     /// Prepares the next call after a failure: it may go to another endpoint, and logs in again. A
@@ -395,41 +411,27 @@ impl Client {
             let mut attempt = 1;
             loop {
                 let (link, token) = self.link().await?;
-                let fault = tokio::select! {
-                    biased;
-                    answer = link.ask(path, metadata(&token), request.clone()) => match answer {
-                        Ok(answer) => return Ok(answer),
-                        Err(fault) => fault,
-                    },
-                    never = self.leave_at_deadline(&link) => match never {},
+                let fault = match link.ask(path, metadata(&token), request.clone()).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(fault) => fault,
                 };
                 let next = Next::after(&fault, is_repeatable, has_others);
                 match next {
-                    _ if attempt == ATTEMPTS_MAX => return Err(fault.status.into()),
-                    Next::GiveUp => {
+                    _ if next == Next::GiveUp || attempt == ATTEMPTS_MAX => {
                         if has_others && fault.status.code() == Code::Unavailable {
-                            self.leave(&link).await;
+                            self.move_on_from(&link);
                         }
                         return Err(fault.status.into());
                     }
                     Next::LogIn if !self.can_renew_identity(fault.status.message()) => {
                         return Err(fault.status.into());
                     }
-                    Next::LogIn | Next::MoveOn => self.note(&fault, &link).await,
+                    _ => self.note(&fault, &link).await,
                 }
                 attempt += 1;
                 sleep(BETWEEN_ATTEMPTS).await;
             }
         })
-    }
-
-    /// A member that is frozen, or cut off from its peers, would let the next call time out, too.
-    async fn leave_at_deadline(&self, link: &Link) -> Infallible {
-        if let Some(deadline) = self.deadline.filter(|_| self.targets.len() > 1) {
-            sleep_until(deadline).await;
-            self.leave(link).await;
-        }
-        pending().await
     }
 
     /// The connection in use, or a new one, and the caller's token.
@@ -566,11 +568,14 @@ impl Client {
     ) -> Result<T, Failure> {
         let Some(deadline) = self.deadline else { return work.await };
         let had_time = Instant::now() < deadline;
+        let first = self.line.try_lock().ok().map(|line| line.at);
         if let Ok(result) = timeout_at(deadline, work).await {
             return result;
         }
         if had_time {
             self.explain();
+            // A member that is frozen, or cut off from its peers, would let the next call time out, too.
+            self.move_on_if(|line| self.targets.len() > 1 && Some(line.at) == first);
         }
         let is_login =
             self.has_password() && self.line.try_lock().is_ok_and(|line| line.token.is_none());

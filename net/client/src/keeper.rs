@@ -79,10 +79,10 @@ impl Keeper {
                     self.stream = None;
                     sleep_until((Instant::now() + BETWEEN_ATTEMPTS).min(self.alive_until)).await;
                 }
-                Err(_) => {
-                    self.stream = None;
-                    self.client.move_on();
-                }
+                Err(_) => match self.stream.take() {
+                    Some(stream) => self.client.move_on_from(&stream.answers.link),
+                    None => self.client.move_on(),
+                },
             }
         }
         self.alive_until = Instant::now() + self.ttl;
