@@ -52,7 +52,8 @@ struct Arguments {
     /// freeze and isolate members
     #[arg(long)]
     faults: bool,
-    /// Also kill the command and its children with SIGKILL, and start it again at once
+    /// Also kill the command and its children with SIGKILL about every 90 s, and start it again. A
+    /// longer command ends only if it keeps its progress
     #[arg(long, requires_all = ["faults", "command"])]
     crash: bool,
     /// The seed that chooses the faults [default: a random one]
@@ -180,6 +181,7 @@ async fn serve_until_end(
         for index in 0..cluster.size() {
             if cluster.member(index).is_none()
                 && let Err(error) = cluster.restart(index).await
+                && !matches!(error, Error::Removed(_))
             {
                 say(format_args!("member {index} does not start again: {error}"));
             }

@@ -96,8 +96,15 @@ impl Endpoints {
             secure: Secure::new(tls),
             caller: Caller::Nobody,
         };
-        Transport::new(options).map_err(|exit| ConfigError::Endpoints(exit.sentence().to_owned()))
+        Transport::new(options)
+            .map_err(|exit| ConfigError::Endpoints(without_flags(exit.sentence())))
     }
+}
+
+/// The transport names a file by its flag of `holdfast ctl`, which the caller has not used.
+fn without_flags(message: &str) -> String {
+    let message = message.replace("--cacert ", "the authority ");
+    message.replace("--cert ", "the certificate ").replace("--key ", "the key ")
 }
 
 /// URLs separated by commas, as in the variable `ETCD_ENDPOINTS` of `holdfast test-cluster`.

@@ -152,7 +152,8 @@ impl Cluster {
         self.seats[index].member.as_ref()
     }
 
-    /// Waits until a running member leads and a majority knows that. Returns the leader's index.
+    /// Waits until a running member leads and a majority knows that. Returns the leader's index. A
+    /// frozen or isolated leader counts until the others have noticed its silence.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no majority runs. [`Error::Timeout`] after a minute.
@@ -250,11 +251,16 @@ impl Cluster {
     }
 
     fn is_majority<'a>(&self, members: impl Iterator<Item = &'a Member>) -> bool {
-        members.count() > self.size() / 2
+        members.count() > self.seats.iter().filter(|seat| !seat.is_removed()).count() / 2
     }
 }
 
 impl Seat {
+    fn is_removed(&self) -> bool {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        matches!(latest.outcome.get(), Some(Err(Error::Removed(_))))
+    }
+
     /// Refuses new connections from now on, and returns the member if it runs.
     async fn take_member(&mut self) -> Option<Member> {
         let member = self.member.take();

@@ -43,8 +43,17 @@ impl Child {
     /// Kills the command and its descendants, and starts it again. A command that has ended stays so.
     pub fn crash(&self) -> Result<(), Fault> {
         // A stopped process starts no child that would escape.
-        send(std::mem::take(&mut self.pause().0).into_iter().rev(), Signal::KILL);
-        let failed = |error| Fault::system("cannot start the command again", "the process", error);
+        let stopped = std::mem::take(&mut self.pause().0);
+        if stopped.is_empty() && self.pid().is_some() {
+            return Err(Fault::new(
+                "cannot kill the command",
+                "the process",
+                "it takes no signals",
+            ));
+        }
+        send(stopped.into_iter().rev(), Signal::KILL);
+        let program = format!("{:?}", self.command.borrow().get_program());
+        let failed = |error| Fault::system("cannot start the command again", &program, error);
         let process = &mut *self.process.borrow_mut();
         if process.wait().map_err(failed)?.signal() == Some(Signal::KILL.as_raw()) {
             *process = self.command.borrow_mut().spawn().map_err(failed)?;

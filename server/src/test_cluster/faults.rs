@@ -172,7 +172,7 @@ impl<'a> Player<'a> {
                 cluster.delay_answers(lasts).await;
             }
             Kind::LeaveHalfOpen => {
-                tell("all connections die without a sign; only a client that sends notices that");
+                tell("all connections die; a client that only listens notices that after a minute");
                 cluster.leave_half_open(lasts).await;
             }
             Kind::Crash => {

@@ -188,3 +188,22 @@ async fn a_stream_breaks_between_its_first_answer_and_its_first_event() -> Outco
     watch.message().await.expect_err("the connection has broken");
     Ok(())
 }
+
+#[tokio::test]
+async fn the_last_member_is_a_majority_when_the_others_were_removed() -> Outcome {
+    let mut cluster = Cluster::start().await?;
+    let mut members = pb::ClusterClient::new(channel(&cluster.client_urls()[2]).await);
+    for index in 0..2 {
+        let member = cluster.member(index).expect("it runs");
+        let remove = pb::MemberRemoveRequest { id: member.id().expect("it is ready").0 };
+        let remove = async {
+            loop {
+                drop(members.member_remove(remove).await);
+                tokio::time::sleep(BRIEF).await;
+            }
+        };
+        assert!(matches!(during(remove, member.failed()).await, Error::Removed(_)));
+    }
+    cluster.kill_leader(Duration::ZERO).await?;
+    cluster.client().put("a", "1").await.map(drop)
+}

@@ -57,7 +57,7 @@ async fn wrong_endpoints_are_named_at_once() {
         (Endpoints::from(" , "), "no endpoint"),
         (Endpoints::from("http://root:se,cret@127.0.0.1:1"), "with_user"),
         (Endpoints::from("ftp://127.0.0.1:1"), "ftp is not supported"),
-        (Endpoints::from("127.0.0.1:1").trust("no-such.crt"), "no-such.crt"),
+        (Endpoints::from("127.0.0.1:1").trust("no-such.crt"), "the authority no-such.crt"),
         (Endpoints::from("http://127.0.0.1:1").trust("ca.crt"), "use https"),
     ] {
         let shown = format!("{endpoints:?}");

@@ -38,7 +38,8 @@ impl Cluster {
 
     /// Lets the present connections of clients die without a sign. New connections work. After this time, a
     /// dead connection breaks as soon as its client has sent something, such as a ping. One without an open
-    /// call breaks at once then. TCP keep-alives do not help, because the relay's end answers them.
+    /// call breaks at once then. The others break a minute later, because the relay cannot see TCP
+    /// keep-alives.
     pub async fn leave_half_open(&self, lasts: Duration) {
         self.relay().leave_half_open(lasts).await;
     }
@@ -141,10 +142,7 @@ impl Cluster {
     }
 
     fn forget_removed(&mut self) {
-        for seat in &mut self.seats {
-            seat.member
-                .take_if(|it| matches!(it.shared.outcome.get(), Some(Err(Error::Removed(_)))));
-        }
+        self.seats.iter_mut().filter(|seat| seat.is_removed()).for_each(|seat| seat.member = None);
     }
 
     #[doc(hidden)]

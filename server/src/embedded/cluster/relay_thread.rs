@@ -27,7 +27,10 @@ const BACKLOG: u32 = 4096;
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 
 /// A client in memory sends no pings. It notices a half-open connection when `Client::connect` would.
-const PROBES_AFTER: Duration = PINGS.0.saturating_add(PINGS.1);
+const PROBES_IN_MEMORY: Duration = PINGS.0.saturating_add(PINGS.1);
+
+/// The relay's kernel answers TCP keep-alives, which would end a half-open connection of a real network.
+const PROBES_OVER_TCP: Duration = Duration::from_secs(60);
 
 /// Dropping it closes all connections, and waits for the thread.
 #[derive(Debug)]
@@ -75,7 +78,7 @@ impl Drop for RelayThread {
 impl RelayHandle {
     /// The client's end of a connection that leads through the relay to the member with this index.
     pub fn connect(&self, index: usize, member: DuplexStream) -> DuplexStream {
-        let path = Path { member: Some(index), probes_after: Some(PROBES_AFTER) };
+        let path = Path { member: Some(index), probes_after: Some(PROBES_IN_MEMORY) };
         let ((outer, inner), relay) = (duplex(PIPE_BYTES), self.relay.clone());
         if let Some(event_loop) = self.event_loop.upgrade() {
             event_loop.spawn(async move { relay.carry_on(path, inner, member, |_, _| ()).await });
@@ -117,7 +120,7 @@ async fn accept(listener: TcpListener, (index, target): (usize, SocketAddr), rel
         tokio::spawn(async move {
             let member = TcpStream::connect(target).await?;
             client.set_nodelay(true).and(member.set_nodelay(true))?;
-            let path = Path { member: Some(index), probes_after: None };
+            let path = Path { member: Some(index), probes_after: Some(PROBES_OVER_TCP) };
             relay.carry_on(path, client, member, |_, _| ()).await;
             std::io::Result::Ok(())
         });
