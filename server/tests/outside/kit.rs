@@ -24,8 +24,13 @@ async fn follow(client: &mut Client, last: &mut (i64, i64), resumes: bool) -> Re
     Ok(())
 }
 
+async fn impatient(cluster: Cluster) -> Client {
+    let options = ConnectOptions::new().with_timeout(Duration::from_secs(1));
+    cluster.process().etcd_client_with(options).await.unwrap()
+}
+
 async fn write_and_watch(cluster: Cluster, resumes: bool) {
-    let (mut writer, mut watcher) = (cluster.etcd_client().await, cluster.etcd_client().await);
+    let (mut writer, mut watcher) = (impatient(cluster).await, cluster.etcd_client().await);
     tokio::spawn(async move {
         let mut last = (1, 0);
         loop {
@@ -50,6 +55,23 @@ fn a_watch_that_resumes_at_its_revision_has_no_gap() {
 #[should_panic = "the watch has a gap"]
 fn a_watch_that_begins_anew_has_one() {
     simulate(0..200, |cluster| write_and_watch(cluster, false));
+}
+
+#[test]
+#[should_panic = "an old value has come back"]
+fn a_put_that_has_timed_out_lands_after_a_newer_one() {
+    simulate(0..200, |cluster| async move {
+        let mut client = impatient(cluster).await;
+        for value in 1..=20 {
+            while client.put("a", [value], None).await.is_err() {
+                sleep(Duration::from_millis(100)).await;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        cluster.stop_faults().await;
+        let read = client.get("a", None).await.unwrap();
+        assert_eq!(read.kvs()[0].value(), [20], "an old value has come back");
+    });
 }
 
 #[test]

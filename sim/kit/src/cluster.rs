@@ -65,7 +65,7 @@ impl Cluster {
     /// Ends the faults that the seed chooses, and waits until the cluster has recovered. Call it
     /// before your final checks. A test that calls it first gets only the faults that it orders.
     ///
-    /// It also gives your clients two minutes to notice their [half-open](Process::leave_half_open)
+    /// It neither ends nor waits for a fault that the test has ordered. It gives your clients two minutes to notice their [half-open](Process::leave_half_open)
     /// connections.
     pub async fn stop_faults(self) {
         drop(spawn_local(player::stop()).await);
@@ -160,8 +160,8 @@ impl Process {
     /// and again after each crash. The handle has the result of the first run that ends.
     ///
     /// Make the program's clients and tasks from the argument of `start`, so that they die with it. A task
-    /// of `tokio::spawn` goes on, but gets no answer from such a client. What `start` has captured is
-    /// kept, so it can stand for a disk.
+    /// of `tokio::spawn` goes on: such a client never answers it, but its timeouts still strike. What
+    /// `start` has captured is kept, so it can stand for a disk.
     pub fn run<F: Future + 'static>(
         self,
         mut start: impl FnMut(Process) -> F + 'static,

@@ -146,8 +146,8 @@ impl Failure {
     /// Adds advice if this process still waits on a dead connection.
     fn with_half_open(mut self, process: Option<usize>) -> Failure {
         self.message.extend(process.map(|process| format!(
-            "\nA connection of p{process} is half open. A client notices that only with keep-alives or \
-             timeouts: see Process::channel_with and Process::etcd_client_with."
+            "\nA connection of p{process} is still half open. If the test has waited for it, the client needs \
+             keep-alives: see Process::channel_with and Process::etcd_client_with."
         )));
         self
     }

@@ -84,7 +84,9 @@ fn print_progress(passed: usize, total: Option<usize>) {
     let name = failure::test_name().unwrap_or_else(|| "simulate".to_owned());
     let total = total.map(|total| format!(" of {total}")).unwrap_or_default();
     // The test harness would keep the output of `eprintln!` until the end.
-    drop(std::io::stderr().write_all(format!("{name}: {passed}{total} seeds passed\n").as_bytes()));
+    drop(
+        std::io::stderr().write_all(format!("{name}: has run {passed}{total} seeds\n").as_bytes()),
+    );
 }
 
 fn variable<T>(

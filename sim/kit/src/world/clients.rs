@@ -1,7 +1,9 @@
 //! Connects clients to the members, through the relay of their process and the simulated network.
 
+use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use holdfast_faults::relay::Path;
 use holdfast_server::Client;
 use holdfast_sim_host::{CLIENT_PORT, address};
 use hyper_util::rt::TokioIo;
-use tokio::io::{DuplexStream, copy, copy_bidirectional, duplex, sink};
+use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tonic::transport::{Channel, Endpoint};
@@ -85,12 +87,8 @@ impl Route {
                 let see = |from, part| calls.see(from, part);
                 world().process(owner.process).relay.carry_on(path, &mut inner, stream, see).await;
             });
-            let has_crashed = carried.await.is_none();
+            carried.await;
             calls.close();
-            // A task of `tokio::spawn` outlives its program. An error would let it act.
-            if has_crashed {
-                drop(copy(&mut inner, &mut sink()).await);
-            }
         });
         (outer, accepted)
     }
@@ -126,10 +124,16 @@ fn simulated(endpoint: Endpoint, owner: Option<Owner>) -> Endpoint {
     owner.into_iter().fold(endpoint, Endpoint::executor)
 }
 
-/// The tasks of a connection stand still in a pause. Otherwise their pings would time out.
+/// The tasks of a connection stand still in a pause. Otherwise their pings would time out. After a crash
+/// they stand still for ever, because a task of `tokio::spawn` would act on the end of its connection.
 impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Owner {
     fn execute(&self, task: F) {
-        let state = world().process(self.process);
-        spawn_local(async move { state.relay.between_pauses(task).await });
+        let (owner, state) = (*self, world().process(self.process));
+        spawn_local(async move {
+            let mut task = pin!(task);
+            if owner.until_crash(state.relay.between_pauses(&mut task)).await.is_none() {
+                pending().await
+            }
+        });
     }
 }

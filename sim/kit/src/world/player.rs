@@ -30,6 +30,9 @@ const AMBUSH_MAX: Duration = Duration::from_secs(3);
 /// How long the end of the faults waits for clients to notice their half-open connections.
 const NOTICE_MAX: Duration = Duration::from_secs(120);
 
+/// The time in which members catch up, and carry out the writes that a fault has delayed.
+const CATCH_UP: Duration = Duration::from_secs(2);
+
 /// The time in which every client learns that its connection has broken.
 const SETTLE: Duration = Duration::from_millis(10);
 
@@ -38,7 +41,7 @@ pub(super) struct Player {
     is_stopped: Cell<bool>,
     /// Each fault of the seed holds a share while it lasts.
     lasting: RwLock<()>,
-    /// The sum of their durations.
+    /// The sum of their durations, and of the waits for the recovery from them.
     pub total: Cell<Duration>,
 }
 
@@ -154,7 +157,15 @@ pub(crate) async fn stop() {
     world.player.is_stopped.set(true);
     world.processes.borrow().iter().for_each(|process| process.relay.keep_answers());
     let _all_shares = world.player.lasting.write().await;
-    members::within(NOTICE_MAX, || world.half_open().is_none().then_some(())).await;
+    if world.half_open().is_some() {
+        world.player.total.update(|total| total + NOTICE_MAX);
+        members::within(NOTICE_MAX, || world.half_open().is_none().then_some(())).await;
+    }
+    if world.record().planned_faults > 0 {
+        world.player.total.update(|total| total + CATCH_UP);
+        members::ready().await;
+        sleep(CATCH_UP).await;
+    }
     if !members::ready().await {
         world.record().note("the cluster has not recovered from the faults".to_owned());
     }

@@ -82,6 +82,10 @@ impl Owner {
         self,
         mut start: impl FnMut(Owner) -> F + 'static,
     ) -> JoinHandle<F::Output> {
+        if self.life.is_some() {
+            // The program that has started this one will do so again.
+            return self.spawn(async move { start(self).await });
+        }
         let state = world().process(self.process);
         let program = spawn_local(async move {
             let state = world().process(self.process);

@@ -145,6 +145,18 @@ fn an_isolated_member_answers_from_its_old_state_and_the_client_leaves_it() {
 }
 
 #[test]
+fn a_renewal_that_has_timed_out_leaves_its_member() {
+    calm(|cluster, process| async move {
+        let client = process.client().with_timeout(SECOND);
+        let lease = client.grant(60 * SECOND).await.unwrap().id;
+        tokio::spawn(cluster.freeze_member(0, Duration::MAX));
+        sleep(5 * SECOND).await;
+        assert_eq!(client.renew(lease).await, Err(Error::Timeout));
+        client.renew(lease).await.unwrap();
+    });
+}
+
+#[test]
 fn a_write_happens_while_its_answer_waits() {
     calm(|cluster, victim| async move {
         let client = victim.client().with_timeout(SECOND);
@@ -202,9 +214,16 @@ fn a_crash_ends_the_tasks_of_a_program_and_leaves_its_lease() {
             let (start, ticks) = (starts.replace(starts.get() + 1), counted.clone());
             async move {
                 let _lock = process.client().lock("door", 20 * SECOND).await.unwrap();
-                process.spawn(async move {
-                    sleep(2 * SECOND).await;
-                    ticks.update(|ticks| ticks + 1);
+                process.run(move |_| {
+                    let ticks = ticks.clone();
+                    async move {
+                        sleep(2 * SECOND).await;
+                        ticks.update(|ticks| ticks + 1);
+                    }
+                });
+                let mut changes = watch(process.channel(), "quiet", 0).await.unwrap();
+                tokio::spawn(async move {
+                    while changes.message().await.expect("a survivor sees no break").is_some() {}
                 });
                 sleep(3 * SECOND).await;
                 start
