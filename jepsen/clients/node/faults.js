@@ -75,7 +75,9 @@ async function lock(client) {
 }
 
 async function repeat(work) {
-  const client = new Etcd3({ hosts: process.env.ETCD_ENDPOINTS.split(',') });
+  // Without pings, a watch waits on a half-open connection.
+  const grpcOptions = { 'grpc.keepalive_time_ms': 10_000 };
+  const client = new Etcd3({ hosts: process.env.ETCD_ENDPOINTS.split(','), grpcOptions });
   for (;;) {
     try {
       await work(client);

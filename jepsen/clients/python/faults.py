@@ -82,7 +82,9 @@ async def write_fenced(client: aetcd.Client, token: int) -> None:
 async def repeat(work: Callable[[aetcd.Client], Awaitable[None]], member: int) -> None:
     # A client of this library knows one member.
     host, port = os.environ["ETCD_ENDPOINTS"].split(",")[member].removeprefix("http://").split(":")
-    async with aetcd.Client(host, int(port)) as client:
+    # Without pings, a watch waits on a half-open connection.
+    pings = {"grpc.keepalive_time_ms": 10_000, "grpc.http2.max_pings_without_data": 0}
+    async with aetcd.Client(host, int(port), options=pings) as client:
         while True:
             try:
                 await work(client)

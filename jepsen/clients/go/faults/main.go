@@ -104,7 +104,12 @@ func hold(client *clientv3.Client, mutex *concurrency.Mutex) error {
 }
 
 func repeat(work func(*clientv3.Client)) {
-	client := must(clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Getenv("ETCD_ENDPOINTS"), ",")}))
+	client := must(clientv3.New(clientv3.Config{
+		Endpoints: strings.Split(os.Getenv("ETCD_ENDPOINTS"), ","),
+		// Without pings, a watch waits on a half-open connection.
+		DialKeepAliveTime:    10 * time.Second,
+		DialKeepAliveTimeout: 3 * time.Second,
+	}))
 	for {
 		work(client)
 		time.Sleep(100 * time.Millisecond)
