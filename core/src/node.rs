@@ -19,11 +19,7 @@
 //! | [`Reads`] | which readers share a read index |
 //! | [`Leases`] | when leases expire, and how renewals are answered |
 //! | [`Members`] | when a membership change is proposed or refused |
-//! | [`Disputes`] | when the word of its peers stops a member |
-//! | [`Comparisons`] | which peers have a log that contradicts this one |
-//! | [`Placement`] | whether this process may be a clone |
-//! | [`Routes`] | in which directions messages travel between this member and each peer |
-//! | [`Findings`] | when a member is fenced |
+//! | [`Fencing`] | when a member is fenced or halts, because an assumption is broken |
 //! | [`Replacements`] | when the leader replaces a member that has lost its data |
 //! | [`Requests`] | which requests still need an answer |
 //! | [`Appends`] | up to where the log is durable |
@@ -53,13 +49,11 @@ use crate::api::membership::{Advertised, Membership, PeerRefusal, Started};
 use crate::api::response::{Body, Response};
 use crate::api::status::{Role, Status};
 use crate::entry::{Entry, EntryKind, codec};
-use crate::history::{Introduction, LogFacts};
+use crate::history::LogFacts;
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
-use crate::message::{
-    ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, Route, SnapshotMeta,
-};
+use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
 use crate::raft::reads::Reads;
 use crate::raft::{Boot, Raft};
 use crate::store::{Fault, Mark, Store};
@@ -100,17 +94,14 @@ use leases::{Leases, WaitingQuestion};
 #[doc(hidden)]
 pub use lessor as lease_expiry;
 use members::Members;
-use members::comparisons::Comparisons;
 use members::disputes::{Disputes, Verdict};
 pub use members::disputes::{is_old_copy, left_behind, old_copy};
-use members::findings::Findings;
+use members::fencing::Fencing;
 #[doc(hidden)]
 pub use members::findings::Found;
 use members::health::Health;
-use members::placement::Placement;
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;
-use members::routes::Routes;
 pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use ready::appends::Appends;
@@ -197,11 +188,7 @@ pub struct Node {
     reads: Reads<IndexWaiter>,
     leases: Leases,
     members: Members,
-    disputes: Disputes,
-    comparisons: Comparisons,
-    placement: Placement,
-    routes: Routes,
-    findings: Findings,
+    fencing: Fencing,
     replacements: Replacements,
     appends: Appends,
     checkpoints: Checkpoints,
@@ -246,9 +233,8 @@ impl Node {
         let appends = Appends::new(last_seq, boot.last(), boot.hard_state.commit);
         let (boot, forced) =
             boot.forced(config.member, config.incarnation, config.started.is_some());
-        let mut disputes = Disputes::load(&config, &boot, store);
-        let placement = Placement::new(now, disputes.listed(), config.advertised.as_ref());
-        disputes.name_urls(placement.urls_in_doubt());
+        let birth = config.started.map_or(0, |started| started.birth);
+        let disputes = Disputes::load(config.member, birth, &boot, store);
         let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;
         checkpoints.resume(&kept, &config.limits, &mut raft);
         raft.start(losses.tail, losses.lacks_state)?;
@@ -262,11 +248,7 @@ impl Node {
             reads: Reads::new(config.member, config.incarnation, retry_after),
             leases: Leases::new(&config),
             members: Members::load(&config, store, forced, last_seq.next()),
-            disputes,
-            comparisons: Comparisons::default(),
-            placement,
-            routes: Routes::default(),
-            findings: Findings::new(now),
+            fencing: Fencing::new(now, disputes, config.advertised.as_ref()),
             replacements: Replacements::default(),
             appends,
             checkpoints,
@@ -289,7 +271,8 @@ impl Node {
             config,
         };
         node.follow_rules(store);
-        node.defer_to_peers(now);
+        let context = NodeContext::new(now, &node.config, &node.raft);
+        node.fencing.defer_to_peers(&context, &mut node.raft);
         if let Some(checkpoint) = discarded {
             node.await_state_after(checkpoint);
         }
@@ -297,7 +280,7 @@ impl Node {
             node.note_late_log();
         }
         if let Some(lost) = lost_membership {
-            node.disputes.recall(lost);
+            node.fencing.disputes.recall(lost);
         }
         Ok(node)
     }
@@ -315,11 +298,15 @@ impl Node {
                 let node = NodeContext::new(now, &self.config, &self.raft);
                 self.replacements.claimed(&node, claim, store);
             }
-            Input::Met(intro) => self.met(now, intro),
-            Input::Refused { why: PeerRefusal::Twin, .. } => self.meet_twin(now),
-            Input::Refused { peer, why } => self.disputes.refused(now, peer, why),
+            Input::Met(intro) => {
+                let node = NodeContext::new(now, &self.config, &self.raft);
+                self.replacements.heard(intro.peer);
+                self.fencing.met(&node, intro, &mut self.raft);
+            }
+            Input::Refused { why: PeerRefusal::Twin, .. } => self.fencing.meet_twin(now),
+            Input::Refused { peer, why } => self.fencing.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
-            Input::Routed { peer, route } => self.routes.set(peer, route),
+            Input::Routed { peer, route } => self.fencing.routes.set(peer, route),
             Input::Ended { peer } => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
                 self.leadership.peer_ended(&node, peer, &mut self.raft);
@@ -362,7 +349,7 @@ impl Node {
             Input::StateDiscarded => self.state_discarded(out),
             Input::LogVolume { free_bytes } => self.checkpoints.receivers.free_bytes = free_bytes,
             Input::Shipped { to, complete } => self.shipped(to, complete),
-            Input::Folder { misplacement } => self.findings.set_misplacement(misplacement),
+            Input::Folder { misplacement } => self.fencing.findings.set_misplacement(misplacement),
             Input::Confirm => self.reads.join(IndexWaiter::Archive),
             Input::Drained => {
                 let fault = self.drain(now, store, out).err();
@@ -389,7 +376,7 @@ impl Node {
 
     /// What the log shows about this member and its peers, for the handshake with them.
     pub fn log_facts(&self) -> &LogFacts {
-        self.disputes.log_facts()
+        self.fencing.disputes.log_facts()
     }
 
     pub fn limits(&self) -> &Limits {
@@ -440,8 +427,8 @@ impl Node {
             pending: self.requests.len(),
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
-            fence: self.fence(),
-            offers_rescue: self.offers_rescue(),
+            fence: self.fencing.fence(),
+            offers_rescue: self.fencing.offers_rescue(self.applier.published(), &self.raft),
             withdrawal: self.health.withdrawal,
             may_accuse: !self.is_beside_etcd() && !self.differs_from_etcd(),
             is_beside_etcd: self.is_beside_etcd(),
@@ -453,7 +440,7 @@ impl Node {
         self.look_for_etcds();
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
-        self.disputes.set_membership(machine::membership(store));
+        self.fencing.disputes.set_membership(machine::membership(store));
         // Messages of a removed leader are dropped, so its order to take over would be lost.
         let is_gone = |id: &MemberId| *id != node.member && self.members.is_removed(*id);
         if let Some(leader) = node.leader.filter(is_gone) {
@@ -465,16 +452,16 @@ impl Node {
     ///
     /// # Errors
     /// The member must halt.
-    fn settle_disputes(&mut self, now: Instant) -> Result<(), Fault> {
+    fn obey_disputes(&mut self, now: Instant) -> Result<(), Fault> {
         let node = NodeContext::new(now, &self.config, &self.raft);
-        let progress = (self.applier.published(), self.appends.durable().index);
-        match self.disputes.judge(&node, &self.raft, progress) {
+        let (state, durable) = (self.applier.published(), self.appends.durable().index);
+        match self.fencing.disputes.verdict(&node, &self.raft, state, durable) {
             Some(Verdict::Halt(fault)) => return Err(fault),
             Some(Verdict::Leave) => self.members.leave(&node),
             None => {}
         }
         self.members.linger(&node);
-        if self.members.is_leaving() && self.disputes.is_removal_known_to_all(&node) {
+        if self.members.is_leaving() && self.fencing.disputes.is_removal_known_to_all(&node) {
             self.members.leave_early(now);
         }
         Ok(())
@@ -519,11 +506,11 @@ impl Node {
             applier, leases, checkpoints, unsaved, space, members, proposer, publication, stall,
             health,
             // `installed` updates these in a fixed order, because they depend on each other.
-            raft: _, appends: _, repairs: _, machine: _, config: _, mode: _, disputes: _,
+            raft: _, appends: _, repairs: _, machine: _, config: _, mode: _, fencing: _,
             // What these know of clients, peers, the log and the time stays true.
-            requests: _, reads: _, comparisons: _, placement: _, findings: _, replacements: _,
+            requests: _, reads: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            yielding: _, routes: _, log_ageing: _,
+            yielding: _, log_ageing: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
@@ -562,12 +549,12 @@ impl Node {
     }
 
     pub(crate) fn note_late_log(&mut self) {
-        self.disputes.log_began_late();
+        self.fencing.disputes.log_began_late();
     }
 
     fn set_full(&mut self, is_full: bool) {
         self.space.has_no_room = is_full;
-        self.findings.is_due |= self.is_beside_etcd();
+        self.fencing.findings.is_due |= self.is_beside_etcd();
         // A checkpoint frees log entries that are kept for slow followers, and records that nobody can read.
         if is_full {
             self.checkpoints.want();
@@ -577,29 +564,14 @@ impl Node {
         }
     }
 
-    fn met(&mut self, now: Instant, intro: Introduction) {
-        self.replacements.heard(intro.peer);
-        if self.disputes.lists(intro.peer) {
-            self.placement.meet_peer(now);
-        }
-        self.disputes.met(now, intro);
-        self.defer_to_peers(now);
-        self.findings.is_due = true;
-    }
-
-    /// The connections must learn of the doubt in this turn, so that they take no further messages.
-    fn meet_twin(&mut self, now: Instant) {
-        self.placement.meet_twin(now);
-        self.findings.is_due = true;
-    }
-
     fn connected(&mut self, now: Instant, peer: MemberId, hello: &PeerHello, out: &mut Output) {
         let node = NodeContext::new(now, &self.config, &self.raft);
         if self.members.connect(peer, now, hello, self.raft.term()) {
             self.leadership.peer_ended(&node, peer, &mut self.raft);
         }
         self.look_for_etcds();
-        self.begin_comparison(now, (peer, hello.incarnation), out);
+        let summary = self.fencing.begin_comparison(now, peer, hello.incarnation, &self.raft);
+        summary.into_iter().for_each(|summary| out.send(peer, summary));
         // A member of etcd does not tell the end of its log.
         if !self.is_etcd(peer) && self.raft.connected(peer, hello) {
             out.facts.push(Fact::MatchedLowered { peer, last: hello.last });
@@ -609,14 +581,12 @@ impl Node {
     /// Whether this member acts on a peer's messages.
     #[doc(hidden)]
     pub fn listens_to(&self, peer: MemberId) -> bool {
-        self.fence().is_none() && !self.comparisons.is_contradicted_by(peer)
+        self.fencing.listens_to(peer)
     }
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
         self.replacements.heard(from);
-        if self.routes.of(from) != Route::Shared {
-            self.placement.confirm();
-        }
+        self.fencing.note_arrival(from);
         // The entries that add a peer may be among those that this member has lost.
         let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
         let is_ignored =
@@ -624,17 +594,21 @@ impl Node {
         if let Message::Summary(summary) = &message
             && !is_ignored
         {
-            return self.take_summary(now, (from, summary), out);
+            let node = NodeContext::new(now, &self.config, &self.raft);
+            let answer = self.fencing.take_summary(&node, from, summary, &mut self.raft);
+            return answer.into_iter().for_each(|answer| out.send(from, answer));
         }
         if !is_ignored {
             self.overhear_verdict(now, &message);
         }
-        if !self.listens_to(from) || !self.disputes.heard(now, from, &message) || is_ignored {
+        if !self.listens_to(from) || !self.fencing.disputes.heard(now, from, &message) || is_ignored
+        {
             return;
         }
         let Some(message) = self.adapt_message(from, message) else { return };
         match message {
-            Message::Raft(received) if !self.passes_comparison(now, from, &received) => {}
+            Message::Raft(received)
+                if !self.fencing.passes_comparison(now, from, &received, &self.raft) => {}
             Message::Raft(received) if self.has_no_memory_for(&received) => {
                 self.note_dropped(&received);
             }
@@ -644,8 +618,7 @@ impl Node {
                 if let Some(answer) =
                     self.leases.take_peer_question(&node, from, ask, &mut self.reads)
                 {
-                    let message = Message::LeaseAnswer(answer);
-                    out.effects.push(Effect::Send { to: from, message });
+                    out.send(from, Message::LeaseAnswer(answer));
                 }
             }
             Message::LeaseAnswer(answer) => self.leases.take_peer_answer(answer),
@@ -714,7 +687,7 @@ impl Node {
             |message: RaftMessage| Effect::Send { to: message.to, message: Message::Raft(message) };
         // A leader that is being fenced still hands over.
         let may_leave = |it: &RaftMessage| {
-            (self.fence().is_none() || it.kind == RaftKind::TimeoutNow)
+            (self.fencing.fence().is_none() || it.kind == RaftKind::TimeoutNow)
                 && !self.invites_entries_in_vain(it)
         };
         out.effects.extend(messages.into_iter().filter(may_leave).map(send));

@@ -68,6 +68,7 @@ use crate::time::Instant;
 mod checks;
 pub(super) mod comparisons;
 pub(super) mod disputes;
+pub(super) mod fencing;
 pub(super) mod findings;
 pub(super) mod health;
 pub(super) mod placement;

@@ -126,6 +126,10 @@ pub struct Output {
 }
 
 impl Output {
+    pub(super) fn send(&mut self, to: MemberId, message: Message) {
+        self.effects.push(Effect::Send { to, message });
+    }
+
     /// Empties everything but the status, and keeps the memory for reuse.
     pub fn clear(&mut self) {
         self.effects.clear();

@@ -182,7 +182,7 @@ impl Node {
     /// Does what is due once per heartbeat.
     pub(super) fn tend_repairs(&mut self, now: Instant, out: &mut Output) {
         self.repairs.is_copy = self.is_copy();
-        if self.fence().is_some() {
+        if self.fencing.fence().is_some() {
             return;
         }
         self.repairs.health.retry();

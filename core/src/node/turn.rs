@@ -17,6 +17,7 @@ use super::applier::EntryResults;
 use super::applier::results::ApplyContext;
 use super::checkpoints::CheckpointContext;
 use super::leases::{AnswerContext, LeaseReply};
+use super::members::findings::Review;
 use super::members::{ChangeContext, removed};
 use super::{IndexWaiter, Node, NodeContext};
 use crate::api::auth::TokenChange;
@@ -91,8 +92,10 @@ impl Node {
         self.last_turn.has_follow_up = false;
         self.applier.awaits_value &= store.is_prefetching();
         // A member that must stop neither votes nor proposes first.
-        self.settle_disputes(now)?;
-        self.review_findings(now, out);
+        self.obey_disputes(now)?;
+        if std::mem::take(&mut self.fencing.findings.is_due) {
+            self.review_findings(now, out);
+        }
         if now >= self.next_tick {
             // Ticks that were missed during a pause are skipped. If they all came now, every
             // timeout would expire at once.
@@ -129,9 +132,26 @@ impl Node {
             return Err(fault);
         }
         // An old copy may have begun to lead in this turn. It must publish and answer nothing.
-        self.settle_disputes(now)?;
+        self.obey_disputes(now)?;
         self.finish(now, store, out);
         Ok(())
+    }
+
+    fn review_findings(&mut self, now: Instant, out: &mut Output) {
+        let review = Review {
+            node: NodeContext::new(now, &self.config, &self.raft),
+            state: self.applier.published(),
+            is_connected: &|peer| self.members.is_connected(peer),
+            may_lack_leader: self.lost_tail().is_some()
+                || self.lacks_state()
+                || self.members.is_leaving(),
+            reason_to_withdraw: self.reason_to_withdraw(),
+            fencing: &mut self.fencing,
+            raft: &mut self.raft,
+        };
+        let news = review.run();
+        out.facts.extend(news.resolved.map(Fact::Resolved));
+        out.facts.extend(news.found.map(Fact::Found));
     }
 
     /// Queues the commands that this member itself has to propose: alarms, and revocations of
@@ -222,13 +242,14 @@ impl Node {
     /// See [`Members::publish_start`](super::members::Members::publish_start).
     fn tick(&mut self, now: Instant, store: &impl Store, out: &mut Output) -> Result<(), Fault> {
         let node = NodeContext::new(now, &self.config, &self.raft);
-        self.raft.heed_refusal(self.disputes.is_removal_known_to_a_voter(&node));
+        self.raft.heed_refusal(self.fencing.disputes.is_removal_known_to_a_voter(&node));
         self.raft.tick();
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);
-        self.disputes.tick();
-        self.findings.is_due = true;
-        self.tend_comparisons(now, out);
+        self.fencing.tick(&node, |peer| self.members.is_removed(peer), &mut self.raft);
+        let summaries =
+            self.fencing.repeated_summaries(&node, self.members.connected(), &self.raft);
+        summaries.into_iter().for_each(|(to, summary)| out.send(to, summary));
         self.tend_repairs(now, out);
         self.tick_full_disks(out);
         self.tend_yielding(now, out);

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use raft::eraftpb::{ConfChangeType, EntryType};
 
 use super::{Raft, message};
+use crate::api::duties::Condition;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::entry::{Entry, codec};
@@ -17,6 +18,11 @@ use crate::id::{MemberId, Position, Term};
 use crate::message::SnapshotMeta;
 
 impl Raft {
+    /// Whether the files of the state are damaged or discarded.
+    pub(crate) fn lacks_state(&self) -> bool {
+        self.conditions.has(Condition::LacksState)
+    }
+
     /// Adds entries that follow the end of the log.
     pub(crate) fn continue_log(&mut self, entries: Vec<Entry>) {
         self.raw.append(entries);

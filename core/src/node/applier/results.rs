@@ -256,7 +256,7 @@ impl Node {
             out.applied.push((entry.clone(), revision));
         }
         if entry.at.index <= self.replayed {
-            self.disputes.replayed(revision);
+            self.fencing.disputes.replayed(revision);
         }
         let digest = crc32fast::hash(&entry.data);
         out.facts.push(Fact::Applied { at: entry.at, digest, revision });

@@ -19,12 +19,12 @@
 
 use std::collections::BTreeMap;
 
+use super::fencing::Fencing;
 use crate::history::lineage::Summary;
 use crate::id::{Incarnation, Index, MemberId, Position};
 use crate::message::{Message, RaftMessage};
-use crate::node::Node;
-use crate::node::output::{Effect, Output};
-use crate::raft::Relation;
+use crate::node::NodeContext;
+use crate::raft::{Raft, Relation};
 use crate::time::Instant;
 
 /// Election timeouts after a connection for which law 2 holds.
@@ -76,14 +76,15 @@ impl Comparisons {
     }
 }
 
-impl Node {
-    /// A connection to a peer has opened.
-    pub(in crate::node) fn begin_comparison(
+impl Fencing {
+    /// A connection to a peer has opened. Returns the summary for that peer.
+    pub fn begin_comparison(
         &mut self,
         now: Instant,
-        (peer, run): (MemberId, Incarnation),
-        out: &mut Output,
-    ) {
+        peer: MemberId,
+        run: Incarnation,
+        raft: &Raft,
+    ) -> Option<Message> {
         let compared = self.comparisons.of(now, peer);
         if compared.run.replace(run).is_some_and(|before| before != run) {
             (compared.since, compared.may_retract) = (now, true);
@@ -93,17 +94,18 @@ impl Node {
                 (compared.has_keys, compared.committed) = Default::default();
             }
         }
-        self.send_summary(peer, true, out);
+        self.summary(raft, true)
     }
 
     /// Whether consensus may see a message.
-    pub(in crate::node) fn passes_comparison(
+    pub fn passes_comparison(
         &mut self,
         now: Instant,
         from: MemberId,
         received: &RaftMessage,
+        raft: &Raft,
     ) -> bool {
-        let relation = self.raft.relation_by(received);
+        let relation = raft.relation_by(received);
         if relation.contradicts() {
             self.comparisons.of(now, from).relation = relation;
             (self.findings.is_due, self.comparisons.next_summaries) = (true, now);
@@ -111,71 +113,67 @@ impl Node {
         relation == Relation::Agrees
     }
 
-    pub(in crate::node) fn take_summary(
+    /// Compares a peer's summary with this member's log. Returns the answer, if the peer wants one.
+    pub fn take_summary(
         &mut self,
-        now: Instant,
-        (from, summary): (MemberId, &Summary),
-        out: &mut Output,
-    ) {
-        if self.raft.point(self.raft.commit()).is_none() {
-            return;
-        }
-        let compared = self.comparisons.of(now, from);
-        let relation = self.raft.relation_to(summary);
+        node: &NodeContext<'_>,
+        from: MemberId,
+        summary: &Summary,
+        raft: &mut Raft,
+    ) -> Option<Message> {
+        raft.point(raft.commit())?;
+        let compared = self.comparisons.of(node.now, from);
+        let relation = raft.relation_to(summary);
         if relation.contradicts() || compared.may_retract || !compared.relation.contradicts() {
             (compared.relation, compared.may_retract) = (relation, relation.contradicts());
         }
         compared.has_keys = Some(summary.has_keys);
         compared.committed = summary.lineage.point(summary.committed).unwrap_or_default().at;
         self.findings.is_due = true;
-        self.defer_to_peers(now);
-        if summary.wants_answer {
-            self.send_summary(from, false, out);
-        }
+        self.defer_to_peers(node, raft);
+        summary.wants_answer.then(|| self.summary(raft, false))?
     }
 
-    /// Repeats summaries. Called once per heartbeat.
-    pub(in crate::node) fn tend_comparisons(&mut self, now: Instant, out: &mut Output) {
-        self.comparisons.peers.retain(|peer, _| !self.members.is_removed(*peer));
-        self.defer_to_peers(now);
+    /// The summaries that are due again for some of the `connected` peers.
+    pub fn repeated_summaries(
+        &mut self,
+        node: &NodeContext<'_>,
+        connected: impl Iterator<Item = MemberId>,
+        raft: &Raft,
+    ) -> Vec<(MemberId, Message)> {
+        if node.now < self.comparisons.next_summaries {
+            return Vec::new();
+        }
+        self.comparisons.next_summaries = node.now + node.limits.election_timeout;
         let is_in_doubt = |peer: &MemberId| {
             let relation = self.comparisons.peers.get(peer).map(|compared| compared.relation);
-            self.raft.leader().is_none() || relation.is_some_and(|it| it != Relation::Agrees)
+            raft.leader().is_none() || relation.is_some_and(|it| it != Relation::Agrees)
         };
-        if now >= self.comparisons.next_summaries {
-            self.members
-                .connected()
-                .filter(is_in_doubt)
-                .for_each(|to| self.send_summary(to, true, out));
-            self.comparisons.next_summaries = now + self.config.limits.election_timeout;
-        }
+        let summary = |to| Some((to, self.summary(raft, true)?));
+        connected.filter(is_in_doubt).filter_map(summary).collect()
     }
 
     /// Lets peers with later committed entries win elections (law 2, and law 6 of `disputes.rs`).
-    pub(in crate::node) fn defer_to_peers(&mut self, now: Instant) {
-        let patience = self.config.limits.election_timeout * PATIENCE_TIMEOUTS;
+    pub fn defer_to_peers(&self, node: &NodeContext<'_>, raft: &mut Raft) {
+        let patience = node.limits.election_timeout * PATIENCE_TIMEOUTS;
         let counts = |(peer, it): &(&MemberId, &ComparedPeer)| {
-            now.since(it.since) < patience
+            node.now.since(it.since) < patience
                 && it.relation == Relation::Agrees
-                && self.raft.voters().contains(peer)
+                && raft.voters().contains(peer)
         };
         let newest = self.comparisons.peers.iter().filter(counts).map(|(_, it)| it.committed).max();
         let any_entry = Position { index: Index(1), ..Position::default() };
-        let awaits_data = self.disputes.awaits_data(self.config.limits.auto_replace);
-        self.raft.defer_to(newest.max(awaits_data.then_some(any_entry)).unwrap_or_default());
+        let awaits_data = self.disputes.awaits_data(node.limits.auto_replace);
+        raft.defer_to(newest.max(awaits_data.then_some(any_entry)).unwrap_or_default());
     }
 
-    fn send_summary(&self, to: MemberId, wants_answer: bool, out: &mut Output) {
-        let Some(lineage) = self.raft.lineage().filter(|_| !self.raft.is_installing()) else {
-            return;
-        };
-        let summary = Summary {
-            lineage: lineage.clone(),
-            committed: self.raft.commit(),
-            last: self.raft.last().index,
+    fn summary(&self, raft: &Raft, wants_answer: bool) -> Option<Message> {
+        Some(Message::Summary(Summary {
+            lineage: raft.lineage().filter(|_| !raft.is_installing())?.clone(),
+            committed: raft.commit(),
+            last: raft.last().index,
             has_keys: self.disputes.has_keys(),
             wants_answer,
-        };
-        out.effects.push(Effect::Send { to, message: Message::Summary(summary) });
+        }))
     }
 }

@@ -48,7 +48,7 @@ use crate::history::{Contents, History, Introduction, ListedMember, LogFacts, Ow
 use crate::id::{Index, MemberId, Revision};
 use crate::machine;
 use crate::message::{Message, RaftKind};
-use crate::node::{NodeConfig, NodeContext};
+use crate::node::NodeContext;
 use crate::raft::{Boot, Raft};
 use crate::store::{Fault, FaultKind, Mark, View};
 use crate::time::Instant;
@@ -132,10 +132,10 @@ pub(in crate::node) struct Disputes {
 }
 
 impl Disputes {
-    /// Reads the state and the log of a starting member.
-    pub fn load(config: &NodeConfig, boot: &Boot, view: &dyn View) -> Disputes {
+    /// Reads the state and the log of a starting member. Its `birth` is 0 if it publishes none.
+    pub fn load(member: MemberId, birth: u64, boot: &Boot, view: &dyn View) -> Disputes {
         let (known, checkpoint) = (machine::membership(view), boot.checkpoint.at.index);
-        let (member, committed) = (config.member, boot.hard_state.commit);
+        let committed = boot.hard_state.commit;
         let (mut births, mut forced, mut auth_enabled) = (BTreeMap::new(), Index(0), Index(0));
         let mut listed = known.members.get(&member).cloned();
         for entry in boot.entries.iter().filter(|entry| entry.at.index > checkpoint) {
@@ -168,7 +168,6 @@ impl Disputes {
             contents: contents(view.mark().revision, committed.max(checkpoint)),
             listed_urls: None,
         };
-        let birth = config.started.map_or(0, |started| started.birth);
         Disputes {
             own: OwnView { member, birth, known, log },
             contacts: BTreeMap::new(),
@@ -328,11 +327,12 @@ impl Disputes {
     }
 
     /// Applies the laws. `state` is the applied state, and `durable` the end of the durable log.
-    pub fn judge(
+    pub fn verdict(
         &mut self,
         node: &NodeContext<'_>,
         raft: &Raft,
-        (state, durable): (Mark, Index),
+        state: Mark,
+        durable: Index,
     ) -> Option<Verdict> {
         self.own.log.has_entries = durable > self.checkpoint;
         self.own.log.is_forcing = state.applied.index < self.forced;

@@ -16,16 +16,14 @@
 //! Worked example: an operator renames the folder `member` of the leader. The leader hands over, and
 //! refuses its clients. When the folder has its name again, the member follows the new leader.
 
+use super::fencing::Fencing;
 use crate::api::advice::{self, Consequence, Finding, Remedy};
 use crate::api::duties::Condition;
-use crate::api::rejection::Rejection;
-use crate::api::request::Request;
 use crate::id::{MemberId, Term};
 use crate::message::Route;
-use crate::node::fact::Fact;
-use crate::node::output::Output;
-use crate::node::{Node, NodeContext};
-use crate::raft::Relation;
+use crate::node::NodeContext;
+use crate::raft::{Raft, Relation};
+use crate::store::Mark;
 use crate::time::Instant;
 
 /// Election timeouts between two reports of a finding.
@@ -89,78 +87,91 @@ impl Findings {
     pub fn set_misplacement(&mut self, seen: Option<String>) {
         (self.misplacement, self.is_due) = (seen, true);
     }
+
+    /// The gravest finding that holds now.
+    pub fn present(&self) -> Option<Finding> {
+        self.present.as_ref().map(|found| found.finding)
+    }
+
+    /// The present finding, if it has this consequence.
+    pub fn with(&self, consequence: Consequence) -> Option<Finding> {
+        self.present().filter(|finding| finding.consequence() == consequence)
+    }
 }
 
-impl Node {
-    pub(in crate::node) fn fence(&self) -> Option<Finding> {
-        let finding = self.findings.present.as_ref()?.finding;
-        (finding.consequence() == Consequence::Fenced).then_some(finding)
-    }
+/// One search for the gravest finding, with what it needs to know of the node.
+pub(in crate::node) struct Review<'a> {
+    pub node: NodeContext<'a>,
+    pub fencing: &'a mut Fencing,
+    pub raft: &'a mut Raft,
+    /// The applied state.
+    pub state: Mark,
+    pub is_connected: &'a dyn Fn(MemberId) -> bool,
+    /// A repair has reports of its own, and a removed member needs no leader.
+    pub may_lack_leader: bool,
+    /// The trouble for which a member beside etcds serves no clients.
+    pub reason_to_withdraw: Option<Found>,
+}
 
-    /// A snapshot of an empty or partial state could overwrite a good backup. Such a state may also lack
-    /// the entry that has enabled authentication.
-    pub(in crate::node) fn offers_rescue(&self) -> bool {
-        self.fence().is_some_and(|finding| finding != Finding::Empty)
-            && !self.lacks_state()
-            && self.disputes.has_replayed(self.applier.published())
-            && self.disputes.knows_if_auth_is_on(self.applier.published())
-    }
+/// What a [`Review`] has for the log.
+pub(in crate::node) struct News {
+    pub resolved: Option<Finding>,
+    pub found: Option<Found>,
+}
 
-    pub(in crate::node) fn withdrawal_beside_etcd(&self) -> Option<Finding> {
-        let finding = self.findings.present.as_ref()?.finding;
-        (finding.consequence() == Consequence::Withdraws).then_some(finding)
-    }
-
-    pub(in crate::node) fn has_finding(&self) -> bool {
-        self.findings.present.is_some()
-    }
-
-    /// Keeps the laws. Called before a turn votes or proposes.
-    pub(in crate::node) fn review_findings(&mut self, now: Instant, out: &mut Output) {
-        if !std::mem::take(&mut self.findings.is_due) {
-            return;
-        }
+impl Review<'_> {
+    /// Keeps the laws. Called before a turn votes or proposes, if the review is [due](Findings::is_due).
+    pub fn run(mut self) -> News {
+        let now = self.node.now;
         // A start applies earlier configurations again, and a change may be pending among them.
         if self.raft.leads_alone() && !self.raft.change_pending() {
-            self.placement.confirm();
+            self.fencing.placement.confirm();
         }
-        self.disputes.name_urls(self.placement.urls_in_doubt());
-        let (found, was_fenced) = (self.gravest_finding(now), self.fence().is_some());
-        let before = std::mem::replace(&mut self.findings.present, found.clone());
+        self.fencing.disputes.name_urls(self.fencing.placement.urls_in_doubt());
+        let (found, was_fenced) = (self.gravest_finding(now), self.fencing.fence().is_some());
+        let before = std::mem::replace(&mut self.fencing.findings.present, found.clone());
         let finding = |found: &Option<Found>| found.as_ref().map(|found| found.finding);
         let is_new = finding(&before) != finding(&found);
-        out.facts.extend(finding(&before).filter(|_| is_new).map(Fact::Resolved));
         let remedy = |found: &Option<Found>| found.as_ref().map(|found| found.remedy);
         let is_news = is_new || remedy(&before) != remedy(&found);
-        if let Some(found) = found.filter(|_| is_news || now >= self.findings.next_report) {
-            self.findings.next_report = now + self.config.limits.election_timeout * REPORT_TIMEOUTS;
-            out.facts.push(Fact::Found(found));
+        let found = found.filter(|_| is_news || now >= self.fencing.findings.next_report);
+        if found.is_some() {
+            self.fencing.findings.next_report =
+                now + self.node.limits.election_timeout * REPORT_TIMEOUTS;
         }
-        self.raft.set(Condition::Fenced, self.fence().is_some());
-        if self.fence().is_some() && !was_fenced {
+        self.raft.set(Condition::Fenced, self.fencing.fence().is_some());
+        if self.fencing.fence().is_some() && !was_fenced {
             self.raft.resign(self.raft.commit());
         }
+        News { resolved: finding(&before).filter(|_| is_new), found }
     }
 
     fn gravest_finding(&mut self, now: Instant) -> Option<Found> {
         let term = self.raft.term();
-        if self.follows_a_peer() && self.findings.followed.is_none_or(|(before, _)| before != term)
+        if self.follows_a_peer()
+            && self.fencing.findings.followed.is_none_or(|(before, _)| before != term)
         {
-            self.findings.followed = Some((term, now));
+            self.fencing.findings.followed = Some((term, now));
         }
-        let pause = now.since(std::mem::replace(&mut self.findings.reviewed_at, now));
+        let pause = now.since(std::mem::replace(&mut self.fencing.findings.reviewed_at, now));
         // The time without a leader begins again when a fence ends, and after a pause of the process.
-        if self.is_led(now) || self.fence().is_some() || pause > self.config.limits.election_timeout
+        if self.is_led(now)
+            || self.fencing.fence().is_some()
+            || pause > self.node.limits.election_timeout
         {
-            self.findings.led_at = now;
+            self.fencing.findings.led_at = now;
         }
-        let misplaced =
-            self.findings.misplacement.clone().map(|seen| Found::new(Finding::Misplaced, seen));
+        let misplaced = self
+            .fencing
+            .findings
+            .misplacement
+            .clone()
+            .map(|seen| Found::new(Finding::Misplaced, seen));
         misplaced
-            .or_else(|| self.placement.evidence(now).map(|seen| self.found_elsewhere(seen)))
+            .or_else(|| self.fencing.placement.evidence(now).map(|seen| self.found_elsewhere(seen)))
             .or_else(|| match self.finding_about_peers(now) {
                 Some(found) if found.finding.consequence() == Consequence::Fenced => Some(found),
-                milder => self.reason_to_withdraw().or(milder),
+                milder => self.reason_to_withdraw.clone().or(milder),
             })
             .or_else(|| self.lack_of_leader(now))
     }
@@ -168,16 +179,16 @@ impl Node {
     /// Whether this member has a leader that has committed an entry, or that has stayed in office. A follower
     /// sees no commit of its leader while it receives a snapshot or old entries.
     fn is_led(&self, now: Instant) -> bool {
-        let (term, timeout) = (self.raft.term(), self.config.limits.election_timeout);
+        let (term, timeout) = (self.raft.term(), self.node.limits.election_timeout);
         let has_lasted = |(then, since): (Term, Instant)| {
             then == term && now.since(since) >= timeout * CONFIRMING_TIMEOUTS
         };
         self.raft.leader().is_some() && self.raft.last_committed().term == term
-            || self.follows_a_peer() && self.findings.followed.is_some_and(has_lasted)
+            || self.follows_a_peer() && self.fencing.findings.followed.is_some_and(has_lasted)
     }
 
     fn follows_a_peer(&self) -> bool {
-        self.raft.leader().is_some_and(|leader| leader != self.config.member)
+        self.raft.leader().is_some_and(|leader| leader != self.node.member)
     }
 
     fn holds_for_majority(&self, counts: impl Fn(&MemberId) -> bool) -> bool {
@@ -189,16 +200,16 @@ impl Node {
     fn found_elsewhere(&self, seen: String) -> Found {
         let found = Found::new(Finding::Elsewhere, seen);
         let moved = Found { remedy: advice::UPDATE_URLS, ..found.clone() };
-        match self.placement.has_twin() {
+        match self.fencing.placement.has_twin() {
             true => Found { remedy: advice::STOP_COPY, ..found },
-            false if self.holds_for_majority(|voter| self.members.is_connected(*voter)) => moved,
+            false if self.holds_for_majority(|voter| (self.is_connected)(*voter)) => moved,
             false => self.with_old_name(moved),
         }
     }
 
     /// Advises the listed name, if only a new name keeps the peers from dialling this process.
     fn with_old_name(&self, found: Found) -> Found {
-        match self.placement.name_without_doubt().cloned() {
+        match self.fencing.placement.name_without_doubt().cloned() {
             None => found,
             listed_name => Found { remedy: advice::RENAME_BACK, listed_name, ..found },
         }
@@ -217,11 +228,10 @@ impl Node {
     }
 
     fn finding_about_peers(&self, now: Instant) -> Option<Found> {
-        let node = NodeContext::new(now, &self.config, &self.raft);
-        let compared = || self.comparisons.peers.iter();
+        let compared = || self.fencing.comparisons.peers.iter();
         let contradicting = |is_wanted: &dyn Fn(Option<bool>) -> bool| -> Vec<MemberId> {
             let all = compared().filter(|(peer, it)| {
-                self.comparisons.is_contradicted_by(**peer) && is_wanted(it.has_keys)
+                self.fencing.comparisons.is_contradicted_by(**peer) && is_wanted(it.has_keys)
             });
             all.map(|(peer, _)| *peer).collect()
         };
@@ -238,8 +248,8 @@ impl Node {
         };
         let has_keys_nearby =
             compared().any(|(_, it)| it.relation == Relation::Agrees && it.has_keys == Some(true));
-        if self.disputes.is_empty(self.applier.published()) && !has_keys_nearby {
-            let mut peers = self.disputes.foreign_peers(&node, true);
+        if self.fencing.disputes.is_empty(self.state) && !has_keys_nearby {
+            let mut peers = self.fencing.disputes.foreign_peers(&self.node, true);
             peers.extend(contradicting(&|has_keys| has_keys == Some(true)));
             if let Some(found) =
                 about(Finding::Empty, peers, "these peers have keys, in another history")
@@ -247,7 +257,7 @@ impl Node {
                 return Some(found);
             }
         }
-        let is_outweighed = |has_keys| has_keys == Some(false) && self.disputes.has_keys();
+        let is_outweighed = |has_keys| has_keys == Some(false) && self.fencing.disputes.has_keys();
         let against = contradicting(&|has_keys| !is_outweighed(has_keys));
         let at = compared().find_map(|(_, it)| match it.relation {
             Relation::Contradicts(at) => Some(at),
@@ -262,22 +272,20 @@ impl Node {
             );
             return about(finding, against, &seen);
         }
-        let mut empty = self.disputes.foreign_peers(&node, false);
+        let mut empty = self.fencing.disputes.foreign_peers(&self.node, false);
         empty.extend(contradicting(&is_outweighed));
         about(Finding::PeersAreEmpty, empty, "these peers have no keys, and another history")
     }
 
     fn lack_of_leader(&self, now: Instant) -> Option<Found> {
-        let patience = self.config.limits.election_timeout * LEADERLESS_TIMEOUTS;
-        // A repair has reports of its own, and a removed member needs no leader.
-        let is_explained =
-            self.lost_tail().is_some() || self.lacks_state() || self.members.is_leaving();
-        if now.since(self.findings.led_at) < patience || is_explained {
+        let patience = self.node.limits.election_timeout * LEADERLESS_TIMEOUTS;
+        if now.since(self.fencing.findings.led_at) < patience || self.may_lack_leader {
             return None;
         }
         let voters = self.raft.voters();
-        let is_two_way = |id| self.members.is_connected(id) && self.routes.of(id) != Route::OnlyOut;
-        let is_up = |id: &&MemberId| **id == self.config.member || is_two_way(**id);
+        let is_two_way =
+            |id| (self.is_connected)(id) && self.fencing.routes.of(id) != Route::OnlyOut;
+        let is_up = |id: &&MemberId| **id == self.node.member || is_two_way(**id);
         let mut seen = format!(
             "{} of {} voters are connected",
             voters.iter().filter(is_up).count(),
@@ -285,23 +293,20 @@ impl Node {
         );
         let troubled = voters.iter().filter(|id| self.raft.trouble(**id).is_some());
         troubled.for_each(|id| seen += &format!(", but {}", self.raft.why_idle(*id)));
-        if self.comparisons.peers.values().any(|compared| compared.relation == Relation::Conflicts)
+        if self
+            .fencing
+            .comparisons
+            .peers
+            .values()
+            .any(|compared| compared.relation == Relation::Conflicts)
         {
             seen += ", and one of them has other entries where another has committed ones";
         }
-        seen += &self.routes.missing();
-        let awaits_data = self.disputes.awaits_data(false) && self.raft.last().index.0 == 0;
+        seen += &self.fencing.routes.missing();
+        let awaits_data = self.fencing.disputes.awaits_data(false) && self.raft.last().index.0 == 0;
         Some(match awaits_data {
             true => Found::new(Finding::AwaitsData, seen),
             false => self.with_old_name(Found::new(Finding::NoLeader, seen)),
         })
-    }
-
-    /// Refuses a client's request to a member that is fenced or has withdrawn.
-    pub(in crate::node) fn refuse(&mut self, request: &Request) {
-        if self.open_request(request.id, request.deadline, false) {
-            self.requests
-                .answer(request.id, Err(self.status().refusal().unwrap_or(Rejection::Fenced)));
-        }
     }
 }

@@ -23,7 +23,7 @@
 
 pub(in crate::node) mod discarding;
 
-use crate::api::advice::Finding;
+use crate::api::advice::{Consequence, Finding};
 use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::api::withdrawal::{Trouble, Withdrawal};
@@ -89,13 +89,13 @@ impl Node {
         match (before, withdrawal) {
             _ if before == withdrawal => {}
             (_, Some(Withdrawal::Trouble(trouble))) => out.facts.push(Fact::Withdrawn { trouble }),
-            (Some(Withdrawal::Trouble(_)), None) if self.fence().is_none() => {
+            (Some(Withdrawal::Trouble(_)), None) if self.fencing.fence().is_none() => {
                 out.facts.push(Fact::ServesAgain);
             }
             _ => {}
         }
         self.raft.set(Condition::Withdrawn, withdrawal.is_some());
-        let refuses = withdrawal.is_some() || self.fence().is_some();
+        let refuses = withdrawal.is_some() || self.fencing.fence().is_some();
         let is_new = !std::mem::replace(&mut self.health.refuses_clients, refuses) && refuses;
         // A removed member may still have to answer the client that has asked for the removal.
         if is_new && !self.members.is_leaving() {
@@ -119,7 +119,7 @@ impl Node {
             && now < health.confirmed_until
             && (now < health.calm_from || self.applier.published().applied.index < health.goal.0);
         let troubles = [
-            (Trouble::Fenced, self.fence().is_some()),
+            (Trouble::Fenced, self.fencing.fence().is_some()),
             (Trouble::LacksState, self.lacks_state()),
             (Trouble::DiskFull, self.space.is_disk_full()),
             (Trouble::NoRoomForSnapshot, self.health.no_room_at.is_some()),
@@ -140,7 +140,7 @@ impl Node {
             Trouble::LacksState => self.space.awaits_snapshot,
             _ => now < self.health.confirmed_until,
         });
-        let finding = finding.or(self.withdrawal_beside_etcd());
+        let finding = finding.or(self.fencing.findings.with(Consequence::Withdraws));
         finding.map(Withdrawal::Finding).or(trouble.map(Withdrawal::Trouble))
     }
 
@@ -153,7 +153,7 @@ impl Node {
         let is_new = std::mem::replace(&mut self.health.told, report) != report;
         let is_due = std::mem::take(&mut self.health.is_report_due);
         // The peers would take the report of a clone for one of its original.
-        let may_be_clone = self.fence() == Some(Finding::Elsewhere);
+        let may_be_clone = self.fencing.fence() == Some(Finding::Elsewhere);
         if (is_new || is_due && report != HealthReport::default()) && !may_be_clone {
             let note =
                 HealthNote::Report(HealthReport { kept_bytes: store.kept_bytes(), ..report });
@@ -198,7 +198,7 @@ impl Node {
     /// behind it is (law 3). The sender is not checked, because only leaders send verdicts.
     pub(in crate::node) fn overhear_verdict(&mut self, now: Instant, message: &Message) {
         if let Message::Health(HealthNote::Verdict { has_majority, commit }) = message
-            && self.fence() == Some(Finding::Misplaced)
+            && self.fencing.fence() == Some(Finding::Misplaced)
         {
             self.take_verdict(now, *has_majority, *commit);
         }

@@ -168,6 +168,14 @@ impl Node {
         }
     }
 
+    /// Refuses a client's request to a member that is fenced or has withdrawn.
+    pub(in crate::node) fn refuse(&mut self, request: &Request) {
+        if self.open_request(request.id, request.deadline, false) {
+            self.requests
+                .answer(request.id, Err(self.status().refusal().unwrap_or(Rejection::Fenced)));
+        }
+    }
+
     /// Fails all open requests, as the end of the process would. Their commands may still take effect.
     pub(in crate::node) fn fail_open_requests(&mut self) {
         while let Some((id, _)) = self.requests.first_late(Instant::NEVER) {

@@ -17,7 +17,7 @@ fn after_meeting(history: Option<History>, members: &[ListedMember]) -> Disputes
     let mut known = machine::membership(&store);
     known.members.insert(peer, Member { id: peer, is_learner: true, ..Member::default() });
     known.removed.insert(MemberId(9));
-    let mut disputes = Disputes::load(&config(), &boot(1), &store);
+    let mut disputes = Disputes::load(config().member, 0, &boot(1), &store);
     disputes.set_membership(known);
     let standing = Some(Standing { history, members: members.to_vec(), ..Standing::default() });
     disputes.met(Instant(0), Introduction { peer, birth: 7, standing });
@@ -31,7 +31,7 @@ fn voter(id: u64) -> ListedMember {
 fn halts(disputes: &mut Disputes, role: Role) -> bool {
     let (config, raft) = (config(), leader(1));
     let node = NodeContext { role, ..NodeContext::new(Instant(0), &config, &raft) };
-    let verdict = disputes.judge(&node, &raft, (store(1).mark(), Index(2)));
+    let verdict = disputes.verdict(&node, &raft, store(1).mark(), Index(2));
     verdict.inspect(|it| assert!(matches!(it, Verdict::Halt(why) if is_old_copy(why)))).is_some()
 }
 

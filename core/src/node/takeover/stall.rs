@@ -38,7 +38,7 @@ impl Node {
         }
         let at = self.stall.map_or(entry.at, |stall| stall.at);
         if self.stall.replace(Stall { at, passed: entry.at.index }).is_none() {
-            (self.findings.is_due, self.last_turn.has_follow_up) = (true, true);
+            (self.fencing.findings.is_due, self.last_turn.has_follow_up) = (true, true);
             self.leases.lessor.demote();
         }
         if entry.kind != EntryKind::Normal && self.may_change_voters(entry) {

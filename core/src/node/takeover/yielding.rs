@@ -18,7 +18,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::advice::Finding;
+use crate::api::advice::{Consequence, Finding};
 use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::id::{Index, MemberId};
@@ -64,9 +64,10 @@ impl Node {
 
     /// Keeps the laws. Called once per heartbeat.
     pub(in crate::node) fn tend_yielding(&mut self, now: Instant, out: &mut Output) {
-        let yields = self.differs_from_etcd() || self.withdrawal_beside_etcd().is_some();
+        let yields = self.differs_from_etcd()
+            || self.fencing.findings.with(Consequence::Withdraws).is_some();
         self.raft.set(Condition::Yields, yields);
-        let repeats = self.withdrawal_beside_etcd().is_some();
+        let repeats = self.fencing.findings.with(Consequence::Withdraws).is_some();
         self.yielding.offered_to.retain(|_, again| yields && !(repeats && now > *again));
         let least = std::mem::replace(&mut self.yielding.committed_at_tick, self.raft.commit());
         if !yields || self.raft.role() != Role::Leader {

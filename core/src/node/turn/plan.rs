@@ -181,7 +181,7 @@ impl Node {
                 is_one_ahead: self.is_one_ahead() && may_apply,
                 // Compaction waits for the end of a blocked entry, and must not cause turns meanwhile.
                 is_compaction_pending: self.machine.compaction_pending()
-                    && self.fence().is_none()
+                    && self.fencing.fence().is_none()
                     && (may_apply || !(self.needs_state() || self.applier.awaits_value)),
                 was_compacted: self.last_turn.has_compacted,
                 was_postponed: self.last_turn.has_postponed,

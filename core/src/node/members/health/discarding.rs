@@ -214,7 +214,7 @@ impl Node {
 
     /// Law 3. A virtual tail also shows that the disk has lost something.
     fn is_undisputed(&self) -> bool {
-        !self.has_finding()
+        self.fencing.findings.present().is_none()
             && !self.auditor.knows_difference()
             && !self.machine.raised().corrupt
             && self.virtual_tail().is_none()
