@@ -9,7 +9,8 @@
 //! only voter apply an entry before it is committed (`node/applier/ahead.rs`). Nothing is published
 //! or answered then.
 //!
-//! The node consists of parts. Each part owns its state, and borrows others only for a call:
+//! The node consists of parts. Each part owns its state, and borrows others only for a call. A part that needs
+//! many has a *handler*, whose fields list them. `node/queries.rs` computes what follows from several parts.
 //!
 //! | part | decides |
 //! |---|---|
@@ -27,8 +28,8 @@
 //! | [`Unsaved`] | when writes and entries wait for a checkpoint |
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared, and what a full disk stops |
 //! | [`Health`] | when a member that cannot follow the log sends its clients away |
-//! | [`repair`] | what a member with a damaged disk asks of its peers |
-//! | [`Yielding`], [`Stall`] | what a member in trouble still does beside etcds |
+//! | [`Repairs`] | what a member with a damaged disk asks of its peers |
+//! | [`Takeover`] | what a member does differently beside etcds |
 //! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
 //! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
 //!
@@ -44,13 +45,12 @@
 //! Worked example, one voter: `Request(put)`, `Drained` → `Append(w7)`; `Synced(w7)`, `Drained` →
 //! `Publish`, `Reply`.
 
-use crate::api::duties::{Condition, Conditions, Duty};
+use crate::api::duties::Duty;
 use crate::api::membership::{Advertised, Membership, PeerRefusal, Started};
 use crate::api::response::{Body, Response};
-use crate::api::status::{Role, Status};
+use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
-use crate::history::LogFacts;
-use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term};
+use crate::id::{Incarnation, Index, MemberId, Position, RequestId};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
 use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
@@ -71,10 +71,10 @@ pub mod fact;
 pub mod input;
 mod leadership;
 mod leases;
-pub mod lessor;
 mod members;
 pub mod output;
 mod proposer;
+mod queries;
 mod ready;
 pub mod repair;
 mod requests;
@@ -90,9 +90,10 @@ use checkpoints::Checkpoints;
 pub use checkpoints::KeptLog;
 use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;
-use leases::{Leases, WaitingQuestion};
+pub use leases::lessor;
 #[doc(hidden)]
-pub use lessor as lease_expiry;
+pub use leases::lessor as lease_expiry;
+use leases::{Leases, WaitingQuestion};
 use members::Members;
 use members::disputes::{Disputes, Verdict};
 pub use members::disputes::{is_old_copy, left_behind, old_copy};
@@ -105,12 +106,12 @@ use members::replacements::Replacements;
 pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use ready::appends::Appends;
-use repair::{Losses, Repairs};
+use repair::{Losses, RepairHandler, Repairs};
 use requests::Requests;
 use space::Space;
-use takeover::Mode;
-use takeover::stall::{Stall, check_forced_start};
-use takeover::yielding::Yielding;
+use space::full_disks::FullDiskHandler;
+use takeover::Takeover;
+use takeover::stall::check_forced_start;
 use turn::{LastTurn, NextPublication};
 
 #[derive(Clone, Debug)]
@@ -209,9 +210,7 @@ pub struct Node {
     next_tick: Instant,
     last_turn: LastTurn,
     publication: NextPublication,
-    mode: Mode,
-    yielding: Yielding,
-    stall: Option<Stall>,
+    takeover: Takeover,
 }
 
 impl Node {
@@ -264,9 +263,7 @@ impl Node {
             next_tick: now + config.limits.heartbeat,
             last_turn: LastTurn::default(),
             publication: NextPublication::default(),
-            mode: Mode::Plain,
-            yielding: Yielding::default(),
-            stall: None,
+            takeover: Takeover::default(),
             raft,
             config,
         };
@@ -292,7 +289,8 @@ impl Node {
             Input::Wake | Input::Arriving { .. } => {}
             Input::WallClock { unix_ms } => self.take_wall_clock(unix_ms),
             Input::Request(request) if !self.raft.may(Duty::Serve) => self.refuse(&request),
-            Input::Request(request) => self.take_request(now, request, store),
+            Input::Request(request) if self.is_mixed() => self.admit_mixed(now, request, store),
+            Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
             Input::Claimed(claim) => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
@@ -330,9 +328,11 @@ impl Node {
             Input::CheckpointUnusable | Input::CheckpointWanted => self.checkpoints.want(),
             Input::EntriesNeeded { after } => self.checkpoints.kept_after = after,
             Input::EtcdsCaughtUp => self.leases.pace.open_window(now),
-            Input::DiffersFromEtcd => self.note_difference(),
+            Input::DiffersFromEtcd => self.takeover.note_difference(&mut self.raft),
             Input::DiskFailed(fault) => self.disk_failed(fault, out),
-            Input::Damage { is_unrepaired } => self.damage_changed(now, is_unrepaired),
+            Input::Damage { is_unrepaired } => {
+                self.repairs.damage_changed(now, is_unrepaired, &self.config.limits)
+            }
             Input::Fetched { number, entries } => self.raft.fetched(number, entries),
             Input::Unreadable { number, upto } => {
                 self.raft.log_mut().unreadable(number, upto);
@@ -362,82 +362,35 @@ impl Node {
         }
     }
 
-    /// The latest time for the next turn. While the maximum number of log batches is in flight,
-    /// queued commands need no turn of their own: the next flush and the next tick start one
-    /// anyway.
-    pub fn deadline(&self) -> Instant {
-        self.plan(None).next_turn
+    fn repair_handler(&mut self) -> RepairHandler<'_> {
+        RepairHandler {
+            is_fenced: self.fencing.fence().is_some(),
+            may_save_state: self.may(Duty::SaveState),
+            config: &self.config,
+            members: &self.members,
+            repairs: &mut self.repairs,
+            raft: &mut self.raft,
+            applier: &mut self.applier,
+            proposer: &mut self.proposer,
+            checkpoints: &mut self.checkpoints,
+        }
     }
 
-    /// The end of the durable log, for the handshake with peers.
-    pub fn durable_last(&self) -> Position {
-        self.appends.durable()
-    }
-
-    /// What the log shows about this member and its peers, for the handshake with them.
-    pub fn log_facts(&self) -> &LogFacts {
-        self.fencing.disputes.log_facts()
-    }
-
-    pub fn limits(&self) -> &Limits {
-        &self.config.limits
-    }
-
-    /// The term of a log entry; `None` for an index after the end of the log, or before its start.
-    pub fn log_term(&self, index: Index) -> Option<Term> {
-        self.raft.log().term_at(index)
-    }
-
-    /// An entry of the log, if it is in memory.
-    pub fn log_entry(&self, index: Index) -> Option<Entry> {
-        self.raft.log().entry_at(index)
-    }
-
-    /// Whether a snapshot from a peer is being installed. Consensus neither handles nor sends
-    /// messages meanwhile.
-    pub fn is_installing(&self) -> bool {
-        self.raft.is_installing()
-    }
-
-    #[doc(hidden)]
-    pub fn conditions(&self) -> Conditions {
-        self.raft
-            .conditions()
-            .with(Condition::Leaves, self.members.is_leaving())
-            .with(Condition::OnlyVotes, self.members.only_votes())
-            .with(Condition::Forces, self.members.is_forcing(self.appends.newest_synced()))
-            .with(Condition::Mixed, self.is_mixed())
-    }
-
-    #[doc(hidden)]
-    pub fn may(&self, duty: Duty) -> bool {
-        self.conditions().allow(duty)
-    }
-
-    pub fn status(&self) -> Status {
-        let conditions = self.conditions();
-        let leader = self.raft.leader().or(self.leadership.leader_in_replacement());
-        Status {
-            term: self.raft.term(),
-            leader: leader.filter(|_| conditions.allow(Duty::NameLeader)),
-            role: if conditions.allow(Duty::NameRole) { self.raft.role() } else { Role::Follower },
-            commit: self.raft.commit(),
-            applied: self.applier.published().applied,
-            last: self.raft.log().last(),
-            pending: self.requests.len(),
-            unsaved_bytes: self.replay_bytes(),
-            saving: self.checkpoints.is_under_way(),
-            fence: self.fencing.fence(),
-            offers_rescue: self.fencing.offers_rescue(self.applier.published(), &self.raft),
-            withdrawal: self.health.withdrawal,
-            may_accuse: !self.is_beside_etcd() && !self.differs_from_etcd(),
+    fn full_disk_handler(&mut self) -> FullDiskHandler<'_> {
+        FullDiskHandler {
             is_beside_etcd: self.is_beside_etcd(),
+            quota: self.quota(),
+            config: &self.config,
+            machine: &self.machine,
+            members: &self.members,
+            space: &mut self.space,
+            raft: &mut self.raft,
+            proposer: &mut self.proposer,
         }
     }
 
     /// The replicated table of members has changed, by the entry at `at` or by a snapshot.
     fn members_changed(&mut self, now: Instant, at: Position, store: &impl Store) {
-        self.look_for_etcds();
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
         self.fencing.disputes.set_membership(machine::membership(store));
@@ -484,7 +437,7 @@ impl Node {
         } else {
             self.raft.state_replaced(&meta);
         }
-        self.state_is_usable();
+        self.repairs.state_is_usable(&mut self.raft);
         self.machine = Machine::load(&self.config.limits, store);
         self.follow_rules(store);
         released.retain_mut(|message| self.raft.prove(message));
@@ -503,14 +456,14 @@ impl Node {
     fn state_replaced(&mut self, at: Position, mark: Mark) {
         #[rustfmt::skip]
         let Node {
-            applier, leases, checkpoints, unsaved, space, members, proposer, publication, stall,
-            health,
+            applier, leases, checkpoints, unsaved, space, members, proposer, publication,
+            takeover, health,
             // `installed` updates these in a fixed order, because they depend on each other.
-            raft: _, appends: _, repairs: _, machine: _, config: _, mode: _, fencing: _,
+            raft: _, appends: _, repairs: _, machine: _, config: _, fencing: _,
             // What these know of clients, peers, the log and the time stays true.
             requests: _, reads: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            yielding: _, log_ageing: _,
+            log_ageing: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
@@ -522,7 +475,16 @@ impl Node {
         members.state_replaced();
         proposer.state_replaced();
         publication.is_due = true;
-        *stall = None;
+        takeover.state_replaced();
+    }
+
+    fn disk_failed(&mut self, fault: Fault, out: &mut Output) {
+        if self.raft.role() == Role::Leader {
+            self.proposer.propose_gathered(&mut self.raft);
+        }
+        if self.raft.abdicate(Index(0)).is_none() {
+            out.effects.push(Effect::Halt(fault));
+        }
     }
 
     fn shipped(&mut self, to: MemberId, is_complete: bool) {
@@ -569,7 +531,6 @@ impl Node {
         if self.members.connect(peer, now, hello, self.raft.term()) {
             self.leadership.peer_ended(&node, peer, &mut self.raft);
         }
-        self.look_for_etcds();
         let summary = self.fencing.begin_comparison(now, peer, hello.incarnation, &self.raft);
         summary.into_iter().for_each(|summary| out.send(peer, summary));
         // A member of etcd does not tell the end of its log.
@@ -578,17 +539,12 @@ impl Node {
         }
     }
 
-    /// Whether this member acts on a peer's messages.
-    #[doc(hidden)]
-    pub fn listens_to(&self, peer: MemberId) -> bool {
-        self.fencing.listens_to(peer)
-    }
-
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
         self.replacements.heard(from);
         self.fencing.note_arrival(from);
         // The entries that add a peer may be among those that this member has lost.
-        let is_repair = matches!(message, Message::Repair(_)) && self.lost_tail().is_some();
+        let is_repair =
+            matches!(message, Message::Repair(_)) && self.repairs.lost_tail(&self.raft).is_some();
         let is_ignored =
             if is_repair { self.members.is_removed(from) } else { self.members.is_ignored(from) };
         if let Message::Summary(summary) = &message
@@ -605,7 +561,10 @@ impl Node {
         {
             return;
         }
-        let Some(message) = self.adapt_message(from, message) else { return };
+        let Some(message) = self.takeover.adapt_message(from, message, &self.raft, &self.members)
+        else {
+            return;
+        };
         match message {
             Message::Raft(received)
                 if !self.fencing.passes_comparison(now, from, &received, &self.raft) => {}
@@ -632,8 +591,8 @@ impl Node {
             // An edge answers these: it has a snapshot to hash, and a budget for such work.
             Message::HashAsk(ask) => out.facts.push(Fact::HashAsked { by: from, ask }),
             Message::HashAnswer(answer) => out.facts.push(Fact::HashTold { by: from, answer }),
-            Message::Repair(message) => self.receive_repair(from, message, out),
-            Message::Space(note) => self.receive_space_note(now, from, note, out),
+            Message::Repair(message) => self.repair_handler().receive(from, message, out),
+            Message::Space(note) => self.full_disk_handler().receive(now, from, note, out),
             Message::Health(note) => self.receive_health_note(now, from, note, out),
             Message::Summary(_) => {}
             Message::Transfer(_) => {} // the driver passes these to the storage engine
@@ -644,8 +603,14 @@ impl Node {
     /// log batch before that (`node/proposer/gathering.rs`). Drops messages in another member's
     /// name, and proposals that cannot be decoded: such an entry would halt every member that
     /// applies it.
-    fn receive_raft(&mut self, now: Instant, from: MemberId, received: RaftMessage) {
-        let Some(received) = self.without_growth(received) else { return };
+    fn receive_raft(&mut self, now: Instant, from: MemberId, mut received: RaftMessage) {
+        if let Some(first) = self.space.first_refused(&received, &self.raft) {
+            self.note_dropped(&received);
+            received.entries.truncate(first);
+            if first == 0 {
+                return;
+            }
+        }
         if received.kind == RaftKind::Propose && !is_of_term(&received, self.raft.term()) {
             return;
         }
@@ -685,10 +650,13 @@ impl Node {
     fn send(&self, messages: Vec<RaftMessage>, out: &mut Output) {
         let send =
             |message: RaftMessage| Effect::Send { to: message.to, message: Message::Raft(message) };
+        // A leader sends the missing entries again for each answer to a heartbeat, and each of its reads
+        // causes a heartbeat. A full member would cost an etcd that work for nothing.
+        let is_in_vain = |kind| kind == RaftKind::HeartbeatResponse && self.is_full_beside_etcd();
         // A leader that is being fenced still hands over.
         let may_leave = |it: &RaftMessage| {
             (self.fencing.fence().is_none() || it.kind == RaftKind::TimeoutNow)
-                && !self.invites_entries_in_vain(it)
+                && !is_in_vain(it.kind)
         };
         out.effects.extend(messages.into_iter().filter(may_leave).map(send));
     }

@@ -5,6 +5,8 @@
 //! first confirms by a read index that it still leads: a deposed leader must not promise time that
 //! its successor does not know of.
 
+pub mod lessor;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -105,6 +107,15 @@ pub(super) struct Leases {
     pub pace: Pace,
 }
 
+/// What holds the revocations of expired leases back.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Brakes {
+    /// All of them would be refused.
+    pub has_corrupt_alarm: bool,
+    /// They wait for the [`Pace`].
+    pub is_beside_etcd: bool,
+}
+
 impl Leases {
     pub fn new(config: &NodeConfig) -> Leases {
         Leases {
@@ -129,15 +140,16 @@ impl Leases {
     pub fn expire(
         &mut self,
         node: &NodeContext<'_>,
-        has_corrupt_alarm: bool,
+        brakes: Brakes,
         proposer: &mut Proposer,
         out: &mut Output,
     ) {
         let NodeContext { now, limits, .. } = *node;
-        if self.may_expire(limits, has_corrupt_alarm) {
-            let most = self.pace.room().min(limits.lease_revoke_batch - self.lessor.reported());
+        if self.may_expire(limits, brakes) {
+            let room = self.pace.room(brakes.is_beside_etcd);
+            let most = room.min(limits.lease_revoke_batch - self.lessor.reported());
             for ExpiredLease { id, granted } in self.lessor.expired(now, most) {
-                self.pace.count_one();
+                self.pace.count_one(brakes.is_beside_etcd);
                 out.facts.push(Fact::LeaseExpired { id });
                 proposer.push(Op::LeaseExpire { id, granted });
             }
@@ -145,12 +157,11 @@ impl Leases {
         self.is_overdue = self.lessor.deadline() <= now;
     }
 
-    /// Whether revocations may be proposed for more expired leases. While the CORRUPT alarm is
-    /// raised, all of them would be refused.
-    pub fn may_expire(&self, limits: &Limits, has_corrupt_alarm: bool) -> bool {
+    /// Whether revocations may be proposed for more expired leases.
+    pub fn may_expire(&self, limits: &Limits, brakes: Brakes) -> bool {
         self.lessor.reported() <= limits.lease_revoke_batch / 2
-            && self.pace.room() > 0
-            && !has_corrupt_alarm
+            && self.pace.room(brakes.is_beside_etcd) > 0
+            && !brakes.has_corrupt_alarm
     }
 
     /// Once per heartbeat: proposes to note the remaining time of some leases, if that is due.

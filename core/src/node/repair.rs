@@ -20,14 +20,18 @@ mod state;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Node;
+use super::NodeConfig;
+use super::applier::Applier;
+use super::checkpoints::Checkpoints;
 use super::fact::Fact;
-use super::output::{Effect, Output};
-use crate::api::duties::{Condition, Duty};
+use super::members::Members;
+use super::output::Output;
+use super::proposer::Proposer;
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
+use crate::limits::Limits;
 use crate::message::repair::Repair;
-use crate::store::Fault;
+use crate::raft::Raft;
 use crate::time::Instant;
 pub use fragments::Fragments;
 use log::LogRefill;
@@ -105,61 +109,41 @@ impl Repairs {
             false => self.shipping.remove(&to),
         };
     }
-}
 
-impl Node {
-    /// The last entry that this member may have acknowledged, while its durable log lacks that
-    /// entry. The driver keeps this position on the disk.
-    pub fn virtual_tail(&self) -> Option<Position> {
-        self.raft.virtual_tail()
-    }
-
-    /// Whether this member has started from a copy, and has had no leader since. The driver keeps that on
-    /// the disk.
-    #[doc(hidden)]
-    pub fn is_copy(&self) -> bool {
-        self.repairs.is_copy && self.raft.leader().is_none()
-    }
-
-    /// Whether the files of the state are damaged or discarded. The member waits for a snapshot.
-    pub fn lacks_state(&self) -> bool {
-        self.conditions().has(Condition::LacksState)
-    }
-
-    /// Whether a condition such as damage or its removal keeps this member from being a candidate.
-    pub fn is_unfit_to_lead(&self) -> bool {
-        !self.may(Duty::Lead)
-    }
-
-    /// Whether this member takes itself for removed, and so is no candidate.
-    #[doc(hidden)]
-    pub fn stands_aside(&self) -> bool {
-        self.conditions().has(Condition::StandsAside)
+    /// Whether this member has started from a copy, and has had no leader since.
+    pub fn is_copy(&self, raft: &Raft) -> bool {
+        self.is_copy && raft.leader().is_none()
     }
 
     /// Whether some values cannot be read, or the state cannot be used.
-    pub(super) fn has_damage(&self) -> bool {
-        self.repairs.hand_over.is_some() || self.repairs.health != StateHealth::Usable
-    }
-
-    pub(super) fn disk_failed(&mut self, fault: Fault, out: &mut Output) {
-        if self.raft.role() == Role::Leader {
-            self.proposer.propose_gathered(&mut self.raft);
-        }
-        if self.raft.abdicate(Index(0)).is_none() {
-            out.effects.push(Effect::Halt(fault));
-        }
+    pub fn has_damage(&self) -> bool {
+        self.hand_over.is_some() || self.health != StateHealth::Usable
     }
 
     /// The storage engine has found damage, or has repaired some.
-    pub(super) fn damage_changed(&mut self, now: Instant, is_unrepaired: bool) {
-        self.repairs.health.retry();
-        let timeout = self.config.limits.election_timeout;
+    pub fn damage_changed(&mut self, now: Instant, is_unrepaired: bool, limits: &Limits) {
+        self.health.retry();
+        let timeout = limits.election_timeout;
         let first = (now + timeout / 2, timeout * HAND_OVER_TIMEOUTS);
-        self.repairs.hand_over = is_unrepaired.then(|| self.repairs.hand_over.unwrap_or(first));
+        self.hand_over = is_unrepaired.then(|| self.hand_over.unwrap_or(first));
     }
+}
 
-    pub(super) fn receive_repair(&mut self, from: MemberId, message: Repair, out: &mut Output) {
+/// The repairs, with the parts of the node that they read or change.
+pub(super) struct RepairHandler<'a> {
+    pub config: &'a NodeConfig,
+    pub members: &'a Members,
+    pub is_fenced: bool,
+    pub may_save_state: bool,
+    pub repairs: &'a mut Repairs,
+    pub raft: &'a mut Raft,
+    pub applier: &'a mut Applier,
+    pub proposer: &'a mut Proposer,
+    pub checkpoints: &'a mut Checkpoints,
+}
+
+impl RepairHandler<'_> {
+    pub fn receive(&mut self, from: MemberId, message: Repair, out: &mut Output) {
         match message {
             Repair::AskEntries { number, from: index } => {
                 self.tell_entries(from, number, index, out)
@@ -180,9 +164,9 @@ impl Node {
     }
 
     /// Does what is due once per heartbeat.
-    pub(super) fn tend_repairs(&mut self, now: Instant, out: &mut Output) {
-        self.repairs.is_copy = self.is_copy();
-        if self.fencing.fence().is_some() {
+    pub fn tick(&mut self, now: Instant, out: &mut Output) {
+        self.repairs.is_copy = self.repairs.is_copy(self.raft);
+        if self.is_fenced {
             return;
         }
         self.repairs.health.retry();
@@ -213,7 +197,7 @@ impl Node {
         if now < at || self.raft.role() != Role::Leader {
             return;
         }
-        self.proposer.propose_gathered(&mut self.raft);
+        self.proposer.propose_gathered(self.raft);
         if let Some(to) = self.raft.hand_over(Index(0), &self.repairs.heirs) {
             if self.repairs.heirs.contains(&to) {
                 self.repairs.heirs.clear();

@@ -32,7 +32,7 @@
 //! Worked example, a quota of 1,000 bytes of which 900 are stored: a put that costs 300 raises the
 //! alarm and is refused. A compaction leaves 500, and the next tick proposes to clear the alarm.
 
-mod full_disks;
+pub(super) mod full_disks;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -60,7 +60,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Space {
     member: MemberId,
-    pub quota_bytes: Option<u64>,
     /// The disk has no room for the log to grow, or for a superblock.
     pub has_no_room: bool,
     /// Writers wait for a checkpoint that cannot be written.
@@ -91,7 +90,6 @@ impl Space {
     pub fn new(config: &NodeConfig) -> Space {
         Space {
             member: config.member,
-            quota_bytes: config.limits.quota_bytes,
             has_no_room: false,
             is_checkpoint_stuck: false,
             awaits_snapshot: false,
@@ -155,18 +153,13 @@ impl Space {
 
     /// Whether there is no space for an operation, on the disk or within the quota. Its request is
     /// then refused with [`Space::refuse`].
-    pub fn has_no_room_for(&self, op: &Op, machine: &Machine) -> bool {
-        (self.is_disk_full() && op.needs_space()) || self.exceeds_quota(op, machine.stored_bytes())
+    pub fn has_no_room_for(&self, op: &Op, machine: &Machine, quota: Option<u64>) -> bool {
+        (self.is_disk_full() && op.needs_space()) || crosses(op, machine.stored_bytes(), quota)
     }
 
     /// Whether only an alarm forbids an operation, so that it must wait for a read index (law 4).
-    pub fn must_confirm_alarm(&self, op: &Op, machine: &Machine) -> bool {
-        machine.raised().no_space && op.needs_space() && !self.has_no_room_for(op, machine)
-    }
-
-    /// Whether an operation exceeds the quota, if `stored` bytes are stored before it.
-    pub fn exceeds_quota(&self, op: &Op, stored: u64) -> bool {
-        crosses(op, stored, self.quota_bytes)
+    pub fn must_confirm_alarm(&self, op: &Op, machine: &Machine, quota: Option<u64>) -> bool {
+        machine.raised().no_space && op.needs_space() && !self.has_no_room_for(op, machine, quota)
     }
 
     /// Answers "no space" as soon as the alarm is raised, or at once if this member raises none.
@@ -215,14 +208,15 @@ impl Space {
     fn raise_for(
         &mut self,
         peers: &[MemberId],
-        (now, config): (Instant, &NodeConfig),
+        now: Instant,
+        limits: &Limits,
         machine: &Machine,
         proposer: &mut Proposer,
     ) {
         let due = peers.iter().find(|peer| !has_alarm(machine, **peer));
         if let Some(&member) = due.filter(|_| now >= self.quiet_until || self.lacks_alarm(machine))
         {
-            self.propose_alarm(member, now + config.limits.election_timeout, proposer);
+            self.propose_alarm(member, now + limits.election_timeout, proposer);
         }
     }
 
@@ -232,6 +226,7 @@ impl Space {
         node: &NodeContext<'_>,
         machine: &Machine,
         view: &dyn View,
+        quota: Option<u64>,
         proposer: &mut Proposer,
     ) {
         if node.limits.sticky_no_space || self.is_quiet(node) {
@@ -243,7 +238,7 @@ impl Space {
         let mut members = automatic
             .filter(|active| active.alarm.kind == AlarmKind::NoSpace)
             .map(|active| active.alarm.member);
-        let (stored, below) = (machine.stored_bytes(), self.clear_below_bytes(node.limits));
+        let (stored, below) = (machine.stored_bytes(), clear_below_bytes(quota, node.limits));
         let due = members.find(|member| match *member == self.member {
             true => !self.is_disk_full() && stored < below,
             false => leads && (gone(*member) || self.full_disks.may_clear(*member, stored, below)),
@@ -290,17 +285,17 @@ impl Space {
         self.is_disk_full() && !self.full_disks.is_raising()
     }
 
-    /// This member's alarm may be cleared while fewer bytes are stored (law 2).
-    fn clear_below_bytes(&self, limits: &Limits) -> u64 {
-        match limits.sticky_no_space {
-            true => 0,
-            false => self.quota_bytes.map_or(u64::MAX, |quota| quota - quota / 8),
-        }
-    }
-
     /// Whether this member's own NOSPACE alarm is raised.
     fn is_alarm_raised(&self, machine: &Machine) -> bool {
         has_alarm(machine, self.member)
+    }
+}
+
+/// This member's alarm may be cleared while fewer bytes are stored (law 2).
+fn clear_below_bytes(quota: Option<u64>, limits: &Limits) -> u64 {
+    match limits.sticky_no_space {
+        true => 0,
+        false => quota.map_or(u64::MAX, |quota| quota - quota / 8),
     }
 }
 

@@ -20,6 +20,7 @@ use super::leases::{AnswerContext, LeaseReply};
 use super::members::findings::Review;
 use super::members::{ChangeContext, removed};
 use super::{IndexWaiter, Node, NodeContext};
+use crate::api::advice::Consequence;
 use crate::api::auth::TokenChange;
 use crate::api::duties::{Condition, Duty};
 use crate::api::response::{Body, Event};
@@ -109,7 +110,7 @@ impl Node {
         self.leadership.move_if_wanted(now, &mut self.proposer, &mut self.raft, out);
         self.members.decide_version(store, &self.proposer, &mut self.raft);
         self.compact(store, out);
-        self.tend_full_disks(now, out);
+        self.full_disk_handler().follow_changes(now, out);
         self.release_writes(now);
         self.queue_own_commands(now, out);
         self.propose(now);
@@ -142,10 +143,10 @@ impl Node {
             node: NodeContext::new(now, &self.config, &self.raft),
             state: self.applier.published(),
             is_connected: &|peer| self.members.is_connected(peer),
-            may_lack_leader: self.lost_tail().is_some()
+            may_lack_leader: self.repairs.lost_tail(&self.raft).is_some()
                 || self.lacks_state()
                 || self.members.is_leaving(),
-            reason_to_withdraw: self.reason_to_withdraw(),
+            reason_to_withdraw: self.takeover.reason_to_withdraw(self.is_full_beside_etcd()),
             fencing: &mut self.fencing,
             raft: &mut self.raft,
         };
@@ -163,8 +164,7 @@ impl Node {
         let voters = || self.raft.voters();
         self.auditor.raise_alarm(&node, voters, self.machine.alarms(), &mut self.proposer);
         if self.leases.is_overdue {
-            let has_corrupt_alarm = self.machine.raised().corrupt;
-            self.leases.expire(&node, has_corrupt_alarm, &mut self.proposer, out);
+            self.leases.expire(&node, self.brakes(), &mut self.proposer, out);
         }
     }
 
@@ -250,9 +250,14 @@ impl Node {
         let summaries =
             self.fencing.repeated_summaries(&node, self.members.connected(), &self.raft);
         summaries.into_iter().for_each(|(to, summary)| out.send(to, summary));
-        self.tend_repairs(now, out);
-        self.tick_full_disks(out);
-        self.tend_yielding(now, out);
+        self.repair_handler().tick(now, out);
+        self.full_disk_handler().tick(out);
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        let has_withdrawn = self.fencing.findings.with(Consequence::Withdraws).is_some();
+        let (raft, proposer) = (&mut self.raft, &mut self.proposer);
+        let heir =
+            self.takeover.yield_if_troubled(&node, has_withdrawn, &self.members, raft, proposer);
+        out.facts.extend(heir.map(|to| Fact::Yields { to }));
         self.tick_discarding(now, store, out);
         self.health.is_report_due = true;
         let state = self.checkpoint_context(now, &self.config.limits, store);
@@ -262,7 +267,7 @@ impl Node {
         self.revisit_renewals();
         self.leases.pace.tick(now, self.config.limits.election_timeout);
         let node = NodeContext::new(now, &self.config, &self.raft);
-        self.space.clear_alarms(&node, &self.machine, store, &mut self.proposer);
+        self.space.clear_alarms(&node, &self.machine, store, self.quota(), &mut self.proposer);
         self.auditor.clear_alarm(&node, self.machine.alarms(), store, &mut self.proposer);
         // A renewal may wait for longer than the TTL that it has added when it arrived.
         for reader in self.reads.awaiting_apply() {
@@ -270,8 +275,8 @@ impl Node {
                 self.leases.hold(now, work);
             }
         }
-        let has_corrupt_alarm = self.machine.raised().corrupt;
-        self.leases.expire(&node, has_corrupt_alarm, &mut self.proposer, out);
+        let brakes = self.brakes();
+        self.leases.expire(&node, brakes, &mut self.proposer, out);
         if self.may(Duty::RecordTimes) {
             self.leases.note(&node, &mut self.proposer);
         }
@@ -304,7 +309,7 @@ impl Node {
 
     /// The last entry that this member no longer needs in memory.
     fn passed(&self) -> Index {
-        self.stall.map_or(self.applier.published().applied.index, |stall| stall.passed)
+        self.takeover.passed().unwrap_or(self.applier.published().applied.index)
     }
 
     /// Publishes, answers, and orders checkpoints and other housekeeping.

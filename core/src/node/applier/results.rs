@@ -9,13 +9,15 @@
 //! the turn.
 
 use super::{BegunCommand, DecodedEntry, EntryResults, Progress, Schedule, StagedSnapshot};
-use crate::api::alarm::AlarmOp;
+use crate::api::alarm::{AlarmOp, crosses};
+use crate::api::duties::Duty;
 use crate::api::rejection::Rejection;
 use crate::api::request::Op;
 use crate::api::response::{Body, Response};
 use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
-use crate::id::{Index, RequestId};
+use crate::history::lineage::Lineage;
+use crate::id::{Index, Position, RequestId};
 use crate::machine::{self, Applied};
 use crate::mvcc::Budget;
 use crate::node::Node;
@@ -23,7 +25,8 @@ use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
 use crate::node::requests::Answer;
 use crate::raft::Raft;
-use crate::store::{Fault, Store};
+use crate::store::{Fault, Store, View};
+use crate::takeover::{Rules, switched_at};
 use crate::time::Instant;
 
 /// Time, store and output of a turn that applies entries.
@@ -38,6 +41,15 @@ impl Node {
     pub(in crate::node) fn apply_budget(&self) -> Budget {
         let limits = &self.config.limits;
         Budget::new(limits.apply_slice_keys, limits.apply_slice_bytes).without_waiting()
+    }
+
+    /// Whether the next committed entry must wait, for the disk or for a repair.
+    pub(in crate::node) fn must_not_apply(&self) -> bool {
+        !self.may(Duty::Apply)
+            || self.repairs.is_blocked()
+            || self.applier.awaits_value
+            || self.waits_for_checkpoint()
+            || self.unsaved_removal().is_some()
     }
 
     /// Applies the next committed entry, or continues with it. Returns whether the entry is done.
@@ -56,7 +68,17 @@ impl Node {
             return Ok(false);
         }
         let Some(entry) = self.applier.first().cloned() else { return Ok(false) };
-        if self.passes_over(&entry, context.store) {
+        let is_stalled = self.takeover.passed().is_some();
+        if is_stalled
+            || !self.applier.is_within_entry()
+                && self.takeover.cannot_apply(&entry, &mut self.machine, context.store)
+        {
+            if !is_stalled {
+                (self.fencing.findings.is_due, self.last_turn.has_follow_up) = (true, true);
+                self.leases.lessor.demote();
+            }
+            self.takeover.pass_over(&entry, &mut self.raft);
+            self.applier.finish(self.applier.published());
             budget.spend(1, 0);
             return Ok(true);
         }
@@ -102,7 +124,11 @@ impl Node {
             let progress = entry.advance(&mut self.machine, context.store, budget)?;
             // A new attempt may take several slices until it reaches the damaged value again.
             if !matches!(progress, Progress::Paused) {
-                self.set_blocked(context.now, entry.at(), matches!(progress, Progress::Blocked));
+                self.repairs.set_blocked(
+                    context.now,
+                    entry.at(),
+                    matches!(progress, Progress::Blocked),
+                );
             }
             match progress {
                 Progress::Command(applied) => self.command_applied(&applied, entry, context),
@@ -133,7 +159,7 @@ impl Node {
         }
         let by = command.id.member;
         if by == self.config.member && command.id.incarnation == self.config.incarnation {
-            self.own_command_committed(at);
+            self.repairs.own_command_committed(at, &mut self.raft);
         }
         if let Op::Audit(audit) = &command.op
             && by != self.config.member
@@ -156,7 +182,7 @@ impl Node {
         // answered "no space" when the alarm is raised.
         if applied.result.is_ok()
             && self.requests.owes(command.id)
-            && self.space.exceeds_quota(&command.op, *stored_before)
+            && crosses(&command.op, *stored_before, self.quota())
         {
             self.space.refuse(command.id, &self.machine, &mut self.requests);
         }
@@ -262,6 +288,33 @@ impl Node {
         out.facts.push(Fact::Applied { at: entry.at, digest, revision });
     }
 
+    /// Takes the rules of the state: at a start, after a snapshot, and after the switch.
+    pub(in crate::node) fn follow_rules(&mut self, view: &dyn View) {
+        self.raft.log_mut().switched = switched_at(view).unwrap_or_default();
+        let at =
+            if self.lacks_state() { self.raft.log().checkpoint().at } else { view.mark().applied };
+        self.takeover.follow(self.machine.rules(), &mut self.config.limits, &mut self.raft);
+        let lineage = (!self.is_mixed()).then(|| Lineage::load(view, at));
+        self.raft.set_lineage(lineage, at.index);
+        if self.is_mixed() {
+            self.proposer.dater = Default::default();
+        }
+    }
+
+    /// Leaves the mixed mode, if the applied entry at `at` was the switch.
+    pub(in crate::node) fn follow_switch(
+        &mut self,
+        now: Instant,
+        at: Position,
+        store: &impl Store,
+    ) {
+        if self.is_mixed() && self.machine.rules() == Rules::Holdfast {
+            self.follow_rules(store);
+            self.members.save_commit();
+            self.members_changed(now, at, store);
+        }
+    }
+
     /// A snapshot is complete on this member's disk. It waits until no committed entry does.
     pub(in crate::node) fn staged(&mut self, snapshot: StagedSnapshot, out: &mut Output) {
         let at = snapshot.meta.at;
@@ -274,7 +327,9 @@ impl Node {
     /// Offers the waiting snapshot to raft, unless committed entries can be applied first. Returns
     /// whether there was one.
     pub(in crate::node) fn take_staged(&mut self, out: &mut Output) -> bool {
-        if self.applier.has_committed() && !self.needs_state() || self.is_replacing_state() {
+        if self.applier.has_committed() && !self.repairs.needs_state()
+            || self.repairs.is_replacing_state()
+        {
             return false;
         }
         let Some(snapshot) = self.applier.take_staged() else { return false };
@@ -282,8 +337,8 @@ impl Node {
             out.effects.push(Effect::Discard { at: snapshot.meta.at });
             return true;
         }
-        if self.is_for_repair(snapshot.meta.at) {
-            return self.replace_state(snapshot, out);
+        if self.repairs.wants_snapshot(snapshot.meta.at, &self.raft) {
+            return self.repair_handler().replace_state(snapshot, out);
         }
         let StagedSnapshot { from, term, meta } = snapshot;
         // A snapshot may be announced again while it is being installed. Its files must then stay.

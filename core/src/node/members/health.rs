@@ -31,7 +31,7 @@ use crate::id::{Index, MemberId, Term};
 use crate::message::{HealthNote, HealthReport, Message, RaftKind, RaftMessage};
 use crate::node::Node;
 use crate::node::fact::Fact;
-use crate::node::output::{Effect, Output};
+use crate::node::output::Output;
 use crate::store::Store;
 use crate::time::Instant;
 use discarding::Discarding;
@@ -157,7 +157,7 @@ impl Node {
         if (is_new || is_due && report != HealthReport::default()) && !may_be_clone {
             let note =
                 HealthNote::Report(HealthReport { kept_bytes: store.kept_bytes(), ..report });
-            self.members.connected().for_each(|peer| send(peer, note, out));
+            self.members.connected().for_each(|peer| out.send(peer, Message::Health(note)));
         }
     }
 
@@ -187,7 +187,7 @@ impl Node {
                 self.take_verdict(now, has_majority, commit);
             }
             HealthNote::AskWhole { number, state } if self.has_whole(state) => {
-                send(from, HealthNote::IsWhole { number }, out);
+                out.send(from, Message::Health(HealthNote::IsWhole { number }));
             }
             HealthNote::AskWhole { .. } => {}
             HealthNote::MayDiscard { number } => self.health.discarding.permit(number),
@@ -211,7 +211,10 @@ impl Node {
             return;
         }
         if let Some(has_majority) = self.verdict() {
-            send(from, HealthNote::Verdict { has_majority, commit: self.raft.commit() }, out);
+            out.send(
+                from,
+                Message::Health(HealthNote::Verdict { has_majority, commit: self.raft.commit() }),
+            );
         }
         if report.trouble == Some(Trouble::DiskFull) {
             self.health.discarding.note_full_peer(from, report.kept_bytes);
@@ -234,8 +237,4 @@ impl Node {
             health.goal = (commit, now + timeout);
         }
     }
-}
-
-fn send(to: MemberId, note: HealthNote, out: &mut Output) {
-    out.effects.push(Effect::Send { to, message: Message::Health(note) });
 }

@@ -31,14 +31,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fragments, UNKNOWN_END};
+use super::{Fragments, RepairHandler, Repairs, UNKNOWN_END};
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
 use crate::message::Message;
 use crate::message::repair::{Fragment, LogAnswer, Repair};
-use crate::node::Node;
 use crate::node::fact::Fact;
-use crate::node::output::{Effect, Output};
+use crate::node::output::Output;
+use crate::raft::Raft;
 use crate::support::loss_probe::LossProbe;
 
 /// The overhead of one entry, which size limits add to the length of its data.
@@ -78,10 +78,23 @@ impl LogRefill {
     }
 }
 
-impl Node {
+impl Repairs {
     /// The virtual tail that recovery has found, while the log ends before it.
-    pub(in crate::node) fn lost_tail(&self) -> Option<Position> {
-        self.raft.missing().filter(|_| self.repairs.refill.is_short)
+    pub fn lost_tail(&self, raft: &Raft) -> Option<Position> {
+        raft.missing().filter(|_| self.refill.is_short)
+    }
+
+    /// Lowers the virtual tail to a committed command that this run has proposed (law 5).
+    pub fn own_command_committed(&self, at: Position, raft: &mut Raft) {
+        if self.lost_tail(raft).is_some_and(|tail| tail.term <= at.term) {
+            raft.lower_tail(at);
+        }
+    }
+}
+
+impl RepairHandler<'_> {
+    pub(super) fn lost_tail(&self) -> Option<Position> {
+        self.repairs.lost_tail(self.raft)
     }
 
     /// Asks all peers for the end of their logs. Without a leader it asks for their entries, too.
@@ -105,7 +118,7 @@ impl Node {
             None => question.loss.probed(),
         }
         let ask = Repair::AskEntries { number: self.config.incarnation.0, from };
-        out.effects.push(Effect::Send { to, message: Message::Repair(ask) });
+        out.send(to, Message::Repair(ask));
     }
 
     /// Answers a peer with the entries that are in memory, in the log or beside it.
@@ -132,12 +145,10 @@ impl Node {
             fragments,
             next,
         });
-        if self.is_copy() {
-            out.effects
-                .push(Effect::Send { to, message: Message::Repair(Repair::IsCopy { number }) });
+        if self.repairs.is_copy(self.raft) {
+            out.send(to, Message::Repair(Repair::IsCopy { number }));
         }
-        let message = Message::Repair(Repair::Entries { number, answer });
-        out.effects.push(Effect::Send { to, message });
+        out.send(to, Message::Repair(Repair::Entries { number, answer }));
     }
 
     /// As many entries as fit into a message, and the index to continue with.
@@ -202,13 +213,6 @@ impl Node {
         self.refill_log(out);
     }
 
-    /// Lowers the virtual tail to a committed command that this run has proposed (law 5).
-    pub(in crate::node) fn own_command_committed(&mut self, at: Position) {
-        if self.lost_tail().is_some_and(|tail| tail.term <= at.term) {
-            self.raft.lower_tail(at);
-        }
-    }
-
     /// Continues the log with the gathered entries, if that ends the repair.
     pub(super) fn refill_log(&mut self, out: &mut Output) {
         if let Some(tail) = self.lost_tail().filter(|_| !self.raft.is_installing()) {
@@ -250,7 +254,7 @@ impl Node {
             |voter: &MemberId| answers.get(voter).is_some_and(|told| told.tail <= last);
         let others = self.raft.possible_other_voters();
         let has_all = others.is_some_and(|others| others.iter().all(has_no_more));
-        if has_all && !self.lacks_state() {
+        if has_all && !self.raft.lacks_state() {
             self.raft.lower_tail(last);
         }
     }
@@ -258,8 +262,10 @@ impl Node {
     /// The end of the longest log, if all voters have started from copies (law 7).
     fn longest_copy(&self) -> Option<Position> {
         let LogRefill { answers, copies, .. } = &self.repairs.refill;
-        let others =
-            self.raft.possible_other_voters().filter(|_| self.is_copy() && !self.lacks_state())?;
+        let others = self
+            .raft
+            .possible_other_voters()
+            .filter(|_| self.repairs.is_copy(self.raft) && !self.raft.lacks_state())?;
         others.iter().try_fold(self.raft.last(), |longest, voter| {
             let told = answers.get(voter).filter(|_| copies.contains(voter))?;
             Some(if told.lacks_state() { longest } else { longest.max(told.last) })
@@ -285,7 +291,7 @@ impl Node {
     }
 
     /// The report of a member whose log is still short.
-    pub(in crate::node) fn entries_in_question(&self) -> Option<String> {
+    pub fn entries_in_question(&self) -> Option<String> {
         let (tail, last) = (self.lost_tail()?, self.raft.last());
         let fragments = &self.repairs.refill.fragments;
         let first = fragments.reachable(last).pop_last().unwrap_or(last).index.next();
@@ -296,7 +302,7 @@ impl Node {
             }
             end => format!("the entries {first} to {end}"),
         };
-        if self.is_copy() {
+        if self.repairs.is_copy(self.raft) {
             return Some(format!(
                 "this member has started from a copy that lacks {entries}, and no member has sent them yet. \
                  Start all members: they give these entries up if all of them are copies. {}",
@@ -314,7 +320,7 @@ impl Node {
     /// Names a member only if all voters have answered, because a silent one may have a longer log.
     fn forced_start_advice(&self) -> String {
         let (own, answers) = (self.config.member, &self.repairs.refill.answers);
-        let others = self.raft.possible_other_voters().filter(|_| !self.lacks_state());
+        let others = self.raft.possible_other_voters().filter(|_| !self.raft.lacks_state());
         if !others.is_some_and(|others| others.iter().all(|voter| answers.contains_key(voter))) {
             let Position { term, index } = self.raft.last();
             return format!(

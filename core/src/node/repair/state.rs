@@ -13,14 +13,15 @@
 //! Worked example: the page file of n2 is gone, and its log has the entries 81 to 95. n2 votes and
 //! acknowledges entries as before. n3 sends its checkpoint at 90. n2 applies the entries from 91 on.
 
-use crate::api::duties::{Condition, Duty};
+use super::{RepairHandler, Repairs};
+use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
 use crate::message::Message;
 use crate::message::repair::Repair;
-use crate::node::Node;
 use crate::node::applier::StagedSnapshot;
 use crate::node::output::{Effect, Output};
+use crate::raft::Raft;
 use crate::time::Instant;
 
 /// Election timeouts for which a command waits for a damaged value before a snapshot is asked for.
@@ -91,30 +92,54 @@ impl StateHealth {
     }
 }
 
-impl Node {
-    /// Whether the next committed entry must wait, for the disk or for a repair.
-    pub(in crate::node) fn must_not_apply(&self) -> bool {
-        !self.may(Duty::Apply)
-            || matches!(self.repairs.health, StateHealth::Blocked { is_due: false, .. })
-            || self.applier.awaits_value
-            || self.waits_for_checkpoint()
-            || self.unsaved_removal().is_some()
+impl Repairs {
+    /// Whether the next entry needs a damaged value, and is not to be tried again yet.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self.health, StateHealth::Blocked { is_due: false, .. })
     }
 
     /// Whether a snapshot may take the place of the committed entries that wait.
-    pub(in crate::node) fn needs_state(&self) -> bool {
-        self.repairs.health.least().is_some()
+    pub fn needs_state(&self) -> bool {
+        self.health.least().is_some()
     }
 
     /// Notes whether the entry at `at` has stopped at a damaged value.
-    pub(in crate::node) fn set_blocked(&mut self, now: Instant, at: Position, is_blocked: bool) {
-        self.repairs.health = match self.repairs.health {
+    pub fn set_blocked(&mut self, now: Instant, at: Position, is_blocked: bool) {
+        self.health = match self.health {
             _ if !is_blocked => StateHealth::Usable,
             StateHealth::Blocked { since, .. } => StateHealth::Blocked { at, since, is_due: false },
             _ => StateHealth::Blocked { at, since: now, is_due: false },
         };
     }
 
+    /// Whether a snapshot is one that this member has asked for, or could have.
+    pub fn wants_snapshot(&self, at: Position, raft: &Raft) -> bool {
+        let is_short = self.lost_tail(raft).is_some() && at.index > raft.last().index;
+        let helps = self.health.least().map_or(is_short, |least| at.index >= least);
+        helps && !raft.is_installing() && raft.role() != Role::Leader
+    }
+
+    /// Whether a snapshot is being put to use for a repair.
+    pub fn is_replacing_state(&self) -> bool {
+        matches!(self.health, StateHealth::Replacing)
+    }
+
+    /// The state up to `applied` is discarded (`health/discarding.rs`).
+    pub fn await_state_after(&mut self, applied: Index, raft: &mut Raft) {
+        self.health = StateHealth::Discarded { least: applied.next() };
+        raft.set(Condition::LacksState, true);
+    }
+
+    /// A snapshot has become the state.
+    pub fn state_is_usable(&mut self, raft: &mut Raft) {
+        self.health = StateHealth::Usable;
+        raft.set(Condition::MissesChange, false);
+        raft.set(Condition::LacksState, false);
+        raft.set(Condition::ReplacesState, false);
+    }
+}
+
+impl RepairHandler<'_> {
     /// The peer to ask for a snapshot now, and the entry that the snapshot must include. The peer is
     /// `None` if none is connected.
     pub(super) fn wanted_state(&self, now: Instant) -> Option<(Option<MemberId>, Index)> {
@@ -136,15 +161,14 @@ impl Node {
     ) {
         let is_busy = self.raft.role() == Role::Leader || self.raft.is_installing();
         if let Some((Some(to), least)) = wanted.filter(|_| !is_busy) {
-            let message = Message::Repair(Repair::AskState { least });
-            out.effects.push(Effect::Send { to, message });
+            out.send(to, Message::Repair(Repair::AskState { least }));
         }
     }
 
     /// Sends a peer the checkpoint, or makes a later one for its next question.
-    pub(in crate::node) fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
+    pub fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
         let is_known = self.raft.voters().contains(&to) || self.raft.learners().contains(&to);
-        let is_busy = !self.may(Duty::SaveState) || self.raft.is_installing();
+        let is_busy = !self.may_save_state || self.raft.is_installing();
         if !is_known || is_busy || self.repairs.shipping.contains(&to) {
             return;
         }
@@ -158,25 +182,9 @@ impl Node {
         }
     }
 
-    /// Whether a snapshot is one that this member has asked for, or could have.
-    pub(in crate::node) fn is_for_repair(&self, at: Position) -> bool {
-        let is_short = self.lost_tail().is_some() && at.index > self.raft.last().index;
-        let helps = self.repairs.health.least().map_or(is_short, |least| at.index >= least);
-        helps && !self.raft.is_installing() && self.raft.role() != Role::Leader
-    }
-
-    /// Whether a snapshot is being put to use for a repair.
-    pub(in crate::node) fn is_replacing_state(&self) -> bool {
-        matches!(self.repairs.health, StateHealth::Replacing)
-    }
-
-    /// Begins to put a snapshot to use for which [`Node::is_for_repair`] holds. Returns false if it
+    /// Begins to put a snapshot to use for which [`Repairs::wants_snapshot`] holds. Returns false if it
     /// must wait for the log's disk (law 2).
-    pub(in crate::node) fn replace_state(
-        &mut self,
-        snapshot: StagedSnapshot,
-        out: &mut Output,
-    ) -> bool {
+    pub fn replace_state(&mut self, snapshot: StagedSnapshot, out: &mut Output) -> bool {
         let StagedSnapshot { from, term, meta } = snapshot.clone();
         if self.raft.has_entry(meta.at) {
             if !self.raft.commit_if_durable(meta.at) {
@@ -191,21 +199,5 @@ impl Node {
         self.repairs.health = StateHealth::Replacing;
         self.raft.set(Condition::ReplacesState, true);
         true
-    }
-
-    /// The state up to `applied` is discarded (`health/discarding.rs`).
-    pub(in crate::node) fn await_state_after(&mut self, applied: Index) {
-        self.repairs.health = StateHealth::Discarded { least: applied.next() };
-        self.raft.set(Condition::LacksState, true);
-        // Further entries would take the room of the snapshot.
-        self.space.awaits_snapshot = true;
-    }
-
-    /// A snapshot has become the state.
-    pub(in crate::node) fn state_is_usable(&mut self) {
-        self.repairs.health = StateHealth::Usable;
-        self.raft.set(Condition::MissesChange, false);
-        self.raft.set(Condition::LacksState, false);
-        self.raft.set(Condition::ReplacesState, false);
     }
 }

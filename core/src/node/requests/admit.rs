@@ -28,7 +28,7 @@ impl Node {
             Ask::Propose(op @ Op::Member(_)) => {
                 self.members.admit_change(deadline, Command::new(id, identity, op));
             }
-            Ask::Propose(op) if self.space.must_confirm_alarm(&op, &self.machine) => {
+            Ask::Propose(op) if self.space.must_confirm_alarm(&op, &self.machine, self.quota()) => {
                 match self.space.held.hold(Command::new(id, identity, op), &self.config.limits) {
                     Ok(()) => self.reads.join(IndexWaiter::Write(id)),
                     Err(rejection) => self.requests.answer(id, Err(rejection)),
@@ -79,7 +79,7 @@ impl Node {
 
     fn admit_command(&mut self, command: Command) {
         let id = command.id;
-        if self.space.has_no_room_for(&command.op, &self.machine) {
+        if self.space.has_no_room_for(&command.op, &self.machine, self.quota()) {
             return self.space.refuse(id, &self.machine, &mut self.requests);
         }
         let admitted = match self.unsaved.is_high() && command.op.needs_space() {
@@ -88,6 +88,31 @@ impl Node {
         };
         if let Err(rejection) = admitted {
             self.requests.answer(id, Err(rejection));
+        }
+    }
+
+    /// Takes a client's request in a mixed cluster (`node/takeover.rs`, law 4).
+    pub(in crate::node) fn admit_mixed(&mut self, now: Instant, request: Request, view: &dyn View) {
+        let Request { id, identity, ask: Ask::Propose(op), deadline } = request else {
+            return self.admit(now, request);
+        };
+        let command = Command::new(id, identity, op);
+        let is_unfit_switch =
+            self.takeover.is_unfit_switch(&command.op, self.config.member, &self.members);
+        if !is_unfit_switch && self.machine.admits(view, &command).is_ok() {
+            let Command { identity, op, .. } = command;
+            return self.admit(now, Request { id, identity, ask: Ask::Propose(op), deadline });
+        }
+        if !self.open_request(id, deadline, true) {
+            return;
+        }
+        let held = match is_unfit_switch {
+            true => Err(Rejection::Unhealthy),
+            false => self.space.held.hold(command, &self.config.limits),
+        };
+        match held {
+            Ok(()) => self.reads.join(IndexWaiter::Write(id)),
+            Err(rejection) => self.requests.answer(id, Err(rejection)),
         }
     }
 
@@ -117,7 +142,7 @@ impl Node {
     /// them any more, they are refused.
     pub(in crate::node) fn release_writes(&mut self, now: Instant) {
         for command in self.unsaved.release(now, self.space.is_disk_full(), &self.config.limits) {
-            if self.space.has_no_room_for(&command.op, &self.machine) {
+            if self.space.has_no_room_for(&command.op, &self.machine, self.quota()) {
                 self.space.refuse(command.id, &self.machine, &mut self.requests);
             } else if let Err(rejection) = self.proposer.admit(&command, &self.config.limits) {
                 self.requests.answer(command.id, Err(rejection));

@@ -126,7 +126,7 @@ impl World {
                 };
                 self.leases.take_peer_answer(LeaseAnswer { number: ask.number, outcome });
             }
-            "expire" => self.leases.expire(&node, false, &mut self.proposer, &mut out),
+            "expire" => self.leases.expire(&node, Default::default(), &mut self.proposer, &mut out),
             verb => return Err(format!("`{verb}` is no command")),
         }
         let node = NodeContext { now: self.now, role: self.role, ..node };

@@ -33,7 +33,7 @@ fn short_node(is_copy: bool) -> Node {
 
 fn tell(node: &mut Node, peer: u64, number: u64, answer: LogAnswer) {
     let message = Repair::Entries { number, answer: Box::new(answer) };
-    node.receive_repair(MemberId(peer), message, &mut Output::default());
+    node.repair_handler().receive(MemberId(peer), message, &mut Output::default());
 }
 
 fn send(node: &mut Node, fragments: Vec<Fragment>) {
@@ -43,7 +43,7 @@ fn send(node: &mut Node, fragments: Vec<Fragment>) {
 /// The indexes in the node's answer, and the one to ask for next.
 fn ask(node: &mut Node, from: u64) -> (Vec<u64>, Option<u64>) {
     let (from, mut out) = (Some(Index(from)), Output::default());
-    node.receive_repair(MemberId(3), Repair::AskEntries { number: 1, from }, &mut out);
+    node.repair_handler().receive(MemberId(3), Repair::AskEntries { number: 1, from }, &mut out);
     let Some(Effect::Send { message: Message::Repair(Repair::Entries { answer, .. }), .. }) =
         out.effects.pop()
     else {
@@ -128,7 +128,7 @@ fn a_copy_lowers_its_tail_to_the_longest_log_only_if_all_voters_are_copies() {
     ] {
         let mut node = short_node(is_copy);
         for peer in copies.clone() {
-            node.receive_repair(
+            node.repair_handler().receive(
                 MemberId(peer),
                 Repair::IsCopy { number: run },
                 &mut Output::default(),
@@ -145,15 +145,16 @@ fn a_copy_lowers_its_tail_to_the_longest_log_only_if_all_voters_are_copies() {
 #[test]
 fn the_report_names_the_longest_log_only_when_all_voters_have_answered() {
     let mut node = node();
-    let report = |node: &Node| node.entries_in_question().expect("the log is short");
+    let report =
+        |node: &mut Node| node.repair_handler().entries_in_question().expect("the log is short");
     for (peer, index) in [(2, 4), (3, 5)] {
-        let text = report(&node);
+        let text = report(&mut node);
         assert!(!text.contains("which has the longest log"), "{text}");
         assert!(text.contains("This log ends in term 1 with entry 3"), "{text}");
         let last = Position::new(index, 1);
         tell(&mut node, peer, 1, LogAnswer { last, tail: TAIL, ..LogAnswer::default() });
     }
-    assert!(report(&node).contains("after 5@1 with --force-new-cluster on member n3"));
+    assert!(report(&mut node).contains("after 5@1 with --force-new-cluster on member n3"));
 }
 
 #[test]
@@ -177,12 +178,16 @@ fn a_peer_is_asked_for_entries_again_only_if_it_answers_a_later_question_first()
         match answer {
             None => {
                 now = now + config().limits.election_timeout;
-                node.tend_repairs(now, &mut out);
+                node.repair_handler().tick(now, &mut out);
             }
             Some((from, next)) => {
                 let (from, next) = (from.map(Index), next.map(Index));
                 let answer = Box::new(LogAnswer { from, next, tail: TAIL, ..LogAnswer::default() });
-                node.receive_repair(peer, Repair::Entries { number: 1, answer }, &mut out);
+                node.repair_handler().receive(
+                    peer,
+                    Repair::Entries { number: 1, answer },
+                    &mut out,
+                );
             }
         }
         let asked = out.effects.iter().filter_map(|effect| match effect {

@@ -116,8 +116,8 @@ fn a_blocked_member_asks_for_a_state_after_two_timeouts_if_it_can_take_one() {
             "is cut off" => drop(world.give(Input::Disconnected { peer: PEER })),
             _ => {}
         }
-        world.node.set_blocked(world.now, Position::new(2, 1), true);
-        world.node.tend_repairs(world.now + waited, &mut out);
+        world.node.repairs.set_blocked(world.now, Position::new(2, 1), true);
+        world.node.repair_handler().tick(world.now + waited, &mut out);
         let asked = out.effects.into_iter().find_map(|effect| match effect {
             Effect::Send { to, message: Message::Repair(Repair::AskState { least }) } => {
                 Some((to, least))

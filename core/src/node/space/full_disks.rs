@@ -25,14 +25,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::Space;
 use crate::api::status::Role;
 use crate::api::withdrawal::Trouble;
 use crate::entry::{Entry, EntryKind, codec};
 use crate::id::MemberId;
+use crate::machine::Machine;
 use crate::message::{Message, RaftKind, RaftMessage, SpaceNote};
-use crate::node::Node;
+use crate::node::NodeConfig;
 use crate::node::fact::Fact;
-use crate::node::output::{Effect, Output};
+use crate::node::members::Members;
+use crate::node::output::Output;
+use crate::node::proposer::Proposer;
+use crate::raft::Raft;
 use crate::time::Instant;
 
 /// Election timeouts until a leader counts as one that never answers (law 4). A follower notices a
@@ -99,9 +104,31 @@ impl FullDisks {
     }
 }
 
-impl Node {
+impl Space {
+    /// The place of the first entry in an append that this member must drop (law 1). The leader pauses, and
+    /// sends the rest again later.
+    pub fn first_refused(&self, message: &RaftMessage, raft: &Raft) -> Option<usize> {
+        let is_refused = |entry: &Entry| !raft.has_entry(entry.at) && needs_space(entry);
+        let refuses = message.kind == RaftKind::Append && self.refuses_growth();
+        refuses.then(|| message.entries.iter().position(is_refused))?
+    }
+}
+
+/// What a member knows of full disks, with the parts of the node that this reads or changes.
+pub(in crate::node) struct FullDiskHandler<'a> {
+    pub config: &'a NodeConfig,
+    pub machine: &'a Machine,
+    pub members: &'a Members,
+    pub is_beside_etcd: bool,
+    pub quota: Option<u64>,
+    pub space: &'a mut Space,
+    pub raft: &'a mut Raft,
+    pub proposer: &'a mut Proposer,
+}
+
+impl FullDiskHandler<'_> {
     /// Once per heartbeat: a leader notes which peers it goes on without, and a full follower reports.
-    pub(in crate::node) fn tick_full_disks(&mut self, out: &mut Output) {
+    pub fn tick(&mut self, out: &mut Output) {
         let (disks, raft) = (&mut self.space.full_disks, &self.raft);
         disks.left_out.clear();
         if raft.role() != Role::Leader {
@@ -119,17 +146,17 @@ impl Node {
     }
 
     /// Follows changes of the disk, the leader and the majority. Called in every turn.
-    pub(in crate::node) fn tend_full_disks(&mut self, now: Instant, out: &mut Output) {
+    pub fn follow_changes(&mut self, now: Instant, out: &mut Output) {
         let (is_full, leads) = (self.space.is_disk_full(), self.raft.role() == Role::Leader);
         let disks = &mut self.space.full_disks;
         if !is_full && disks.standing != Standing::HasRoom {
             disks.hand_over = None;
             if let Some(leader) = disks.reported_to.take() {
-                send(leader, SpaceNote::HasRoom, out);
+                out.send(leader, Message::Space(SpaceNote::HasRoom));
             }
             self.set_standing(Standing::HasRoom, out);
         }
-        if self.is_beside_etcd() {
+        if self.is_beside_etcd {
             return self
                 .set_standing(if is_full { Standing::Spared } else { Standing::HasRoom }, out);
         }
@@ -145,13 +172,7 @@ impl Node {
     }
 
     /// Handles a peer's report, or the leader's answer.
-    pub(in crate::node) fn receive_space_note(
-        &mut self,
-        now: Instant,
-        from: MemberId,
-        note: SpaceNote,
-        out: &mut Output,
-    ) {
+    pub fn receive(&mut self, now: Instant, from: MemberId, note: SpaceNote, out: &mut Output) {
         let (disks, trouble) = (&mut self.space.full_disks, self.raft.trouble(from));
         match note {
             SpaceNote::HasRoom => {
@@ -162,8 +183,11 @@ impl Node {
                 disks.reports.insert(from, Report { at: now, clear_below_bytes });
                 // A member before peer protocol 10 has no other report.
                 self.raft.set_trouble(from, trouble.or(Some(Trouble::DiskFull)));
-                let is_spared = self.is_beside_etcd() || self.is_majority(&self.voters_with_room());
-                send(from, if is_spared { SpaceNote::Spared } else { SpaceNote::Needed }, out);
+                let is_spared = self.is_beside_etcd || self.is_majority(&self.voters_with_room());
+                out.send(
+                    from,
+                    Message::Space(if is_spared { SpaceNote::Spared } else { SpaceNote::Needed }),
+                );
             }
             SpaceNote::Spared | SpaceNote::Needed if disks.reported_to == Some(from) => {
                 disks.unanswered = 0;
@@ -174,29 +198,11 @@ impl Node {
         }
     }
 
-    /// Cuts an append before its first new entry that needs space (law 1). `None` if no entry is
-    /// left. The leader pauses, and sends the rest again later.
-    pub(in crate::node) fn without_growth(
-        &mut self,
-        mut message: RaftMessage,
-    ) -> Option<RaftMessage> {
-        if message.kind == RaftKind::Append
-            && self.space.refuses_growth()
-            && let Some(first) = (message.entries.iter())
-                .position(|entry| !self.raft.has_entry(entry.at) && needs_space(entry))
-        {
-            self.note_dropped(&message);
-            message.entries.truncate(first);
-            return (first > 0).then_some(message);
-        }
-        Some(message)
-    }
-
     fn report_full_disk(&mut self, out: &mut Output) {
-        if !self.space.is_disk_full() || self.is_beside_etcd() {
+        if !self.space.is_disk_full() || self.is_beside_etcd {
             return;
         }
-        let clear_below_bytes = self.space.clear_below_bytes(&self.config.limits);
+        let clear_below_bytes = super::clear_below_bytes(self.quota, &self.config.limits);
         let disks = &mut self.space.full_disks;
         if disks.reported_to != self.raft.leader() {
             (disks.standing, disks.unanswered) = (Standing::Undecided, 0);
@@ -210,7 +216,7 @@ impl Node {
             let is_learner = self.raft.role() == Role::Learner;
             self.set_standing(if is_learner { Standing::Spared } else { Standing::Raising }, out);
         }
-        send(leader, SpaceNote::Full { clear_below_bytes }, out);
+        out.send(leader, Message::Space(SpaceNote::Full { clear_below_bytes }));
     }
 
     /// Hands over if this disk is full, or raises NOSPACE if no majority has room (laws 2 and 3).
@@ -226,7 +232,7 @@ impl Node {
             self.space.full_disks.hand_over = None;
             let mut voters = self.raft.voters();
             voters.retain(|voter| self.reports_full_disk(now, *voter));
-            self.space.raise_for(&voters, (now, &self.config), &self.machine, &mut self.proposer);
+            self.space.raise_for(&voters, now, &self.config.limits, self.machine, self.proposer);
         }
     }
 
@@ -245,7 +251,7 @@ impl Node {
         heirs.sort_by_key(|heir| Reverse(self.raft.matched(*heir)));
         if !heirs.is_empty() && last.is_none_or(|(at, _)| now >= at + pause) {
             let to = heirs[attempts % heirs.len()];
-            self.proposer.propose_gathered(&mut self.raft);
+            self.proposer.propose_gathered(self.raft);
             self.raft.move_leader(to);
             self.space.full_disks.hand_over = Some((now, attempts + 1));
             out.facts.push(Fact::HandsOverForRoom { to });
@@ -288,10 +294,6 @@ impl Node {
             out.facts.push(Fact::Spared { is_spared });
         }
     }
-}
-
-fn send(to: MemberId, note: SpaceNote, out: &mut Output) {
-    out.effects.push(Effect::Send { to, message: Message::Space(note) });
 }
 
 fn needs_space(entry: &Entry) -> bool {

@@ -19,19 +19,18 @@ const WINDOW: usize = 16;
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Pace {
-    pub is_on: bool,
     used: usize,
     opened_at: Instant,
 }
 
 impl Pace {
     /// The revocations that may be proposed now.
-    pub fn room(&self) -> usize {
-        if self.is_on { WINDOW - self.used } else { usize::MAX }
+    pub fn room(&self, is_beside_etcd: bool) -> usize {
+        if is_beside_etcd { WINDOW - self.used } else { usize::MAX }
     }
 
-    pub fn count_one(&mut self) {
-        self.used += usize::from(self.is_on);
+    pub fn count_one(&mut self, is_beside_etcd: bool) {
+        self.used += usize::from(is_beside_etcd);
     }
 
     pub fn open_window(&mut self, now: Instant) {

@@ -12,61 +12,64 @@
 //!
 //! Worked example: entry 7 has 200 nested transactions. n1 stays at entry 6, and acknowledges 8 and 9.
 
+use super::Takeover;
 use crate::api::duties::Condition;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
 use crate::id::{Index, Position};
-use crate::node::Node;
-use crate::raft::Boot;
+use crate::machine::Machine;
+use crate::raft::{Boot, Raft};
 use crate::store::{Fault, View};
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct Stall {
+pub(super) struct Stall {
     /// The entry that cannot be applied.
     pub at: Position,
     /// The last entry that Raft counts as applied.
-    pub passed: Index,
+    passed: Index,
 }
 
-impl Node {
-    /// Returns true if `entry` stays unapplied, because this member cannot apply it or an earlier one.
-    pub(in crate::node) fn passes_over(&mut self, entry: &Entry, view: &dyn View) -> bool {
-        if self.stall.is_none() && !self.cannot_apply(entry, view) {
-            return false;
-        }
+impl Takeover {
+    /// The last entry that this member has left unapplied, if it is stalled.
+    pub fn passed(&self) -> Option<Index> {
+        self.stall.map(|stall| stall.passed)
+    }
+
+    /// Whether `entry` is one of etcd's that this member cannot apply.
+    pub fn cannot_apply(&self, entry: &Entry, machine: &mut Machine, view: &dyn View) -> bool {
+        self.is_mixed()
+            && codec::translated_command(&entry.data)
+                .is_some_and(|it| machine.cannot_apply(view, &it))
+    }
+
+    /// Leaves `entry` unapplied, because this member cannot apply it or an earlier one.
+    pub fn pass_over(&mut self, entry: &Entry, raft: &mut Raft) {
         let at = self.stall.map_or(entry.at, |stall| stall.at);
-        if self.stall.replace(Stall { at, passed: entry.at.index }).is_none() {
-            (self.fencing.findings.is_due, self.last_turn.has_follow_up) = (true, true);
-            self.leases.lessor.demote();
-        }
-        if entry.kind != EntryKind::Normal && self.may_change_voters(entry) {
-            self.raft.set(Condition::MissesChange, true);
-            if !matches!(self.raft.role(), Role::Follower | Role::Learner) {
-                self.raft.resign(entry.at.index);
+        self.stall = Some(Stall { at, passed: entry.at.index });
+        if entry.kind != EntryKind::Normal && may_change_voters(entry, raft) {
+            raft.set(Condition::MissesChange, true);
+            if !matches!(raft.role(), Role::Follower | Role::Learner) {
+                raft.resign(entry.at.index);
             }
         }
-        self.applier.finish(self.applier.published());
-        self.raft.applied(entry.at.index);
-        true
+        raft.applied(entry.at.index);
     }
 
-    fn may_change_voters(&self, entry: &Entry) -> bool {
-        match codec::decode_change(&entry.data).map(|command| command.op) {
-            Ok(Op::Member(
-                MemberChange::Add { is_learner: true, .. } | MemberChange::Update { .. },
-            )) => false,
-            Ok(Op::Member(MemberChange::Remove { id })) => self.raft.voters().contains(&id),
-            _ => true,
-        }
+    /// A snapshot has replaced the state.
+    pub fn state_replaced(&mut self) {
+        self.stall = None;
     }
+}
 
-    fn cannot_apply(&mut self, entry: &Entry, view: &dyn View) -> bool {
-        self.is_mixed()
-            && !self.applier.is_within_entry()
-            && codec::translated_command(&entry.data)
-                .is_some_and(|it| self.machine.cannot_apply(view, &it))
+fn may_change_voters(entry: &Entry, raft: &Raft) -> bool {
+    match codec::decode_change(&entry.data).map(|command| command.op) {
+        Ok(Op::Member(
+            MemberChange::Add { is_learner: true, .. } | MemberChange::Update { .. },
+        )) => false,
+        Ok(Op::Member(MemberChange::Remove { id })) => raft.voters().contains(&id),
+        _ => true,
     }
 }
 

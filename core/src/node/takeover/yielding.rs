@@ -18,21 +18,23 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::advice::{Consequence, Finding};
+use super::Takeover;
+use crate::api::advice::Finding;
 use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::id::{Index, MemberId};
-use crate::node::fact::Fact;
-use crate::node::output::Output;
-use crate::node::{Found, Node};
+use crate::node::members::Members;
+use crate::node::proposer::Proposer;
+use crate::node::{Found, NodeContext};
+use crate::raft::Raft;
 use crate::time::Instant;
 
 /// Election timeouts between two offers of one leader.
 const OFFER_TIMEOUTS: u32 = 4;
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct Yielding {
-    pub differs: bool,
+pub(super) struct Yielding {
+    differs: bool,
     /// A voter keeps up if it has what was committed at the last heartbeat.
     committed_at_tick: Index,
     next_offer: Instant,
@@ -40,50 +42,59 @@ pub(in crate::node) struct Yielding {
     offered_to: BTreeMap<MemberId, Instant>,
 }
 
-impl Node {
+impl Takeover {
     /// The trouble for which this member serves no clients.
-    pub(in crate::node) fn reason_to_withdraw(&self) -> Option<Found> {
+    pub fn reason_to_withdraw(&self, is_full_beside_etcd: bool) -> Option<Found> {
         let (finding, seen) = match self.stall {
             Some(stall) => (Finding::Stalled, format!("the entry is {}", stall.at)),
-            None if self.is_full_beside_etcd() => {
-                (Finding::FullBesideEtcd, "it raises no alarm".into())
-            }
+            None if is_full_beside_etcd => (Finding::FullBesideEtcd, "it raises no alarm".into()),
             None => return None,
         };
         Some(Found::new(finding, seen))
     }
 
-    pub(in crate::node) fn is_full_beside_etcd(&self) -> bool {
-        self.is_beside_etcd() && self.space.is_disk_full()
-    }
-
     /// Whether this member's state must not reach a peer.
-    pub(in crate::node) fn differs_from_etcd(&self) -> bool {
+    pub fn differs_from_etcd(&self) -> bool {
         self.yielding.differs && self.is_mixed()
     }
 
-    /// Keeps the laws. Called once per heartbeat.
-    pub(in crate::node) fn tend_yielding(&mut self, now: Instant, out: &mut Output) {
-        let yields = self.differs_from_etcd()
-            || self.fencing.findings.with(Consequence::Withdraws).is_some();
-        self.raft.set(Condition::Yields, yields);
-        let repeats = self.fencing.findings.with(Consequence::Withdraws).is_some();
-        self.yielding.offered_to.retain(|_, again| yields && !(repeats && now > *again));
-        let least = std::mem::replace(&mut self.yielding.committed_at_tick, self.raft.commit());
-        if !yields || self.raft.role() != Role::Leader {
-            return self.yielding.next_offer = now;
+    pub fn note_difference(&mut self, raft: &mut Raft) {
+        self.yielding.differs = true;
+        self.guard_snapshots(raft);
+    }
+
+    /// The crate `raft` asks the log for a snapshot, so the log must know when to give none.
+    pub(super) fn guard_snapshots(&self, raft: &mut Raft) {
+        raft.log_mut().withholds_snapshots = self.differs_from_etcd();
+    }
+
+    /// Keeps the laws, and returns the peer to which this leader hands over. Called once per heartbeat.
+    pub fn yield_if_troubled(
+        &mut self,
+        node: &NodeContext<'_>,
+        has_withdrawn: bool,
+        members: &Members,
+        raft: &mut Raft,
+        proposer: &mut Proposer,
+    ) -> Option<MemberId> {
+        let (now, yields) = (node.now, self.differs_from_etcd() || has_withdrawn);
+        raft.set(Condition::Yields, yields);
+        self.yielding.offered_to.retain(|_, again| yields && !(has_withdrawn && now > *again));
+        let least = std::mem::replace(&mut self.yielding.committed_at_tick, raft.commit());
+        if !yields || raft.role() != Role::Leader {
+            self.yielding.next_offer = now;
+            return None;
         }
-        let heirs = self.raft.heirs(least).into_iter().filter(|id| {
-            self.raft.works(*id)
-                && (self.is_etcd(*id) || !self.yielding.offered_to.contains_key(id))
+        let is_etcd = |id: &MemberId| self.is_etcd(*id, members);
+        let heirs = raft.heirs(least).into_iter().filter(|id| {
+            raft.works(*id) && (is_etcd(id) || !self.yielding.offered_to.contains_key(id))
         });
-        let heir = heirs.max_by_key(|id| (self.is_etcd(*id), self.raft.matched(*id), *id));
-        if let Some(to) = heir.filter(|_| now >= self.yielding.next_offer) {
-            self.yielding.next_offer = now + self.config.limits.election_timeout * OFFER_TIMEOUTS;
-            self.yielding.offered_to.insert(to, self.yielding.next_offer);
-            self.proposer.propose_gathered(&mut self.raft);
-            self.raft.move_leader(to);
-            out.facts.push(Fact::Yields { to });
-        }
+        let heir = heirs.max_by_key(|id| (is_etcd(id), raft.matched(*id), *id));
+        let to = heir.filter(|_| now >= self.yielding.next_offer)?;
+        self.yielding.next_offer = now + node.limits.election_timeout * OFFER_TIMEOUTS;
+        self.yielding.offered_to.insert(to, self.yielding.next_offer);
+        proposer.propose_gathered(raft);
+        raft.move_leader(to);
+        Some(to)
     }
 }

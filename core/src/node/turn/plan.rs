@@ -161,8 +161,7 @@ impl Node {
         let is_order = |effect: &Effect| matches!(effect, Effect::Append(_) | Effect::Send { .. });
         let mut proposals = self.proposer.state(&self.appends, &self.raft, limits);
         proposals.are_waiting |= self.space.is_alarm_wanted()
-            || (self.leases.is_overdue
-                && self.leases.may_expire(limits, self.machine.raised().corrupt));
+            || (self.leases.is_overdue && self.leases.may_expire(limits, self.brakes()));
         let may_apply = !self.must_not_apply();
         TurnState {
             role: self.raft.role(),
@@ -170,7 +169,7 @@ impl Node {
                 leader == self.config.member || !self.members.is_lost(leader)
             }),
             leads_alone: self.raft.leads_alone(),
-            is_installing: self.raft.is_installing() || self.is_replacing_state(),
+            is_installing: self.raft.is_installing() || self.repairs.is_replacing_state(),
             next_tick: self.next_tick.min(self.leadership.next_campaign()),
             has_follow_up: self.last_turn.has_follow_up,
             proposals,
@@ -182,7 +181,7 @@ impl Node {
                 // Compaction waits for the end of a blocked entry, and must not cause turns meanwhile.
                 is_compaction_pending: self.machine.compaction_pending()
                     && self.fencing.fence().is_none()
-                    && (may_apply || !(self.needs_state() || self.applier.awaits_value)),
+                    && (may_apply || !(self.repairs.needs_state() || self.applier.awaits_value)),
                 was_compacted: self.last_turn.has_compacted,
                 was_postponed: self.last_turn.has_postponed,
                 has_orders: out.is_some_and(|out| out.effects.iter().any(is_order)),

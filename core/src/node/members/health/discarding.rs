@@ -22,11 +22,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::send;
 use crate::api::withdrawal::Trouble;
 use crate::history::lineage::Point;
-use crate::id::{MemberId, Term};
-use crate::message::HealthNote;
+use crate::id::{Index, MemberId, Term};
+use crate::message::{HealthNote, Message};
 use crate::node::Node;
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
@@ -111,7 +110,7 @@ impl Node {
             && leader != self.config.member
             && self.is_undisputed()
         {
-            send(leader, HealthNote::AskToDiscard { number, state }, out);
+            out.send(leader, Message::Health(HealthNote::AskToDiscard { number, state }));
         }
         self.health.discarding.wants_reclaim = false;
         for (peer, kept_bytes) in std::mem::take(&mut self.health.discarding.full_peers) {
@@ -119,7 +118,7 @@ impl Node {
             let helpful_bytes = kept_bytes - kept_bytes / 8;
             match self.raft.matched(peer).filter(|_| is_left_behind && !self.is_mixed()) {
                 Some(matched) if store.kept_bytes() < helpful_bytes => {
-                    self.offer_state(peer, matched.next(), out);
+                    self.repair_handler().offer_state(peer, matched.next(), out);
                 }
                 Some(_) if self.machine.stored_bytes() < helpful_bytes => {
                     self.health.discarding.wants_reclaim = true;
@@ -146,6 +145,12 @@ impl Node {
         out.facts.push(Fact::StateDiscarded { at });
     }
 
+    /// The state up to `applied` is gone, and further entries would take the room of the snapshot.
+    pub(in crate::node) fn await_state_after(&mut self, applied: Index) {
+        self.repairs.await_state_after(applied, &mut self.raft);
+        self.space.awaits_snapshot = true;
+    }
+
     /// Asks the voters about a peer's request, unless another request counts (law 2).
     pub(super) fn take_discard_request(
         &mut self,
@@ -163,7 +168,7 @@ impl Node {
         let survey = Survey { request, state, term, number, whole: BTreeSet::new(), until };
         self.health.discarding.survey = Some(survey);
         for voter in self.raft.voters().into_iter().filter(|id| ![own, request.0].contains(id)) {
-            send(voter, HealthNote::AskWhole { number, state }, out);
+            out.send(voter, Message::Health(HealthNote::AskWhole { number, state }));
         }
         self.count_whole_voter(now, own, number, out);
     }
@@ -186,7 +191,7 @@ impl Node {
             survey.until = now + self.config.limits.election_timeout * REQUEST_TIMEOUTS;
             survey.whole.clear();
             self.health.discarding.permitted = Some(member);
-            send(member, HealthNote::MayDiscard { number }, out);
+            out.send(member, Message::Health(HealthNote::MayDiscard { number }));
         }
         self.health.discarding.survey = Some(survey);
     }
@@ -208,7 +213,7 @@ impl Node {
             && self.applier.published().applied.index >= state.at.index
             && self.raft.trouble(self.config.member).is_none()
             && self.health.discarding.own.is_none()
-            && !self.has_damage()
+            && !self.repairs.has_damage()
             && self.is_undisputed()
     }
 

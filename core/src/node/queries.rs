@@ -1,0 +1,158 @@
+//! What a node tells about itself. Each answer is computed from the parts, so none can be out of date.
+
+use super::Node;
+use super::leases::Brakes;
+use crate::api::duties::{Condition, Conditions, Duty};
+use crate::api::status::{Role, Status};
+use crate::entry::Entry;
+use crate::history::LogFacts;
+use crate::id::{Index, MemberId, Position, Term};
+use crate::limits::Limits;
+use crate::time::Instant;
+
+impl Node {
+    /// The latest time for the next turn. While the maximum number of log batches is in flight,
+    /// queued commands need no turn of their own: the next flush and the next tick start one
+    /// anyway.
+    pub fn deadline(&self) -> Instant {
+        self.plan(None).next_turn
+    }
+
+    /// The end of the durable log, for the handshake with peers.
+    pub fn durable_last(&self) -> Position {
+        self.appends.durable()
+    }
+
+    /// What the log shows about this member and its peers, for the handshake with them.
+    pub fn log_facts(&self) -> &LogFacts {
+        self.fencing.disputes.log_facts()
+    }
+
+    pub fn limits(&self) -> &Limits {
+        &self.config.limits
+    }
+
+    /// The term of a log entry; `None` for an index after the end of the log, or before its start.
+    pub fn log_term(&self, index: Index) -> Option<Term> {
+        self.raft.log().term_at(index)
+    }
+
+    /// An entry of the log, if it is in memory.
+    pub fn log_entry(&self, index: Index) -> Option<Entry> {
+        self.raft.log().entry_at(index)
+    }
+
+    /// Whether a snapshot from a peer is being installed. Consensus neither handles nor sends
+    /// messages meanwhile.
+    pub fn is_installing(&self) -> bool {
+        self.raft.is_installing()
+    }
+
+    #[doc(hidden)]
+    pub fn conditions(&self) -> Conditions {
+        self.raft
+            .conditions()
+            .with(Condition::Leaves, self.members.is_leaving())
+            .with(Condition::OnlyVotes, self.members.only_votes())
+            .with(Condition::Forces, self.members.is_forcing(self.appends.newest_synced()))
+            .with(Condition::Mixed, self.is_mixed())
+    }
+
+    #[doc(hidden)]
+    pub fn may(&self, duty: Duty) -> bool {
+        self.conditions().allow(duty)
+    }
+
+    pub fn status(&self) -> Status {
+        let conditions = self.conditions();
+        let leader = self.raft.leader().or(self.leadership.leader_in_replacement());
+        Status {
+            term: self.raft.term(),
+            leader: leader.filter(|_| conditions.allow(Duty::NameLeader)),
+            role: if conditions.allow(Duty::NameRole) { self.raft.role() } else { Role::Follower },
+            commit: self.raft.commit(),
+            applied: self.applier.published().applied,
+            last: self.raft.log().last(),
+            pending: self.requests.len(),
+            unsaved_bytes: self.replay_bytes(),
+            saving: self.checkpoints.is_under_way(),
+            fence: self.fencing.fence(),
+            offers_rescue: self.fencing.offers_rescue(self.applier.published(), &self.raft),
+            withdrawal: self.health.withdrawal,
+            may_accuse: !self.is_beside_etcd() && !self.takeover.differs_from_etcd(),
+            is_beside_etcd: self.is_beside_etcd(),
+        }
+    }
+
+    /// Whether this member acts on a peer's messages.
+    #[doc(hidden)]
+    pub fn listens_to(&self, peer: MemberId) -> bool {
+        self.fencing.listens_to(peer)
+    }
+
+    /// The last entry that this member may have acknowledged, while its durable log lacks that
+    /// entry. The driver keeps this position on the disk.
+    pub fn virtual_tail(&self) -> Option<Position> {
+        self.raft.virtual_tail()
+    }
+
+    /// Whether this member has started from a copy, and has had no leader since. The driver keeps that on
+    /// the disk.
+    #[doc(hidden)]
+    pub fn is_copy(&self) -> bool {
+        self.repairs.is_copy(&self.raft)
+    }
+
+    /// Whether the files of the state are damaged or discarded. The member waits for a snapshot.
+    pub fn lacks_state(&self) -> bool {
+        self.raft.lacks_state()
+    }
+
+    /// Whether a condition such as damage or its removal keeps this member from being a candidate.
+    pub fn is_unfit_to_lead(&self) -> bool {
+        !self.may(Duty::Lead)
+    }
+
+    /// Whether this member takes itself for removed, and so is no candidate.
+    #[doc(hidden)]
+    pub fn stands_aside(&self) -> bool {
+        self.conditions().has(Condition::StandsAside)
+    }
+
+    /// Whether the cluster may have members of etcd.
+    #[doc(hidden)]
+    pub fn is_mixed(&self) -> bool {
+        self.takeover.is_mixed()
+    }
+
+    /// Whether a peer counts as a member of etcd: it has not connected over Holdfast's protocol.
+    #[doc(hidden)]
+    pub fn is_etcd(&self, peer: MemberId) -> bool {
+        self.takeover.is_etcd(peer, &self.members)
+    }
+
+    /// Whether further revocations wait until the etcds have applied the committed ones.
+    pub fn awaits_etcds(&self) -> bool {
+        self.leases.pace.room(self.is_beside_etcd()) == 0 && self.leases.lessor.reported() == 0
+    }
+
+    pub(super) fn is_beside_etcd(&self) -> bool {
+        self.takeover.is_beside_etcd(self.config.member, &self.raft, &self.members)
+    }
+
+    pub(super) fn is_full_beside_etcd(&self) -> bool {
+        self.space.is_disk_full() && self.is_beside_etcd()
+    }
+
+    /// The quota that this member enforces. Beside etcds, they do (`node/takeover.rs`, law 3).
+    pub(super) fn quota(&self) -> Option<u64> {
+        self.config.limits.quota_bytes.filter(|_| !self.is_beside_etcd())
+    }
+
+    pub(super) fn brakes(&self) -> Brakes {
+        Brakes {
+            has_corrupt_alarm: self.machine.raised().corrupt,
+            is_beside_etcd: self.is_beside_etcd(),
+        }
+    }
+}
