@@ -195,16 +195,27 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
         {
             continue;
         }
-        let module = path.split('/').next().unwrap_or_default();
+        let module = module_of(path.split('/'));
         let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         let names = lines.flat_map(|line| line.split("crate::").skip(1));
-        let names =
-            names.filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
-        let others = names.filter(|name| *name != module);
-        imports.entry(module.to_owned()).or_default().extend(others.map(str::to_owned));
+        let paths = names.filter_map(|rest| {
+            rest.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)).next()
+        });
+        let others = paths.map(|path| module_of(path.split("::"))).filter(|name| *name != module);
+        imports.entry(module.clone()).or_default().extend(others);
     }
     imports
+}
+
+/// The top-level module of a path. Fencing has files below and above Raft, so each of them counts by itself.
+fn module_of<'a>(mut path: impl Iterator<Item = &'a str>) -> String {
+    match (path.next().unwrap_or_default(), path.next()) {
+        ("fencing", Some(file)) if file.starts_with(char::is_lowercase) => {
+            format!("fencing::{file}")
+        }
+        (top, _) => top.to_owned(),
+    }
 }
 
 /// The paths, without `.rs`, of the modules that a file declares for tests only.
