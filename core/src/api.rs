@@ -3,17 +3,11 @@
 //! [`query`] has whole calls as an edge sees them. [`request`] and [`response`] have the part of a
 //! call that passes through the core. The other modules have the types within these.
 
-#[doc(hidden)]
-pub mod advice;
 pub mod alarm;
-pub mod answer_memory;
 pub mod audit;
 pub mod auth;
-#[doc(hidden)]
-pub mod duties;
 pub mod key_range;
 pub mod kv;
-pub mod marker;
 pub mod membership;
 pub(crate) mod pairs;
 pub mod query;
@@ -25,3 +19,9 @@ pub mod status;
 pub mod unread;
 #[doc(hidden)]
 pub mod withdrawal;
+
+// These paths are released.
+#[doc(hidden)]
+pub use crate::fencing::marker;
+#[doc(hidden)]
+pub use crate::support::answer_memory;

@@ -6,7 +6,7 @@
 
 pub mod api;
 pub mod entry;
-pub mod history;
+pub mod fencing;
 pub mod id;
 pub mod inspector;
 pub mod limits;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::api::rejection::Rejection;
 use crate::entry::Entry;
-use crate::history::lineage::{Proof, Summary};
+use crate::fencing::lineage::{Proof, Summary};
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::mvcc::hash::KvHash;
 
@@ -117,6 +117,10 @@ pub enum Extension {
 }
 
 impl RaftMessage {
+    pub(crate) fn is_acknowledgement(&self) -> bool {
+        self.kind == RaftKind::AppendResponse && !self.reject
+    }
+
     /// A message with these fields and no entries. Every other field is zero.
     pub fn new(kind: RaftKind, from: MemberId, to: MemberId, term: Term) -> RaftMessage {
         RaftMessage {

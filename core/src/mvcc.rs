@@ -36,14 +36,14 @@ mod version_search;
 use std::fmt;
 use std::ops::ControlFlow;
 
-#[doc(hidden)]
-pub use crate::api::answer_memory;
 use crate::api::kv::KeyValue;
 pub use crate::api::pairs::Pairs;
 use crate::api::rejection::Rejection;
 use crate::api::request::Range;
 use crate::id::RevSub;
 use crate::store::{Fault, Pair, Record, View};
+#[doc(hidden)]
+pub use crate::support::answer_memory;
 pub use budget::Budget;
 pub(crate) use version_search::VersionSearch;
 

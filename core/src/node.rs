@@ -45,17 +45,22 @@
 //! Worked example, one voter: `Request(put)`, `Drained` → `Append(w7)`; `Synced(w7)`, `Drained` →
 //! `Publish`, `Reply`.
 
-use crate::api::duties::Duty;
 use crate::api::membership::{Advertised, Membership, PeerRefusal, Started};
 use crate::api::response::{Body, Response};
 use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
+use crate::fencing::Fencing;
+use crate::fencing::disputes::{Disputes, Verdict};
+pub use crate::fencing::disputes::{
+    is_old_copy, is_rebirth, is_removal, left_behind, old_copy, reborn, removed,
+};
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
 use crate::message::{ChangeRefused, Message, PeerHello, RaftKind, RaftMessage, SnapshotMeta};
+use crate::raft::duties::Duty;
 use crate::raft::reads::Reads;
-use crate::raft::{Boot, Raft};
+use crate::raft::{Boot, NodeContext, Raft};
 use crate::store::{Fault, Mark, Store};
 use crate::support::ageing::Ageing;
 use crate::support::rng::Rng;
@@ -95,15 +100,9 @@ pub use leases::lessor;
 pub use leases::lessor as lease_expiry;
 use leases::{Leases, WaitingQuestion};
 use members::Members;
-use members::disputes::{Disputes, Verdict};
-pub use members::disputes::{is_old_copy, left_behind, old_copy};
-use members::fencing::Fencing;
-#[doc(hidden)]
-pub use members::findings::Found;
 use members::health::Health;
 pub use members::replacements::Replacement;
 use members::replacements::Replacements;
-pub use members::{is_rebirth, is_removal, reborn, removed};
 use proposer::{Proposer, is_of_term};
 use ready::appends::Appends;
 use repair::{Losses, RepairHandler, Repairs};
@@ -158,17 +157,6 @@ enum IndexWaiter {
     Archive,
     /// A lease question of this member, or one that another member has forwarded.
     Lease(WaitingQuestion),
-}
-
-/// What the parts of a node need to know of it. `role` and `leader` are copies: make a new value
-/// after each call that may change them.
-#[derive(Clone, Copy)]
-struct NodeContext<'a> {
-    now: Instant,
-    limits: &'a Limits,
-    member: MemberId,
-    role: Role,
-    leader: Option<MemberId>,
 }
 
 impl<'a> NodeContext<'a> {

@@ -11,8 +11,14 @@ pub use crate::node::{fact, input, lessor, output};
 pub use crate::support::mutant;
 pub use crate::support::{arena, ascending, rng};
 
+pub mod history {
+    pub use crate::fencing::admission::{Admission, LogFacts};
+    pub use crate::fencing::marker::{History, is_marker};
+    pub use crate::fencing::standing::{Contents, Introduction, ListedMember, Standing};
+}
+
 mod finding_methods {
-    use crate::api::advice::{Case, Finding, Remedy};
+    use crate::fencing::advice::{Case, Finding, Remedy};
 
     #[doc(hidden)]
     impl Finding {
@@ -83,7 +89,7 @@ mod node_methods {
     }
 }
 
-impl crate::history::History {
+impl crate::fencing::marker::History {
     #[doc(hidden)]
     pub fn of(known: &membership::Membership) -> Self {
         known.history()

@@ -18,7 +18,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::api::answer_memory::Hold;
 use crate::api::kv::KeyValue;
 use crate::api::request::Range;
 use crate::api::unread::{Content, Unread};
@@ -27,6 +26,7 @@ use crate::mvcc::list_cache::ListCache;
 use crate::mvcc::range::{RangeScan, after};
 use crate::mvcc::{Budget, Pairs, ReadError, read_within};
 use crate::store::{Fault, View};
+use crate::support::answer_memory::Hold;
 use crate::watch::long_revision;
 
 /// The most changes that are read from the disk at the same time.

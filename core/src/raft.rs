@@ -29,7 +29,7 @@
 //!
 //! Only `raft/raw.rs` can reach the inner fields of the crate.
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
-//! has lost entries. `raft/proofs.rs` compares logs by their content. `raft/fitness.rs` decides which
+//! has lost entries. `fencing/proofs.rs` compares logs by their content. `raft/fitness.rs` decides which
 //! members work. `node/leadership.rs` says what happens when the leader fails.
 //!
 //! Leaves out the meaning of entries, and the requests that wait for them; see [`crate::node`].
@@ -38,32 +38,35 @@ use std::collections::VecDeque;
 
 use raft::{Config, Ready, SnapshotStatus, StateRole, eraftpb};
 
-use crate::api::duties::{Condition, Conditions, Duty};
 use crate::api::status::Role;
 use crate::entry::{EntryKind, HardState};
-use crate::history::lineage::Lineage;
+use crate::fencing::lineage::Lineage;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
 use crate::store::Fault;
 use crate::support::rng::Rng;
+use crate::time::Instant;
+use duties::{Condition, Conditions, Duty};
 
+#[doc(hidden)]
+pub mod duties;
+mod fingerprints;
 mod fitness;
 mod gate;
 pub mod log;
 mod membership;
 pub mod message;
 mod older_copy;
-mod proofs;
 mod raw;
 mod read_requests;
 pub mod reads;
 mod repair;
 
 use fitness::Fitness;
+pub(crate) use gate::is_possible;
 use log::Log;
 use older_copy::OlderCopies;
-pub(crate) use proofs::Relation;
 use raw::Raw;
 use read_requests::ReadRequests;
 
@@ -90,6 +93,17 @@ struct UnsyncedReady {
     seq: WalSeq,
     term: Term,
     messages: Vec<RaftMessage>,
+}
+
+/// What the parts of a node need to know of it. `role` and `leader` are copies: make a new value
+/// after each call that may change them.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeContext<'a> {
+    pub now: Instant,
+    pub limits: &'a Limits,
+    pub member: MemberId,
+    pub role: Role,
+    pub leader: Option<MemberId>,
 }
 
 pub struct Raft {

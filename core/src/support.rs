@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod ageing;
+pub mod answer_memory;
 pub mod arena;
 pub mod ascending;
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! Earlier functions, so that programs that call them keep compiling.
 
-use holdfast_core::history::Standing;
+use holdfast_core::fencing::standing::Standing;
 use holdfast_core::id::MemberId;
 
 use crate::peer::{Link, LinkOptions, LocalPeer, Role};

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use holdfast_core::api::advice::Finding;
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::store;
 
 /// A local fault. It tells the operator what has failed, where and why.

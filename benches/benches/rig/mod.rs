@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
@@ -17,6 +16,7 @@ use holdfast_core::id::{ClusterId, Incarnation, MemberId};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{HubOptions, WatchResponse, WatchStreamId};
 use holdfast_member::auth::{AuthOptions, Credential};

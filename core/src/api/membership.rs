@@ -17,8 +17,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::api::marker::{History, Marker, is_marker};
 use crate::api::response::Member;
+use crate::fencing::marker::{History, Marker, is_marker};
 use crate::id::MemberId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +78,14 @@ impl fmt::Display for MemberChange {
             MemberChange::ForceNew { id } => write!(f, "force a new cluster of {id}"),
             MemberChange::BeginHistory(marker) => write!(f, "{}", marker.stored_change()),
         }
+    }
+}
+
+impl Marker {
+    /// The change that stands for [`MemberChange::BeginHistory`] in the log and in the tables.
+    pub fn stored_change(self) -> MemberChange {
+        let (id, peer_urls) = (self.id(), Vec::new());
+        MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX }
     }
 }
 
@@ -206,7 +214,7 @@ pub enum PeerRefusal {
     /// A member's id with another birth: its data directory is not the one that contains the
     /// member's votes and confirmed entries.
     Reborn,
-    /// A restore or a forced start has separated the two ([`crate::history`]).
+    /// A restore or a forced start has separated the two ([`crate::fencing::standing`]).
     OtherHistory,
     /// Another process runs for its member, and answers at the addresses of that member.
     Twin,

@@ -23,8 +23,9 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::api::answer_memory::{AnswerMemory, BUFFER_BYTES, Sealed};
+use crate::api::rejection::Rejection;
 use crate::api::unread::{Content, Unread};
+use crate::support::answer_memory::{AnswerMemory, BUFFER_BYTES, Hold, Sealed};
 use crate::support::varint::{put_varint, take_varint, varint_len};
 
 /// A chunk is closed before it grows beyond this.
@@ -350,6 +351,21 @@ impl<const FIELD: u8> Eq for Pairs<FIELD> {}
 impl<const FIELD: u8> fmt::Debug for Pairs<FIELD> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter().map(Bytes::copy_from_slice)).finish()
+    }
+}
+
+impl Hold {
+    /// Whether waiting for memory can help.
+    ///
+    /// # Errors
+    /// The answer is too long for any client, or needs too much memory.
+    pub fn check(&self) -> Result<(), Rejection> {
+        if self.is_too_long() { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
+    }
+
+    /// As [`Hold::check`], while pairs of this length are added to the answer.
+    pub(crate) fn check_length(&self, pairs_len: usize) -> Result<(), Rejection> {
+        if self.is_too_long_with(pairs_len) { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
     }
 }
 

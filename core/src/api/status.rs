@@ -1,8 +1,8 @@
 //! A node's public state after a turn, for Maintenance.Status, health checks and metrics.
 
-use crate::api::advice::Finding;
 use crate::api::rejection::Rejection;
 use crate::api::withdrawal::Withdrawal;
+use crate::fencing::advice::Finding;
 use crate::id::{Index, MemberId, Position, Term};
 
 /// Raft role (thesis 3.3, 9.6, 4.2.1).

@@ -9,10 +9,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::answer_memory::Sealed;
 use super::key_range::KeyRange;
 use super::request::Range;
 use crate::id::{RevSub, Revision};
+use crate::support::answer_memory::Sealed;
 
 /// A repeated field of a message, or the rest of it, that must be read from a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //!
 //! Leaves out when a member does that (`node/members/health.rs`).
 
-use super::advice::Finding;
+use crate::fencing::advice::Finding;
 
 /// What keeps a running member from following the log. The numbers are those of the peer protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

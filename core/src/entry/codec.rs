@@ -62,7 +62,7 @@
 //!     a membership change.
 //!  5. The first command of an entry may carry the time of the entry ([`time_of`]).
 //!  6. Some values are reserved for commands that older releases must be able to decode
-//!     (`codec/takeover.rs`, [`crate::api::marker`]). Law 1 does not cover other uses of these values.
+//!     (`codec/takeover.rs`, [`crate::fencing::marker`]). Law 1 does not cover other uses of these values.
 //!
 //! Worked example: `put a=b` as request 5 of member n1 in run i2 is
 //! `01 01 | 01 00×7 | 02 00×7 | 05 | 00 | 00 | 01 | 00 01 61 01 62`.

@@ -22,11 +22,11 @@ use bytes::Bytes;
 
 use super::cluster::{encode, key_of, members};
 use super::draft::Draft;
-use crate::api::marker::Marker;
 use crate::api::membership::{MemberChange, Membership, Started, Version};
 use crate::api::rejection::Rejection;
 use crate::api::response::{Body, Member};
-use crate::history;
+use crate::fencing::lineage;
+use crate::fencing::marker::Marker;
 use crate::id::MemberId;
 use crate::store::{Batch, Change, Store, Table, View};
 
@@ -67,14 +67,14 @@ pub fn is_removed(view: &dyn View, id: MemberId) -> bool {
     view.table(Table::Removed, &key_of(id)).is_some()
 }
 
-/// Gives a restored state a history of its own ([`crate::history`]). This is the last step of a
+/// Gives a restored state a history of its own ([`crate::fencing::standing`]). This is the last step of a
 /// restore.
 pub fn mark_restored(store: &mut dyn Store) {
     let mut batch = Batch::new(store.mark());
     let key = key_of(Marker::of_restore(store.mark().revision).id());
     batch.push(Change::Set { table: Table::Removed, key, value: Bytes::new() });
     store.absorb(&mut batch);
-    history::lineage::begin_restored(store);
+    lineage::begin_restored(store);
 }
 
 pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Body, Rejection> {

@@ -5,7 +5,7 @@
 //! answers each with a `Verdict`.
 
 use crate::api::withdrawal::Trouble;
-use crate::history::lineage::Point;
+use crate::fencing::lineage::Point;
 use crate::id::Index;
 
 /// A report, a question or an answer. Each may be lost.

@@ -24,7 +24,6 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 
-use crate::api::answer_memory::{Hold, Sealed};
 use crate::api::pairs::{self, Pairs};
 use crate::api::query::{AnswerBody, DeleteAnswer, OpAnswer, RangeAnswer, TxnAnswer};
 use crate::api::request::{Compare, Txn, TxnOp};
@@ -35,6 +34,7 @@ use crate::mvcc::comparison::Comparison;
 use crate::mvcc::range::RangeScan;
 use crate::mvcc::{Budget, ReadError, check_range, read_within};
 use crate::store::{Fault, View};
+use crate::support::answer_memory::{Hold, Sealed};
 
 /// The first step from a result to an answer.
 #[derive(Debug)]

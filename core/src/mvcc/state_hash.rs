@@ -20,7 +20,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::api::key_range::{KeyRange, RangeEnd};
-use crate::history::lineage::LINEAGE_KEY;
+use crate::fencing::lineage::LINEAGE_KEY;
 use crate::id::RevSub;
 use crate::mvcc::compaction_cursor::PROGRESS_KEY;
 use crate::mvcc::decode;

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
-use super::{Found, Replacement};
-use crate::api::advice::Finding;
+use super::Replacement;
 use crate::api::membership::MemberChange;
 use crate::api::response::AlarmKind;
 use crate::api::status::Role;
 use crate::api::withdrawal::Trouble;
+use crate::fencing::advice::Finding;
+use crate::fencing::findings::Found;
 use crate::id::{Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::message::{HashAnswer, HashAsk};
 

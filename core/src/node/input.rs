@@ -6,8 +6,8 @@
 use crate::api::membership::PeerRefusal;
 use crate::api::request::Request;
 use crate::entry::Entry;
-use crate::history::Introduction;
-use crate::history::newcomer::Claim;
+use crate::fencing::newcomer::Claim;
+use crate::fencing::standing::Introduction;
 use crate::id::{Index, MemberId, Position, Term, WalSeq};
 use crate::message::{Message, PeerHello, Route, SnapshotMeta};
 use crate::store::Fault;

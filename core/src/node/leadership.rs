@@ -28,12 +28,12 @@ use std::time::Duration;
 use super::NodeContext;
 use super::proposer::Proposer;
 use super::ready::appends::Appended;
-use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::id::{MemberId, Term};
 use crate::node::fact::Fact;
 use crate::node::output::Output;
 use crate::raft::Raft;
+use crate::raft::duties::Condition;
 use crate::time::Instant;
 
 /// The role and the leader that a node has last seen.

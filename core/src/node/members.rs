@@ -49,12 +49,12 @@ use std::time::Duration;
 use super::proposer::{IfLost, Proposer};
 use super::requests::Requests;
 use super::{Node, NodeConfig, NodeContext};
-use crate::api::advice::Finding;
 use crate::api::membership::{MemberChange, Membership, Started};
 use crate::api::request::Op;
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, EntryKind, codec};
+use crate::fencing::disputes::{LINGER_TIMEOUTS_OF_TWO, reborn};
 use crate::id::{Index, MemberId, Position, RequestId, Term, WalSeq};
 use crate::limits::Limits;
 use crate::machine::{self, Machine};
@@ -66,14 +66,8 @@ use crate::store::{Fault, Store, View};
 use crate::time::Instant;
 
 mod checks;
-pub(super) mod comparisons;
-pub(super) mod disputes;
-pub(super) mod fencing;
-pub(super) mod findings;
 pub(super) mod health;
-pub(super) mod placement;
 pub(super) mod replacements;
-pub(super) mod routes;
 
 use checks::{ChangeError, Checks};
 
@@ -85,9 +79,6 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// removal is committed waits up to two of them before it asks for votes. Then its entry must be
 /// acknowledged.
 const LINGER_TIMEOUTS: u32 = 3;
-
-/// Election timeouts for which a removed member runs on if it was one of two voters (law 5).
-const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
 
 /// Time for which a member that has applied its removal answers its clients, although no other
 /// member needs it any more. etcd has the same.
@@ -623,29 +614,6 @@ fn refuse(waiting: AskedChange, error: ChangeError, requests: &mut Requests, out
             out.effects.push(Effect::Send { to, message });
         }
     }
-}
-
-/// Whether a fault means that the member was removed. That is no failure.
-pub fn is_removal(fault: &Fault) -> bool {
-    fault.finding() == Some(Finding::Removed)
-}
-
-/// The fault with which a removed member halts, no matter how it has learned of the removal.
-pub fn removed(member: MemberId) -> Fault {
-    let cause = "it must not come back under this id";
-    Fault::found(Finding::Removed, member.to_string(), cause)
-}
-
-/// Whether a fault means that the cluster knows the member by another birth. Its present data must
-/// not be used again.
-pub fn is_rebirth(fault: &Fault) -> bool {
-    fault.finding() == Some(Finding::LostData)
-}
-
-/// The fault with which a member halts that has come back without its former data directory.
-pub fn reborn(member: MemberId) -> Fault {
-    let cause = "what it had promised is lost with its data, so it needs a new id";
-    Fault::found(Finding::LostData, member.to_string(), cause)
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use super::Node;
 use super::leases::Brakes;
-use crate::api::duties::{Condition, Conditions, Duty};
 use crate::api::status::{Role, Status};
 use crate::entry::Entry;
-use crate::history::LogFacts;
+use crate::fencing::admission::LogFacts;
 use crate::id::{Index, MemberId, Position, Term};
 use crate::limits::Limits;
+use crate::raft::duties::{Condition, Conditions, Duty};
 use crate::time::Instant;
 
 impl Node {

@@ -39,8 +39,8 @@ pub(super) fn is_sound(message: &RaftMessage, last: Index) -> bool {
 }
 
 /// All laws but law 3, which a delay or a loss of entries can break. A message that breaks one of these is
-/// evidence about its sender (`raft/proofs.rs`).
-pub(super) fn is_possible(message: &RaftMessage) -> bool {
+/// evidence about its sender (`fencing/proofs.rs`).
+pub(crate) fn is_possible(message: &RaftMessage) -> bool {
     let forwarded = matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex);
     let said = match message.kind {
         RaftKind::Heartbeat => message.lost_entry().is_none_or(|lost| lost.term <= message.term),

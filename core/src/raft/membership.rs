@@ -18,14 +18,14 @@ use raft::eraftpb::ConfChangeType;
 
 use super::raw::{Progress, Raw};
 use super::{Boot, Raft, message};
-use crate::api::duties::Condition;
-use crate::api::marker::Marker;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, EntryKind, codec};
+use crate::fencing::marker::Marker;
 use crate::id::{Incarnation, Index, MemberId, Position, Term};
+use crate::raft::duties::Condition;
 
 impl Boot {
     /// The end of the log.

@@ -32,7 +32,7 @@
 //! Nothing is promised if a majority of the members have older copies, if the copy is from before a
 //! membership change, or if the member votes before it has heard from that leader. The driver saves
 //! what a leader has told the member, and the leader tells it again after a restart. A copy from the
-//! time when the member had the only vote stops at its first contact (`node/members/disputes.rs`).
+//! time when the member had the only vote stops at its first contact (`fencing/disputes.rs`).
 //!
 //! Worked example: n3 has acknowledged all entries up to 9@4, and comes back with a log that ends
 //! at 5@2. The leader n1 names 9@4 in each heartbeat to n3. n1 dies. The log of n2 ends at 8@4, so
@@ -41,10 +41,10 @@
 use std::collections::BTreeMap;
 
 use super::Raft;
-use crate::api::duties::Duty;
 use crate::api::status::Role;
 use crate::id::{Incarnation, Index, MemberId, Position, Term};
 use crate::message::{Extension, PeerHello, RaftKind, RaftMessage};
+use crate::raft::duties::Duty;
 
 /// State for the laws above.
 #[derive(Debug, Default)]

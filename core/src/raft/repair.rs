@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use raft::eraftpb::{ConfChangeType, EntryType};
 
 use super::{Raft, message};
-use crate::api::duties::Condition;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::entry::{Entry, codec};
 use crate::id::{MemberId, Position, Term};
 use crate::message::SnapshotMeta;
+use crate::raft::duties::Condition;
 
 impl Raft {
     /// Whether the files of the state are damaged or discarded.

@@ -9,7 +9,7 @@ use std::borrow::Borrow;
 use std::error::Error;
 use std::{fmt, io};
 
-use crate::api::advice::{Case, Finding};
+use crate::fencing::advice::{Case, Finding};
 use crate::id::MemberId;
 
 /// A local fault. It tells the operator what has failed, where and why. It halts the node, unless it

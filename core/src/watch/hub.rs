@@ -19,7 +19,7 @@
 //!  6. A watcher gets no event from before its start, and no progress before the store has reached
 //!     its start (W9).
 //!  7. A watcher that is behind only because events were left out of a publication is not cancelled
-//!     by a compaction, within the bounds of `history.rs`.
+//!     by a compaction, within the bounds of `fencing/standing.rs`.
 //!
 //! Worked example: streams 1 and 2 watch `a` and `[b, c)`. After `published` with a put of `a` at
 //! r7, `next_ready` names only stream 1, and polling it gives one response with header r7. Nothing

@@ -9,7 +9,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::query::RangeAnswer;
 use holdfast_core::api::rejection::Rejection;
@@ -29,6 +28,7 @@ use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitPair, VisitTable,
 };
+use holdfast_core::support::answer_memory::AnswerMemory;
 
 /// Counts the rows and records that go through it, and breaks its disk on request.
 #[derive(Default)]

@@ -19,8 +19,8 @@
 use std::fmt;
 
 use bytes::{BufMut, BytesMut};
-use holdfast_core::history::Standing;
-use holdfast_core::history::newcomer::Listing;
+use holdfast_core::fencing::newcomer::Listing;
+use holdfast_core::fencing::standing::Standing;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};

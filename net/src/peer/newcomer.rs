@@ -3,13 +3,13 @@
 //! They are the frames of [`super::member_list`] with further fields. An older member ignores the fields
 //! of the question, and leaves out those of the answer.
 //!
-//! Not handled here: what follows from the answers ([`holdfast_core::history::newcomer`]).
+//! Not handled here: what follows from the answers ([`holdfast_core::fencing::newcomer`]).
 //!
 //! Worked example: b sends Inquire{c9, n2} to a. a answers with its members, and with the ids that
 //! were used or removed. A process that has no data either answers with the cluster 0.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_core::history::newcomer::Listing;
+use holdfast_core::fencing::newcomer::Listing;
 use holdfast_core::id::{ClusterId, MemberId};
 
 use super::codec::{Fields, put_len};

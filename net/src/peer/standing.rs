@@ -7,7 +7,8 @@
 //! Worked example: a joining member that knows one other sends 23 bytes, and 17 for that member.
 
 use bytes::{BufMut, BytesMut};
-use holdfast_core::history::{Contents, History, ListedMember, Standing};
+use holdfast_core::fencing::marker::History;
+use holdfast_core::fencing::standing::{Contents, ListedMember, Standing};
 use holdfast_core::id::MemberId;
 
 use super::codec::{Fields, put_len};

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::response as core;
 use holdfast_core::id::RequestId;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::mvcc::compactor::AutoCompaction;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::watch::HubOptions;
 use holdfast_net::grpc::{Ceiling, Http2Options, Streams};

@@ -25,7 +25,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::duties::Duty;
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{Incarnation, MemberId, Term};
@@ -35,6 +34,7 @@ use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::{self, Node};
+use holdfast_core::raft::duties::Duty;
 use holdfast_core::store::{Fault, Store};
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_core::api::duties::Duty;
 use holdfast_core::api::request::{Ask, Request};
 use holdfast_core::message::Message;
 use holdfast_core::node::input::Input;
+use holdfast_core::raft::duties::Duty;
 use holdfast_core::store::{Fault, View};
 use holdfast_core::time::Instant;
 use holdfast_net::grpc::{LoopTimer, Timer};

@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::advice::Finding;
 use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response as core;
 use holdfast_core::api::withdrawal::Withdrawal;
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::machine;
 use holdfast_core::message::PeerHello;
 use holdfast_core::store::{Fault, FaultKind, View};

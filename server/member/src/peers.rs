@@ -38,8 +38,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_core::api::response::Member;
-use holdfast_core::history::Admission;
-use holdfast_core::history::newcomer::Claim;
+use holdfast_core::fencing::admission::Admission;
+use holdfast_core::fencing::newcomer::Claim;
 use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::message::{Message, PeerHello, Route, Transfer};
 use holdfast_core::time::Instant;

@@ -27,7 +27,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{AnswerBody, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
-use holdfast_core::history::History;
+use holdfast_core::fencing::marker::History;
 use holdfast_core::id::{LeaseId, MemberId};
 use holdfast_core::machine;
 use holdfast_core::takeover::{self, Mixed};

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use holdfast_core::api::advice::{Addressee, Consequence, Finding, Remedy, sentence};
+use holdfast_core::fencing::advice::{Addressee, Consequence, Finding, Remedy, sentence};
 
 const HEAD: &str = "| the log says | the member | usual cause | remedies |\n|---|---|---|---|\n";
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_core::api::membership::PeerRefusal;
-use holdfast_core::history::Introduction;
+use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};

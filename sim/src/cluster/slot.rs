@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::HardState;
-use holdfast_core::history::Admission;
+use holdfast_core::fencing::admission::Admission;
 use holdfast_core::id::{Incarnation, Position, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::store::Fault;

@@ -5,13 +5,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::request::Op;
 use holdfast_core::id::{MemberId, RequestId};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node;
 use holdfast_core::store::Fault;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::HubOptions;

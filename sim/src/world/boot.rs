@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use holdfast_core::history::Admission;
+use holdfast_core::fencing::admission::Admission;
 use holdfast_core::machine;
 use holdfast_core::store::Fault;
 use holdfast_member::driver::Driver;

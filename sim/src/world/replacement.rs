@@ -24,7 +24,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
-use holdfast_core::history::newcomer::{Claim, Newcomer, Next, Survey};
+use holdfast_core::fencing::newcomer::{Claim, Newcomer, Next, Survey};
 use holdfast_core::id::MemberId;
 use holdfast_core::node::input::Input;
 use holdfast_core::support::rng::Rng;

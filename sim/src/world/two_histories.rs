@@ -19,9 +19,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::advice::{Case, Finding};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
+use holdfast_core::fencing::advice::{Case, Finding};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node;
 use holdfast_core::store::{Fault, FaultKind, View};

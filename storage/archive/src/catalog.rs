@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::api::marker::Marker;
+use holdfast_core::fencing::marker::Marker;
 use holdfast_core::id::{Index, Revision};
 
 use crate::history::dates::FAR_MS;

@@ -5,9 +5,9 @@
 
 use super::decode::{Read, Reader};
 use super::encode::Writer;
-use crate::api::marker::Marker;
 use crate::api::membership::{MemberChange, Started, Version};
 use crate::api::request::Op;
+use crate::fencing::marker::Marker;
 use crate::id::MemberId;
 
 const ADD: u8 = 0x40;

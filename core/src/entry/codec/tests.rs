@@ -1,9 +1,9 @@
 //! Examples of the codec; the round trip over random commands is in `tests/properties/codec.rs`.
 
 use super::*;
-use crate::api::marker::{History, Marker};
 use crate::api::membership::{MemberChange, Version};
 use crate::api::request::{Identity, Put, TakeoverOp};
+use crate::fencing::marker::{History, Marker};
 use crate::id::{Incarnation, LeaseId, MemberId, RequestId, Revision};
 use crate::takeover::Release;
 

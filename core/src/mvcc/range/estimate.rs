@@ -2,7 +2,7 @@
 //!
 //! The estimate uses the first keys in the newest state. If these promise a large answer, more keys
 //! are examined. A wrong estimate only changes how the answer waits for memory
-//! ([`crate::api::answer_memory`]).
+//! ([`crate::support::answer_memory`]).
 //!
 //! Worked example: a range has 200,000 keys, and its first keys have 1 KiB with their values. The
 //! estimate is about 210 MB, or 0.5 MB with a limit of 500.
@@ -10,9 +10,9 @@
 use std::ops::ControlFlow;
 
 use super::{PAIR_OVERHEAD, limit_of, passes_filters};
-use crate::api::answer_memory::LARGE_BYTES;
 use crate::api::request::Range;
 use crate::store::View;
+use crate::support::answer_memory::LARGE_BYTES;
 
 /// The pairs that suffice to expect a small answer.
 const SAMPLE_PAIRS: usize = 128;

@@ -10,13 +10,12 @@
 
 use super::{BegunCommand, DecodedEntry, EntryResults, Progress, Schedule, StagedSnapshot};
 use crate::api::alarm::{AlarmOp, crosses};
-use crate::api::duties::Duty;
 use crate::api::rejection::Rejection;
 use crate::api::request::Op;
 use crate::api::response::{Body, Response};
 use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
-use crate::history::lineage::Lineage;
+use crate::fencing::lineage::Lineage;
 use crate::id::{Index, Position, RequestId};
 use crate::machine::{self, Applied};
 use crate::mvcc::Budget;
@@ -25,6 +24,7 @@ use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
 use crate::node::requests::Answer;
 use crate::raft::Raft;
+use crate::raft::duties::Duty;
 use crate::store::{Fault, Store, View};
 use crate::takeover::{Rules, switched_at};
 use crate::time::Instant;

@@ -41,12 +41,12 @@
 //! Worked example, a limit of 64 MiB: a checkpoint begins at 16 MiB, and the disk is slow. At 48 MiB
 //! new puts wait. The checkpoint ends, 32 MiB are left, and the puts are proposed.
 
-use crate::api::duties::Duty;
 use crate::entry::command::Command;
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage};
 use crate::node::Node;
 use crate::node::requests::held::HeldWrites;
+use crate::raft::duties::Duty;
 use crate::time::Instant;
 
 /// The unsaved bytes of a member, and the writes that wait until they are fewer.

@@ -23,15 +23,15 @@
 
 pub(in crate::node) mod discarding;
 
-use crate::api::advice::{Consequence, Finding};
-use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::api::withdrawal::{Trouble, Withdrawal};
+use crate::fencing::advice::{Consequence, Finding};
 use crate::id::{Index, MemberId, Term};
 use crate::message::{HealthNote, HealthReport, Message, RaftKind, RaftMessage};
 use crate::node::Node;
 use crate::node::fact::Fact;
 use crate::node::output::Output;
+use crate::raft::duties::Condition;
 use crate::store::Store;
 use crate::time::Instant;
 use discarding::Discarding;

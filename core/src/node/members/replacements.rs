@@ -1,7 +1,7 @@
 //! Lets the leader replace a member that has lost its data (`--auto-replace`).
 //!
 //! A process without data sends a [`Claim`] for the member whose name and peer URLs it has
-//! ([`crate::history::newcomer`]). The leader then proposes four ordinary membership changes:
+//! ([`crate::fencing::newcomer`]). The leader then proposes four ordinary membership changes:
 //!
 //! | change | when |
 //! |---|---|
@@ -37,7 +37,7 @@ use crate::api::membership::{MemberChange, Membership, PeerUrl};
 use crate::api::request::Op;
 use crate::api::response::Member;
 use crate::api::status::Role;
-use crate::history::newcomer::Claim;
+use crate::fencing::newcomer::Claim;
 use crate::id::{Index, MemberId};
 use crate::limits::Limits;
 use crate::machine;

@@ -14,7 +14,6 @@
 //! acknowledges entries as before. n3 sends its checkpoint at 90. n2 applies the entries from 91 on.
 
 use super::{RepairHandler, Repairs};
-use crate::api::duties::Condition;
 use crate::api::status::Role;
 use crate::id::{Index, MemberId, Position};
 use crate::message::Message;
@@ -22,6 +21,7 @@ use crate::message::repair::Repair;
 use crate::node::applier::StagedSnapshot;
 use crate::node::output::{Effect, Output};
 use crate::raft::Raft;
+use crate::raft::duties::Condition;
 use crate::time::Instant;
 
 /// Election timeouts for which a command waits for a damaged value before a snapshot is asked for.

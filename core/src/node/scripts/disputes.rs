@@ -1,13 +1,14 @@
-//! Tables for the only voter that may be an old copy (`node/members/disputes.rs`, law 5).
+//! Tables for the only voter that may be an old copy (`fencing/disputes.rs`, law 5).
 
 use super::{boot, config, leader, store};
 use crate::api::response::Member;
 use crate::api::status::Role;
-use crate::history::{History, Introduction, ListedMember, Standing};
+use crate::fencing::disputes::{Disputes, Verdict, is_old_copy};
+use crate::fencing::marker::History;
+use crate::fencing::standing::{Introduction, ListedMember, Standing};
 use crate::id::{Index, MemberId};
 use crate::machine;
 use crate::node::NodeContext;
-use crate::node::members::disputes::{Disputes, Verdict, is_old_copy};
 use crate::store::View;
 use crate::time::Instant;
 

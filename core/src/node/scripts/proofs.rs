@@ -1,4 +1,4 @@
-//! Tables for the laws of `raft/proofs.rs`.
+//! Tables for the laws of `fencing/proofs.rs`.
 //!
 //! n1 has the log 1@1 2@2 3@2. As the leader it has committed all of it, and as a follower 2@2.
 
@@ -6,11 +6,11 @@ use std::num::NonZeroU64;
 
 use super::{OWN, leader, raft, take_entries};
 use crate::entry::{Entry, EntryKind};
-use crate::history::lineage::{Lineage, Point, Proof};
+use crate::fencing::lineage::{Lineage, Point, Proof};
+use crate::fencing::proofs::Relation::{self, Agrees, Conflicts, Contradicts};
 use crate::id::{Index, MemberId, Position, Term};
 use crate::message::{RaftKind, RaftMessage};
 use crate::raft::Raft;
-use crate::raft::Relation::{Agrees, Conflicts, Contradicts};
 
 /// Fingerprints: that of n1's entries, another one, and none.
 const SAME: u64 = 7;
@@ -56,7 +56,11 @@ fn an_uncommitted_entry_contradicts_if_it_forks_or_the_leader_of_its_term_lacks_
     ] {
         let proof = Some(Proof { committed: Point::default(), entry });
         let received = RaftMessage { proof, ..message(RaftKind::RequestVote, 4) };
-        assert_eq!(members.each_ref().map(|it| it.relation_by(&received)), expected, "{entry:?}");
+        assert_eq!(
+            members.each_ref().map(|it| Relation::of_message(it, &received)),
+            expected,
+            "{entry:?}"
+        );
     }
 }
 
@@ -80,7 +84,7 @@ fn a_peer_with_another_committed_entry_is_not_counted() {
         let proof = Some(Proof { committed, entry: Point::default() });
         let received = RaftMessage { proof, ..sent };
         assert_eq!(
-            members.each_ref().map(|it| it.relation_by(&received)),
+            members.each_ref().map(|it| Relation::of_message(it, &received)),
             expected,
             "{received:?}"
         );
@@ -98,7 +102,7 @@ fn an_acknowledgement_beyond_the_log_of_its_leader_contradicts_without_a_proof()
     ] {
         let log = Position::new(index, 0);
         let received = RaftMessage { log, reject, ..message(RaftKind::AppendResponse, term) };
-        let relations = members.each_ref().map(|it| it.relation_by(&received));
+        let relations = members.each_ref().map(|it| Relation::of_message(it, &received));
         assert_eq!(relations, [for_leader, Agrees], "{received:?}");
     }
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{config, leader};
-use crate::api::advice::{self, Finding, Remedy};
 use crate::api::membership::{Advertised, PeerRefusal};
 use crate::api::response::Member;
 use crate::entry::HardState;
-use crate::history::{Contents, Introduction, Standing};
+use crate::fencing::advice::{self, Finding, Remedy};
+use crate::fencing::standing::{Contents, Introduction, Standing};
 use crate::id::{Index, MemberId, Position, Revision, Term, WalSeq};
 use crate::machine::{self, Machine};
 use crate::message::repair::Repair;

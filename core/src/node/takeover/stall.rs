@@ -13,13 +13,13 @@
 //! Worked example: entry 7 has 200 nested transactions. n1 stays at entry 6, and acknowledges 8 and 9.
 
 use super::Takeover;
-use crate::api::duties::Condition;
 use crate::api::membership::MemberChange;
 use crate::api::request::Op;
 use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
 use crate::id::{Index, Position};
 use crate::machine::Machine;
+use crate::raft::duties::Condition;
 use crate::raft::{Boot, Raft};
 use crate::store::{Fault, View};
 

@@ -19,14 +19,15 @@
 use std::collections::BTreeMap;
 
 use super::Takeover;
-use crate::api::advice::Finding;
-use crate::api::duties::Condition;
 use crate::api::status::Role;
+use crate::fencing::advice::Finding;
+use crate::fencing::findings::Found;
 use crate::id::{Index, MemberId};
+use crate::node::NodeContext;
 use crate::node::members::Members;
 use crate::node::proposer::Proposer;
-use crate::node::{Found, NodeContext};
 use crate::raft::Raft;
+use crate::raft::duties::Condition;
 use crate::time::Instant;
 
 /// Election timeouts between two offers of one leader.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::response::Member;
-use holdfast_core::history::newcomer::{Newcomer, Next, Survey};
+use holdfast_core::fencing::newcomer::{Newcomer, Next, Survey};
 use holdfast_core::id::{Incarnation, Index, MemberId, Position, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 use holdfast_core::node::repair::UNKNOWN_END;

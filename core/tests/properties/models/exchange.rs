@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::status::Role;
-use holdfast_core::history::Introduction;
+use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, RaftKind};
 

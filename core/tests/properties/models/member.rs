@@ -8,8 +8,9 @@ use holdfast_core::api::membership::{MemberChange, Membership, PeerRefusal, Star
 use holdfast_core::api::request::{Ask, Identity, Op, Put, Request};
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::{Entry, EntryKind, codec};
-use holdfast_core::history::newcomer::{Claim, Listing};
-use holdfast_core::history::{Admission, Introduction};
+use holdfast_core::fencing::admission::Admission;
+use holdfast_core::fencing::newcomer::{Claim, Listing};
+use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::{
     ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term,
 };

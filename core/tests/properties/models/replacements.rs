@@ -1,4 +1,4 @@
-//! A replaced member never votes twice in a term (`history.rs`, `node/members/replacements.rs`).
+//! A replaced member never votes twice in a term (`fencing/standing.rs`, `node/members/replacements.rs`).
 //!
 //! A machine loses its data directory. Then an operator starts it again, before or after replacing
 //! its member. Or the process and the leader replace the member by themselves. Votes are counted by

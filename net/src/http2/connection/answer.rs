@@ -14,7 +14,7 @@
 //! Worked example: a watch sends 20 KiB, and the client's window has room for 16 KiB. One frame
 //! leaves at once. The other 4 KiB leave after the next WINDOW_UPDATE.
 
-use holdfast_core::api::answer_memory::ANSWER_BYTES_MAX;
+use holdfast_core::support::answer_memory::ANSWER_BYTES_MAX;
 
 use super::super::gzip::STEP_BYTES;
 use super::super::head::NotGrpc;

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::api::answer_memory::ALLOWANCE_BYTES;
+use holdfast_core::support::answer_memory::ALLOWANCE_BYTES;
 
 use super::super::frame::{END_HEADERS, END_STREAM, Head, PRIORITY, Reason, number_31, unpadded};
 use super::super::gzip;

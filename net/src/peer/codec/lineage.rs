@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use bytes::{BufMut, BytesMut};
-use holdfast_core::history::lineage::{Lineage, Point, Proof, Summary};
+use holdfast_core::fencing::lineage::{Lineage, Point, Proof, Summary};
 use holdfast_core::id::Index;
 
 use super::{Fields, FrameError, put_len, put_position};

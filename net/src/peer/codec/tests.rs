@@ -3,7 +3,7 @@
 use super::super::frame::FrameReader;
 use super::*;
 use holdfast_core::api::withdrawal::Trouble;
-use holdfast_core::history::lineage::{Lineage, Point, Proof, Summary};
+use holdfast_core::fencing::lineage::{Lineage, Point, Proof, Summary};
 use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::message::HashAsk;
 use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer, Repair};
@@ -191,7 +191,7 @@ fn health_note() -> impl Strategy<Value = HealthNote> {
     (0..6, any::<(u64, u64, bool)>(), 0..=Trouble::ALL.len()).prop_map(|(tag, drawn, trouble)| {
         let ((number, other, flag), trouble) = (drawn, Trouble::ALL.get(trouble).copied());
         let (at, fingerprint) = (Position::new(other, number), std::num::NonZeroU64::new(other));
-        let state = holdfast_core::history::lineage::Point { at, fingerprint };
+        let state = holdfast_core::fencing::lineage::Point { at, fingerprint };
         [
             HealthNote::Report(HealthReport { trouble, drops_entries: flag, kept_bytes: number }),
             HealthNote::Verdict { has_majority: flag, commit: Index(number) },

@@ -33,8 +33,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::limits::Limits;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_net::grpc::Ceiling;
 use holdfast_net::runtime::thread::PeriodicThread;
 use holdfast_pages::metrics::{HEAP, resident_bytes};

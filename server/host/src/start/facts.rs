@@ -6,9 +6,9 @@
 
 use std::cell::Cell;
 
-use holdfast_core::api::advice::{Addressee, Consequence, Finding};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::status::Role;
+use holdfast_core::fencing::advice::{Addressee, Consequence, Finding};
 use holdfast_core::id::{ClusterId, MemberId, Revision, Term};
 use holdfast_core::machine;
 use holdfast_core::node::fact::Fact;

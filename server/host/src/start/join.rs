@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use holdfast_core::api::advice::Finding;
 use holdfast_core::api::response::Member;
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::message::PeerHello;
 use holdfast_core::store::{Cause, FaultKind};

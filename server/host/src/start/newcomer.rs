@@ -21,7 +21,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::response::Member;
-use holdfast_core::history::newcomer::{Newcomer, Next, Survey};
+use holdfast_core::fencing::newcomer::{Newcomer, Next, Survey};
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;

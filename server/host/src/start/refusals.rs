@@ -11,7 +11,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_core::api::advice::{Addressee, Finding, Remedy};
+use holdfast_core::fencing::advice::{Addressee, Finding, Remedy};
 use holdfast_core::id::MemberId;
 use holdfast_core::store::FaultKind;
 use holdfast_member::identity::Hex;

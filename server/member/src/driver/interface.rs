@@ -22,7 +22,7 @@ use holdfast_core::api::request::Request;
 use holdfast_core::api::response::{Event, Response};
 use holdfast_core::api::status::Status;
 use holdfast_core::entry::Entry;
-use holdfast_core::history::Introduction;
+use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::{MemberId, RequestId, Revision};
 use holdfast_core::message::{Message, PeerHello, Route};
 use holdfast_core::node::fact::Fact;

@@ -1,10 +1,10 @@
 //! The settings of an edge. The server makes them from the flags, and the simulator from its seed.
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::mvcc::compactor::AutoCompaction;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::HubOptions;
 
 use super::{HashChecks, WriteMemory};

@@ -39,7 +39,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::{AnswerMemory, Hold, LARGE_TICKETS};
 use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Range, Txn};
@@ -55,6 +54,7 @@ use holdfast_core::mvcc::range::RangeScan;
 use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError, point};
 use holdfast_core::pieces::{Piece, PieceRead};
+use holdfast_core::support::answer_memory::{AnswerMemory, Hold, LARGE_TICKETS};
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{HistoryLoad, Hub, SharedView};
 use holdfast_net::call::StreamId;

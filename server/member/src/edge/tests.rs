@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::query::{Answer, AnswerBody, OpAnswer, RangeAnswer, Write, lease_status};
 use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Request,
@@ -24,6 +23,7 @@ use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::Pairs;
 use holdfast_core::store::View;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_storage::disk::{Disk, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes, ValueCache};

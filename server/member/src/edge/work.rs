@@ -12,7 +12,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::Hold;
 use holdfast_core::api::query::{AnswerBody, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::unread::Unread;
@@ -27,6 +26,7 @@ use holdfast_core::mvcc::resolve::Resolution;
 use holdfast_core::mvcc::{Budget, Pairs, ReadError};
 use holdfast_core::pieces::PieceRead;
 use holdfast_core::store::Pair;
+use holdfast_core::support::answer_memory::Hold;
 use holdfast_core::watch::{HistoryLoad, SharedView};
 use holdfast_storage::snapshot::Snapshot;
 

@@ -8,7 +8,7 @@
 //!     comes first. A removed member is not dialled. New URLs do not end a connection that works.
 //!  2. A peer that the state does not list is dialled at the URLs that it names, until the state
 //!     says that it was removed. There are at most [`REMOTES_MAX`] of these peers.
-//!  3. [`Admission`](holdfast_core::history::Admission) decides which peers are refused.
+//!  3. [`Admission`](holdfast_core::fencing::admission::Admission) decides which peers are refused.
 //!
 //! Worked example: n4 was added while n3 was down. n3 starts without knowing n4, accepts its
 //! connection and dials back. When n3 has caught up, n4 is a member like the others.
@@ -17,8 +17,9 @@ use std::rc::Rc;
 
 use holdfast_core::api::membership::{Membership, PeerRefusal};
 use holdfast_core::api::response::Member;
-use holdfast_core::history::newcomer::Claim;
-use holdfast_core::history::{Introduction, LogFacts};
+use holdfast_core::fencing::admission::LogFacts;
+use holdfast_core::fencing::newcomer::Claim;
+use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_net::peer::newcomer::Question;
 use holdfast_net::peer::{Link, LinkError, LinkOptions, MemberList, Refusal, Role};

@@ -5,7 +5,6 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::auth::TokenChange;
 use holdfast_core::api::query::{AnswerBody, Query, Write};
 use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
@@ -21,6 +20,7 @@ use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest, WatchStreamId};
 use holdfast_net::call::StreamId;
 use holdfast_storage::disk::{Disk, MemoryDisk};

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use holdfast_border::report::{Addition, Question, Report, Withheld};
-use holdfast_core::api::answer_memory::ALLOWANCE_BYTES;
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
 use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_core::machine::guard::Act;
+use holdfast_core::support::answer_memory::ALLOWANCE_BYTES;
 use holdfast_core::takeover::Mixed;
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::{Part, Payload};

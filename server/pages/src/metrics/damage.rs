@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use holdfast_core::api::advice::Consequence;
+use holdfast_core::fencing::advice::Consequence;
 use holdfast_core::node::fact::Fact;
 use holdfast_member::telemetry::series::{Counter, Page};
 use serde_json::json;

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_core::api::answer_memory::AnswerMemory;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_member::telemetry::series::Page;
 use holdfast_net::grpc::Ceiling;
 use holdfast_storage::engine::ValueCache;

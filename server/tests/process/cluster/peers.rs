@@ -5,7 +5,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use holdfast_core::history::{History, Standing};
+use holdfast_core::fencing::marker::History;
+use holdfast_core::fencing::standing::Standing;
 use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, RevSub, Revision};
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{LeaseAsk, Message, PeerHello};

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::id::Incarnation;
 use holdfast_core::limits::Limits;
 use holdfast_core::store::Fault;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::edge::Helpers;

@@ -12,12 +12,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::api::advice::Finding;
 use holdfast_core::api::query::{AnswerBody, Query, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Alarm;
 use holdfast_core::api::withdrawal::{Trouble, Withdrawal};
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::id::LeaseId;
 use holdfast_core::mvcc::Pairs;
 use holdfast_core::support::rng::Rng;

@@ -4,7 +4,7 @@
 //! `server/host/src/start/join.rs`, which needs real connections.
 
 use holdfast_core::api::response::Member;
-use holdfast_core::history::newcomer::{Claim, Listing, Newcomer, Next, Survey};
+use holdfast_core::fencing::newcomer::{Claim, Listing, Newcomer, Next, Survey};
 use holdfast_core::node;
 use holdfast_core::node::input::Input;
 

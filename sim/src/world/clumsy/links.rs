@@ -3,14 +3,14 @@
 //! that the peer has dialled. The shipped [`Admission`] decides who is refused, which address a process names,
 //! and whether it may be a clone.
 //!
-//! [`Admission`]: holdfast_core::history::Admission
+//! [`Admission`]: holdfast_core::fencing::admission::Admission
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::response::Member;
-use holdfast_core::history::Introduction;
+use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::message::{Message, Route};
 use holdfast_member::driver::DriverInput;

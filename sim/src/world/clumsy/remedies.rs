@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use holdfast_core::api::advice::{Case, Step};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Member;
+use holdfast_core::fencing::advice::{Case, Step};
 use holdfast_core::id::MemberId;
 
 use super::site::{Site, peer_url};

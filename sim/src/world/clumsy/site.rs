@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::advice::{Finding, Remedy};
 use holdfast_core::api::membership::{Advertised, MemberChange};
 use holdfast_core::api::response::Member;
-use holdfast_core::history::Admission;
+use holdfast_core::fencing::admission::Admission;
+use holdfast_core::fencing::advice::{Finding, Remedy};
 use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::machine;
 use holdfast_core::message::Message;

@@ -23,7 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::withdrawal::Trouble;
-use crate::history::lineage::Point;
+use crate::fencing::lineage::Point;
 use crate::id::{Index, MemberId, Term};
 use crate::message::{HealthNote, Message};
 use crate::node::Node;

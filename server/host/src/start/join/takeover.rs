@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use holdfast_border::members;
-use holdfast_core::api::advice::Finding;
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::id::ClusterId;
 use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::alarm::AlarmOp;
-use holdfast_core::api::answer_memory::AnswerMemory;
 use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header, Write, lease_status};
@@ -21,6 +20,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::View;
+use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
 use holdfast_net::call::{Metadata, Method};
 use holdfast_net::wire::{Origin, WireLimits};

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use holdfast_core::api::advice::Finding;
 use holdfast_core::api::withdrawal::Withdrawal;
+use holdfast_core::fencing::advice::Finding;
 use holdfast_net::call::{Call, FromClient, Metadata, Method};
 use holdfast_net::grpc::{Services, Streams};
 use holdfast_net::proto::etcdserverpb as pb;

@@ -1,6 +1,7 @@
 //! Tests of two members of which only one can dial the other. Member 2 dials member 1.
 
-use holdfast_core::history::{LogFacts, Standing};
+use holdfast_core::fencing::admission::LogFacts;
+use holdfast_core::fencing::standing::Standing;
 
 use super::*;
 

@@ -19,8 +19,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use holdfast_core::api::advice::Finding;
 use holdfast_core::api::response;
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::id::MemberId;
 use holdfast_core::machine;
 use holdfast_core::store::View;

@@ -1,6 +1,6 @@
 //! Tests of the permissions for the calls of operators, also at a fenced member.
 
-use holdfast_core::api::advice::Finding;
+use holdfast_core::fencing::advice::Finding;
 
 use super::*;
 

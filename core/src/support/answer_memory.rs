@@ -13,7 +13,7 @@
 //!     oldest waits only for clients.
 //!  3. So all holds together have at most max, or max/2 and one larger answer. Such an answer is
 //!     served while no other is in progress. Most long answers need no large hold, because they are
-//!     sent in pieces ([`super::unread`]).
+//!     sent in pieces (`api/unread.rs`).
 //!  4. Dropping a hold or a part of it returns its memory.
 //!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it. No hold grows beyond
 //!     the limit of [`AnswerMemory::with_hold_limit`].
@@ -39,8 +39,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-
-use crate::api::rejection::Rejection;
 
 /// The budget. Clones share it.
 #[derive(Clone, Debug)]
@@ -208,10 +206,9 @@ impl Hold {
         self.whole_bytes_max.saturating_sub(self.kept)
     }
 
-    /// As [`Hold::check`], while pairs of this length are added to the answer.
-    pub(crate) fn check_length(&self, pairs_len: usize) -> Result<(), Rejection> {
-        let is_too_long = self.unread.saturating_add(pairs_len) > ANSWER_BYTES_MAX;
-        if is_too_long { Err(Rejection::NoAnswerMemory) } else { self.check() }
+    /// As [`Hold::is_too_long`], while pairs of this length are added to the answer.
+    pub(crate) fn is_too_long_with(&self, pairs_len: usize) -> bool {
+        self.is_too_long || self.unread.saturating_add(pairs_len) > ANSWER_BYTES_MAX
     }
 
     /// As [`Hold::keep`], for a part of this length that holds `held` bytes of memory.
@@ -250,12 +247,9 @@ impl Hold {
         self.expected.is_some_and(|bytes| bytes > LARGE_BYTES)
     }
 
-    /// Whether waiting for memory can help.
-    ///
-    /// # Errors
-    /// The answer is too long for any client, or needs too much memory (law 5).
-    pub fn check(&self) -> Result<(), Rejection> {
-        if self.is_too_long { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
+    /// Whether the answer is too long for any client, or needs too much memory (law 5).
+    pub(crate) fn is_too_long(&self) -> bool {
+        self.is_too_long
     }
 
     /// Counts a complete part of the answer, which stays in memory while other parts are read.
@@ -392,7 +386,7 @@ mod tests {
         drop(c);
         let mut huge = memory.hold();
         assert!(huge.cover(ANSWER_BYTES_MAX) && !huge.cover(ANSWER_BYTES_MAX + 1));
-        assert_eq!(huge.check(), Err(Rejection::NoAnswerMemory));
+        assert!(huge.is_too_long());
         drop(huge);
         assert_eq!(memory.used(), 0);
     }

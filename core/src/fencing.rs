@@ -1,27 +1,65 @@
-//! The part of a node that finds broken assumptions, and takes the member out of its cluster meanwhile.
+//! Keeps a mistake of an operator from mixing two clusters, or two states of one member.
+//!
+//! Raft assumes that each member is one process with one disk that never goes back. Restores, copies and lost
+//! disks break that. A member collects evidence, and draws a consequence:
+//!
+//! | mistake | evidence | consequence |
+//! |---|---|---|
+//! | A member starts without its data. | Peers know it by another birth (`admission.rs`). | Peers refuse it, and it halts (`disputes.rs`). With `--auto-replace` it gets a new id (`newcomer.rs`). |
+//! | Only some members were restored, or forced to start. | The handshakes show different markers (`marker.rs`, `standing.rs`). | The two sides refuse each other. A member halts if a majority is on the other side. |
+//! | Most members start empty, and found the cluster again. | A peer of another history has keys. | The empty members are fenced (`findings.rs`). |
+//! | A removed member returns. | Peers refuse it as removed. | It halts, unless it still hears a leader. |
+//! | The only voter starts from an old copy. | A peer has a later list of members. | It halts, and marks its data directory. |
+//! | Several disks were rolled back. | The fingerprints of two logs differ (`lineage.rs`, `proofs.rs`). | The two ignore each other (`comparisons.rs`). A member is fenced if a majority contradicts it. |
+//! | One disk was rolled back. | Its log lacks an entry that it has acknowledged. | Nobody is fenced: it votes as if it had the entry (`raft/older_copy.rs`). |
+//! | A copy of a disk runs beside its original. | Its name and URLs are not the listed ones, or a peer has met both (`placement.rs`). | It is fenced, unless a peer dials it (`routes.rs`). |
+//! | A running member's data directory is moved. | The path leads to another folder. | It is fenced until the folder is back. |
+//!
+//! A *fenced* member stays up, but neither votes nor serves. A member that *halts* ends its process. Both log a
+//! [finding](advice::Finding) with the operator's remedy.
+//!
+//! The driver and the connections use `admission.rs` and `newcomer.rs`. The node owns the rest through
+//! `Fencing`, and asks it for a verdict and a review before a turn votes or proposes.
 
-use super::comparisons::Comparisons;
-use super::disputes::Disputes;
-use super::findings::Findings;
-use super::placement::Placement;
-use super::routes::Routes;
-use crate::api::advice::{Consequence, Finding};
+pub mod admission;
+#[doc(hidden)]
+pub mod advice;
+mod comparisons;
+pub(crate) mod disputes;
+#[doc(hidden)]
+pub mod findings;
+#[doc(hidden)]
+pub mod lineage;
+pub mod marker;
+#[doc(hidden)]
+pub mod newcomer;
+mod placement;
+pub(crate) mod proofs;
+mod routes;
+pub mod standing;
+
 use crate::api::membership::Advertised;
-use crate::history::Introduction;
 use crate::id::MemberId;
 use crate::message::Route;
-use crate::node::NodeContext;
+use crate::raft::NodeContext;
 use crate::raft::Raft;
 use crate::store::Mark;
 use crate::time::Instant;
+use advice::{Consequence, Finding};
+use comparisons::Comparisons;
+use disputes::Disputes;
+use findings::Findings;
+use placement::Placement;
+use routes::Routes;
+use standing::Introduction;
 
 /// The evidence that a member has about itself and its peers, and its conclusion.
-pub(in crate::node) struct Fencing {
+pub(crate) struct Fencing {
     pub disputes: Disputes,
     pub findings: Findings,
     pub routes: Routes,
-    pub(super) comparisons: Comparisons,
-    pub(super) placement: Placement,
+    comparisons: Comparisons,
+    placement: Placement,
 }
 
 impl Fencing {

@@ -12,7 +12,7 @@ use crate::message::Route;
 
 /// The routes that are not the usual one.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Routes(BTreeMap<MemberId, Route>);
+pub(crate) struct Routes(BTreeMap<MemberId, Route>);
 
 impl Routes {
     pub fn set(&mut self, peer: MemberId, route: Route) {

@@ -1,6 +1,6 @@
 //! Remembers which peers contradict this member's log, and exchanges summaries of logs with peers.
 //!
-//! Raft messages carry proofs (`raft/proofs.rs`), but only the member with the later commit can judge by
+//! Raft messages carry proofs (`fencing/proofs.rs`), but only the member with the later commit can judge by
 //! them, and followers do not talk to each other. So a member sends its summary when it connects. It repeats
 //! the summary while it has no leader, and to a peer that contradicts it.
 //!
@@ -19,12 +19,13 @@
 
 use std::collections::BTreeMap;
 
-use super::fencing::Fencing;
-use crate::history::lineage::Summary;
+use super::Fencing;
+use crate::fencing::lineage::Summary;
+use crate::fencing::proofs::Relation;
 use crate::id::{Incarnation, Index, MemberId, Position};
 use crate::message::{Message, RaftMessage};
-use crate::node::NodeContext;
-use crate::raft::{Raft, Relation};
+use crate::raft::NodeContext;
+use crate::raft::Raft;
 use crate::time::Instant;
 
 /// Election timeouts after a connection for which law 2 holds.
@@ -48,7 +49,7 @@ pub(super) struct ComparedPeer {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct Comparisons {
+pub(crate) struct Comparisons {
     pub(super) peers: BTreeMap<MemberId, ComparedPeer>,
     next_summaries: Instant,
 }
@@ -105,7 +106,7 @@ impl Fencing {
         received: &RaftMessage,
         raft: &Raft,
     ) -> bool {
-        let relation = raft.relation_by(received);
+        let relation = Relation::of_message(raft, received);
         if relation.contradicts() {
             self.comparisons.of(now, from).relation = relation;
             (self.findings.is_due, self.comparisons.next_summaries) = (true, now);
@@ -123,7 +124,7 @@ impl Fencing {
     ) -> Option<Message> {
         raft.point(raft.commit())?;
         let compared = self.comparisons.of(node.now, from);
-        let relation = raft.relation_to(summary);
+        let relation = Relation::of_summary(raft, summary);
         if relation.contradicts() || compared.may_retract || !compared.relation.contradicts() {
             (compared.relation, compared.may_retract) = (relation, relation.contradicts());
         }

@@ -3,7 +3,7 @@
 //! A peer can be wrong: it may come from before a restore, or from a cluster that an operator has
 //! given up. So a member weighs all peers that have contacted it lately.
 //!
-//! Leaves out which peers this member accepts ([`Admission`](crate::history::Admission)).
+//! Leaves out which peers this member accepts ([`Admission`](crate::fencing::admission::Admission)).
 //!
 //! Laws:
 //!  1. A member that leads, or hears a leader, has a majority on its side. No refusal stops it. A
@@ -36,19 +36,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::advice::{Case, Finding};
 use crate::api::auth::AuthOp;
-use crate::api::duties::Condition;
 use crate::api::membership::{MemberChange, Membership, PeerRefusal};
 use crate::api::request::Op;
 use crate::api::response::Member;
 use crate::api::status::Role;
 use crate::entry::{EntryKind, codec};
-use crate::history::{Contents, History, Introduction, ListedMember, LogFacts, OwnView};
+use crate::fencing::admission::{LogFacts, OwnView};
+use crate::fencing::advice::{Case, Finding};
+use crate::fencing::marker::History;
+use crate::fencing::standing::{Contents, Introduction, ListedMember};
 use crate::id::{Index, MemberId, Revision};
 use crate::machine;
 use crate::message::{Message, RaftKind};
-use crate::node::NodeContext;
+use crate::raft::NodeContext;
+use crate::raft::duties::Condition;
 use crate::raft::{Boot, Raft};
 use crate::store::{Fault, FaultKind, Mark, View};
 use crate::time::Instant;
@@ -60,6 +62,9 @@ const RECENT_TIMEOUTS: u32 = 4;
 /// Election timeouts for which a member looks for a leader before it believes a minority that it
 /// was removed.
 const DOUBT_TIMEOUTS: u32 = 3;
+
+/// Election timeouts for which a removed member runs on if it was one of two voters (`node/members.rs`, law 5).
+pub const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
 
 /// Maximum number of remembered peers that the state does not list.
 const STRANGERS_MAX: usize = 64;
@@ -97,7 +102,7 @@ enum Dispute {
 const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
 
 /// The end of a member.
-pub(in crate::node) enum Verdict {
+pub(crate) enum Verdict {
     Halt(Fault),
     /// It was removed, and halts after it has lingered.
     Leave,
@@ -105,7 +110,7 @@ pub(in crate::node) enum Verdict {
 
 /// What each peer has last said about this member and its history.
 #[derive(Debug)]
-pub(in crate::node) struct Disputes {
+pub(crate) struct Disputes {
     own: OwnView,
     contacts: BTreeMap<MemberId, Contact>,
     /// Peers that were forced to go on without this member, while a majority went on with it.
@@ -345,7 +350,7 @@ impl Disputes {
         let leads_alone = is_alone && node.role == Role::Leader && !raft.change_pending();
         if self.has_lost_its_data(leads_alone) {
             let has_keys = leads_alone && state.revision > Revision(1);
-            let fault = if has_keys { founded_twice } else { super::reborn };
+            let fault = if has_keys { founded_twice } else { reborn };
             return Some(Verdict::Halt(fault(node.member)));
         }
         if is_alone {
@@ -442,7 +447,7 @@ impl Disputes {
         let patience = accusers.filter_map(|(peer, _)| self.doubt_timeouts(*peer)).min();
         self.doubted_since = patience.map(|_| self.doubted_since.unwrap_or(node.now));
         let has_waited = node.now.since(self.doubted_since?) >= timeout * patience?;
-        has_waited.then(|| Verdict::Halt(super::removed(node.member)))
+        has_waited.then(|| Verdict::Halt(removed(node.member)))
     }
 
     /// The election timeouts after which this member believes a single peer that it was removed.
@@ -453,7 +458,7 @@ impl Disputes {
         let is_learner = known.members.get(&peer).is_some_and(|peer| peer.is_learner);
         match is_one_of_two && is_learner {
             _ if known.removed.contains(&own) => None,
-            true => Some(super::LINGER_TIMEOUTS_OF_TWO),
+            true => Some(LINGER_TIMEOUTS_OF_TWO),
             false => Some(DOUBT_TIMEOUTS),
         }
     }
@@ -532,6 +537,29 @@ fn follow_listing(listed: &mut Option<Member>, own: MemberId, op: Op) {
         (Op::Publish { member, name, .. }, Some(listed)) if member == own => listed.name = name,
         _ => {}
     }
+}
+
+/// Whether a fault means that the member was removed. That is no failure.
+pub fn is_removal(fault: &Fault) -> bool {
+    fault.finding() == Some(Finding::Removed)
+}
+
+/// The fault with which a removed member halts, no matter how it has learned of the removal.
+pub fn removed(member: MemberId) -> Fault {
+    let cause = "it must not come back under this id";
+    Fault::found(Finding::Removed, member.to_string(), cause)
+}
+
+/// Whether a fault means that the cluster knows the member by another birth. Its present data must
+/// not be used again.
+pub fn is_rebirth(fault: &Fault) -> bool {
+    fault.finding() == Some(Finding::LostData)
+}
+
+/// The fault with which a member halts that has come back without its former data directory.
+pub fn reborn(member: MemberId) -> Fault {
+    let cause = "what it had promised is lost with its data, so it needs a new id";
+    Fault::found(Finding::LostData, member.to_string(), cause)
 }
 
 /// Whether a fault means that the only voter has met a later configuration of its own history. It

@@ -1,24 +1,13 @@
 //! Tells histories apart that have the same cluster id and the same member ids.
 //!
 //! A restore and `--force-new-cluster` each begin a new history, and members of the old one may
-//! still run. Both leave a *marker* in the state ([`crate::api::marker`]).
+//! still run. Both leave a *marker* in the state ([`crate::fencing::marker`]).
 //!
-//! Leaves out which peers a member accepts ([`Admission`]), and when it stops
-//! (`node/members/disputes.rs`).
+//! Leaves out which peers a member accepts (`admission.rs`), and when it stops
+//! (`fencing/disputes.rs`).
 
+use crate::fencing::marker::History;
 use crate::id::MemberId;
-
-mod admission;
-#[doc(hidden)]
-pub mod lineage;
-#[doc(hidden)]
-pub mod newcomer;
-
-pub use crate::api::marker::History;
-#[doc(hidden)]
-pub use crate::api::marker::is_marker;
-pub(crate) use admission::OwnView;
-pub use admission::{Admission, LogFacts};
 
 /// What a member tells a peer about its cluster when a connection opens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +18,7 @@ pub struct Standing {
     pub members: Vec<ListedMember>,
     /// What it has committed. `None` from a release before peer protocol 8.
     pub contents: Option<Contents>,
-    /// Whether it may be a clone (`node/members/placement.rs`). `None` from a release before peer
+    /// Whether it may be a clone (`fencing/placement.rs`). `None` from a release before peer
     /// protocol 10.
     pub may_be_clone: Option<bool>,
 }

@@ -17,7 +17,6 @@
 
 use std::collections::BTreeSet;
 
-use super::membership::MemberChange;
 use crate::id::{Incarnation, MemberId, Revision};
 
 /// The upper halves of the two kinds of markers. The id of a member is a hash, so one of two
@@ -55,12 +54,6 @@ impl Marker {
             Marker::Restored(number) => RESTORED << 32 | u64::from(number),
             Marker::Forced(number) => FORCED << 32 | u64::from(number),
         })
-    }
-
-    /// The change that stands for [`MemberChange::BeginHistory`] in the log and in the tables.
-    pub fn stored_change(self) -> MemberChange {
-        let (id, peer_urls) = (self.id(), Vec::new());
-        MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX }
     }
 }
 

@@ -8,7 +8,7 @@
 //!  1. A process is *in doubt* if neither its name nor its peer URLs are the listed ones. A member that has a
 //!     new address, or stands behind a proxy, keeps its name.
 //!  2. A process is also in doubt once a peer has shown that another one runs for its member
-//!     ([`crate::history::Admission::is_proven_twin`]).
+//!     ([`crate::fencing::admission::Admission::is_proven_twin`]).
 //!  3. A process in doubt says so in its Hello, and names only the listed URLs. It gets no messages over the
 //!     connections that it has dialled. The doubt ends with the first message over a connection that a peer has
 //!     dialled, because that peer has reached the process at an address of its member.
@@ -37,7 +37,7 @@ const MOVED: &str = "the data belong to a member with another name and other URL
 const TWIN: &str = "another process runs under this member's id";
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct Placement {
+pub(crate) struct Placement {
     /// The peer URLs of this member in its state and its log, as of the start.
     listed: Vec<String>,
     /// The name of this member in that list, if its flags have another one.

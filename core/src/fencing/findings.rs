@@ -1,11 +1,11 @@
 //! Fences a member while an assumption is broken, and reports what the member has found.
 //!
 //! A fenced member does not vote, acknowledge, lead, serve or archive, and makes no checkpoint
-//! ([`crate::api::duties`]). It stays up, and still compares itself with its peers. It may have the last copy of
+//! ([`crate::raft::duties`]). It stays up, and still compares itself with its peers. It may have the last copy of
 //! the data, so root can still save a snapshot of it.
 //!
 //! Leaves out the findings that end the process (`disputes.rs`), and the steps of the remedies
-//! ([`crate::api::advice`]).
+//! ([`crate::fencing::advice`]).
 //!
 //! Laws:
 //!  1. Only the member's own files or a majority fence a member that has data.
@@ -16,13 +16,14 @@
 //! Worked example: an operator renames the folder `member` of the leader. The leader hands over, and
 //! refuses its clients. When the folder has its name again, the member follows the new leader.
 
-use super::fencing::Fencing;
-use crate::api::advice::{self, Consequence, Finding, Remedy};
-use crate::api::duties::Condition;
+use super::Fencing;
+use crate::fencing::advice::{self, Consequence, Finding, Remedy};
+use crate::fencing::proofs::Relation;
 use crate::id::{MemberId, Term};
 use crate::message::Route;
-use crate::node::NodeContext;
-use crate::raft::{Raft, Relation};
+use crate::raft::NodeContext;
+use crate::raft::Raft;
+use crate::raft::duties::Condition;
 use crate::store::Mark;
 use crate::time::Instant;
 
@@ -36,7 +37,6 @@ const LEADERLESS_TIMEOUTS: u32 = 10;
 const CONFIRMING_TIMEOUTS: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Found {
     pub finding: Finding,
     pub peers: Vec<MemberId>,
@@ -49,7 +49,7 @@ pub struct Found {
 }
 
 impl Found {
-    pub(in crate::node) fn new(finding: Finding, seen: String) -> Found {
+    pub(crate) fn new(finding: Finding, seen: String) -> Found {
         let remedy = finding.usual_remedy();
         Found { finding, peers: Vec::new(), seen, remedy, listed_name: None }
     }
@@ -57,7 +57,7 @@ impl Found {
 
 /// The present finding, and the causes that no other part of the node keeps.
 #[derive(Debug)]
-pub(in crate::node) struct Findings {
+pub(crate) struct Findings {
     /// How the path of the data directory differs from the folder that was opened.
     misplacement: Option<String>,
     present: Option<Found>,
@@ -100,7 +100,7 @@ impl Findings {
 }
 
 /// One search for the gravest finding, with what it needs to know of the node.
-pub(in crate::node) struct Review<'a> {
+pub(crate) struct Review<'a> {
     pub node: NodeContext<'a>,
     pub fencing: &'a mut Fencing,
     pub raft: &'a mut Raft,
@@ -114,7 +114,7 @@ pub(in crate::node) struct Review<'a> {
 }
 
 /// What a [`Review`] has for the log.
-pub(in crate::node) struct News {
+pub(crate) struct News {
     pub resolved: Option<Finding>,
     pub found: Option<Found>,
 }

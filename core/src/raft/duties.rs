@@ -47,7 +47,7 @@ pub enum Condition {
     ReplacesState,
     /// Its log ends before an entry that it may have acknowledged (`raft/older_copy.rs`).
     LacksEntries,
-    /// A peer has committed entries that its log lacks (`node/members/comparisons.rs`).
+    /// A peer has committed entries that its log lacks (`fencing/comparisons.rs`).
     Defers,
     /// It installs a snapshot in place of its log.
     Installs,
@@ -61,7 +61,7 @@ pub enum Condition {
     Forces,
     /// Its cluster may have members of etcd (`node/takeover.rs`).
     Mixed,
-    /// An assumption is broken (`node/members/findings.rs`).
+    /// An assumption is broken (`fencing/findings.rs`).
     Fenced,
     /// It leaves the leadership to others if it can (`node/takeover/yielding.rs`).
     Yields,

@@ -4,7 +4,7 @@
 //! log before it has applied the log. In each handshake a member names its markers, its members and
 //! their births. Births tell a cluster that was founded anew from the one before.
 //!
-//! Leaves out what a member does when peers refuse it (`node/members/disputes.rs`).
+//! Leaves out what a member does when peers refuse it (`fencing/disputes.rs`).
 //!
 //! Laws:
 //!  1. A removed peer is refused.
@@ -26,10 +26,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::newcomer::Listing;
-use super::{Contents, History, Introduction, ListedMember, Standing};
 use crate::api::membership::{Membership, PeerRefusal};
 use crate::api::response::Member;
+use crate::fencing::marker::History;
+use crate::fencing::newcomer::Listing;
+use crate::fencing::standing::{Contents, Introduction, ListedMember, Standing};
 use crate::id::{ClusterId, Incarnation, MemberId};
 
 /// What a member's log shows beyond its applied state. A member meets its peers while it still
@@ -300,7 +301,7 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::marker::Marker;
+    use crate::fencing::marker::Marker;
     use crate::id::{Incarnation, Revision};
 
     /// Member `id` with the birth `id + era`. It knows no births.
