@@ -400,7 +400,7 @@ impl Plan {
                 .map(|(side, binary)| (side, self.prepare(setting, side, binary)))
                 .collect();
             for (side, measure) in &mut sides {
-                self.run_facts(setting, (*side, measure), &mut lines);
+                self.run_facts(setting, *side, measure, &mut lines);
             }
             for (row, line) in self.rows.iter().zip(lines.iter_mut()) {
                 for _ in 0..turns {
@@ -474,7 +474,8 @@ impl Plan {
     fn run_facts(
         &self,
         setting: &Setting,
-        (side, measure): (Side, &mut Result<Measure<'_>, String>),
+        side: Side,
+        measure: &mut Result<Measure<'_>, String>,
         lines: &mut [Line],
     ) {
         if self.facts.is_empty() {

@@ -218,7 +218,7 @@ impl Machine {
         budget: &mut Budget,
     ) -> Result<bool, Fault> {
         let Rules::Etcd(mixed) = self.rules() else {
-            return self.advance_as_given((at, command), store, out, budget);
+            return self.advance_as_given(at, command, store, out, budget);
         };
         if self.cannot_apply(store, command) {
             let cause = "Holdfast cannot read this request of etcd: use the data of an etcd";
@@ -229,7 +229,7 @@ impl Machine {
             None => self.begin_mixed(mixed, command, store),
         };
         let applied = substitute.as_ref().map_or(command, |substitute| &substitute.command);
-        let is_done = self.advance_as_given((at, applied), store, out, budget);
+        let is_done = self.advance_as_given(at, applied, store, out, budget);
         self.substitute = substitute;
         if is_done == Ok(true) {
             self.end_mixed(&command.op, store, out);
@@ -239,7 +239,8 @@ impl Machine {
 
     fn advance_as_given(
         &mut self,
-        (at, command): (Position, &Command),
+        at: Position,
+        command: &Command,
         store: &mut impl Store,
         out: &mut Applied,
         budget: &mut Budget,

@@ -116,7 +116,7 @@ fn import(patches: &[u8], release: Release) {
     let disk = Arc::new(MemoryDisk::from_image(Image::default()));
     let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(2) };
     let store = Import::new(disk.clone(), identity, EngineOptions::default()).expect("it is empty");
-    if let Err(why) = Imported::new((&message, release), &file, (store, disk.clone())) {
+    if let Err(why) = Imported::new(&message, release, &file, store, disk.clone()) {
         return assert!(!patches.is_empty(), "a sound snapshot is refused: {why}");
     }
     let engine = Engine::open(disk, identity, EngineOptions::default());

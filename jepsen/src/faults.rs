@@ -72,7 +72,7 @@ pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary,
     for number in 0..options.rounds.unwrap_or(u32::MAX) {
         let plan = Plan::new(first.wrapping_add(number.into()), options, &possible);
         progress(&format!("seed {}: {}, {plan}", plan.seed, side.name()));
-        let (record, has_failed) = play(&plan, options, (&programs, &out), progress)?;
+        let (record, has_failed) = play(&plan, options, &programs, &out, progress)?;
         summary.add(&record, &plan.workloads, has_failed.then_some(plan.seed));
         if record.breakdown.is_none() {
             record.missed(&plan.faults).for_each(|fault| summary.miss(fault));
@@ -90,7 +90,8 @@ pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary,
 fn play(
     plan: &Plan,
     options: &Options,
-    (programs, out): (&Programs, &Path),
+    programs: &Programs,
+    out: &Path,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(Record, bool), String> {
     // An earlier run of the same seed keeps its evidence.

@@ -203,10 +203,10 @@ impl World {
             Event::Turn { member, ticket } => self.turn(member, ticket),
             Event::Disk { member, process, token } => cluster.disk_done(member, process, token, cx),
             Event::Arrive { from, to, connection, frame } => {
-                cluster.arrive((from, to), connection, &frame, cx);
+                cluster.arrive(from, to, connection, &frame, cx);
             }
             Event::ArrivePart { from, to, connection } => {
-                cluster.arrive_part((from, to), connection, cx);
+                cluster.arrive_part(from, to, connection, cx);
             }
             Event::Dial { a, b } => cluster.dial(a, b, cx),
             Event::Greet { at, peer, connection, hello } => {

@@ -166,12 +166,12 @@ impl Repairs {
                 let (values, mark) = (context.served.0.clone(), context.served.1);
                 let compacted = context.superblock.0.mark.compacted;
                 self.work.run(move || {
-                    let answer = answer::records(&values, (mark.revision, compacted), first..below);
+                    let answer = answer::records(&values, mark.revision, compacted, first..below);
                     Outcome::Answered(from, number, answer)
                 });
             }
             Repair::Records { number, answer } => {
-                self.fetcher.answered((from, number), answer, &mut self.work);
+                self.fetcher.answered(from, number, answer, &mut self.work);
             }
             _ => {}
         }

@@ -264,7 +264,7 @@ impl Root {
     /// The key at `place`, counted from 0, among the live entries in `from .. below`, in O(log n).
     #[doc(hidden)]
     pub fn nth_live(&self, from: &[u8], below: &[u8], place: u64) -> Option<Vec<u8>> {
-        search::nth_live(self.0.view(), self.0.top(), (from, below), place)
+        search::nth_live(self.0.view(), self.0.top(), from, below, place)
     }
 
     pub fn stats(&self) -> TreeStats {

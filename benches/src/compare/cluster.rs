@@ -55,7 +55,7 @@ impl Cluster {
         (data, count): (&Path, usize),
         (flags, tls): (Vec<String>, Option<Tls>),
     ) -> Result<Cluster, String> {
-        let mut cluster = Cluster::place(side, binary, (data, count), (flags, tls))?;
+        let mut cluster = Cluster::place(side, binary, data, count, flags, tls)?;
         cluster.restart()?;
         Ok(cluster)
     }
@@ -71,7 +71,7 @@ impl Cluster {
         (data, flags): (&Path, Vec<String>),
         restore: &dyn Fn(&[String]) -> Result<(), String>,
     ) -> Result<Cluster, String> {
-        let mut cluster = Cluster::place(side, binary, (data, 1), (flags, None))?;
+        let mut cluster = Cluster::place(side, binary, data, 1, flags, None)?;
         restore(&cluster.members.identity(0))?;
         cluster.restart()?;
         Ok(cluster)
@@ -94,8 +94,10 @@ impl Cluster {
     fn place(
         side: Side,
         binary: &Path,
-        (data, count): (&Path, usize),
-        (flags, tls): (Vec<String>, Option<Tls>),
+        data: &Path,
+        count: usize,
+        flags: Vec<String>,
+        tls: Option<Tls>,
     ) -> Result<Cluster, String> {
         let folder = Folder::replacing(&data.join(side.name()))?;
         let mut members = harness::Cluster::for_comparison(binary, folder, count)?;

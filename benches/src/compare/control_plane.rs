@@ -104,7 +104,7 @@ impl Run<'_> {
         let logs = self.options.out.join(format!("control-plane-{}-logs", side.name()));
         let mut store = Store::place(side, binary, self, &logs)?;
         store.begin(snapshot)?;
-        let programs = Programs::start(&store.client_urls(), self, (store.folder(), &logs))?;
+        let programs = Programs::start(&store.client_urls(), self, store.folder(), &logs)?;
         Ok(Plane { programs, store, recorder: Recorder::default() })
     }
 

@@ -68,7 +68,7 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     for (id, title, signal) in ENDS.iter().filter(|(id, ..)| is_named(id, &options.rows)) {
         let mut first_rounds = Vec::new();
         for (side, binary) in &setting.sides {
-            let rounds = measure(setting, (*side, binary), *signal, options.rounds());
+            let rounds = measure(setting, *side, binary, *signal, options.rounds());
             let rounds = match rounds {
                 Ok(rounds) => rounds,
                 Err(what) => {
@@ -99,7 +99,8 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
 
 fn measure(
     setting: &Setting,
-    (side, binary): (Side, &Path),
+    side: Side,
+    binary: &Path,
     signal: Signal,
     rounds: u32,
 ) -> Result<Vec<Round>, String> {

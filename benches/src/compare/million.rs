@@ -171,7 +171,7 @@ mod tests {
         Line::new(ROWS.iter().find(|row| row.id == id).expect("a row of that name"), 1)
     }
 
-    fn push(line: &mut Line, (nth_size, side): (usize, Side), value: f64, errors: &[&str]) {
+    fn push(line: &mut Line, nth_size: usize, side: Side, value: f64, errors: &[&str]) {
         let values = vec![Some(value); line.row.quantities.len()];
         let errors = errors.iter().map(|what| (*what).to_owned()).collect();
         line.push(nth_size, side, &Ok(Measured { values, errors }));
@@ -185,7 +185,7 @@ mod tests {
             ("closed", Side::Etcd, false),
         ] {
             let mut line = line(id);
-            push(&mut line, (1, side), 1.0, &["2 x too slow"]);
+            push(&mut line, 1, side, 1.0, &["2 x too slow"]);
             assert_eq!(line.is_good(), is_good, "{id}, {side:?}");
             line.push(0, side, &Err("it died".to_owned()));
             assert!(!line.is_good());
@@ -195,10 +195,10 @@ mod tests {
     #[test]
     fn a_side_with_errors_keeps_its_numbers_and_gets_no_ratio() {
         let mut line = line("open");
-        push(&mut line, (0, Side::Etcd), 10.0, &[]);
-        push(&mut line, (0, Side::Holdfast), 50.0, &[]);
-        push(&mut line, (1, Side::Etcd), 7.0, &["2 x too slow"]);
-        push(&mut line, (1, Side::Holdfast), 100.0, &[]);
+        push(&mut line, 0, Side::Etcd, 10.0, &[]);
+        push(&mut line, 0, Side::Holdfast, 50.0, &[]);
+        push(&mut line, 1, Side::Etcd, 7.0, &["2 x too slow"]);
+        push(&mut line, 1, Side::Holdfast, 100.0, &[]);
         let text = table::text(&line, [10, 100], &Disk { name: String::new(), is_memory: false });
         let row = text.lines().find(|row| row.contains("operations a second")).expect("a row");
         let cells: Vec<_> = row.split('|').map(str::trim).skip(2).take(8).collect();

@@ -270,7 +270,8 @@ const BOTH: &[usize] = &[1, 3];
 const fn row(
     id: &'static str,
     title: &'static str,
-    (stage, op): (Stage, Op),
+    stage: Stage,
+    op: Op,
     clients: (u16, u16),
     adjust: fn(&mut Config, &Scale),
 ) -> Row {
@@ -298,73 +299,58 @@ use Stage::{Leases, Many, Pods, Puts, Reads, Stalls, Tls, Watches};
 /// Every row, by stage.
 #[rustfmt::skip]
 pub const ROWS: [Row; 35] = [
-    row("put-1", "put 256 B random, 1 client", (Puts, Put), (1, 1), as_is).with_three_members(),
-    row("put-16", "put 256 B random, 16 clients", (Puts, Put), (4, 4), as_is),
-    row("put-64", "put 256 B random, 64 clients = 8x8", (Puts, Put), (8, 8), as_is)
+    row("put-1", "put 256 B random, 1 client", Puts, Put, (1, 1), as_is).with_three_members(),
+    row("put-16", "put 256 B random, 16 clients", Puts, Put, (4, 4), as_is),
+    row("put-64", "put 256 B random, 64 clients = 8x8", Puts, Put, (8, 8), as_is)
         .with_three_members().even_when_quick(),
-    row("put-256", "put 256 B random, 256 clients = 16x16", (Puts, Put), (16, 16), as_is)
+    row("put-256", "put 256 B random, 256 clients = 16x16", Puts, Put, (16, 16), as_is)
         .with_three_members().even_when_quick(),
-    row("put-256x1", "put 256 B random, 256 clients = 256x1", (Puts, Put), (256, 1), as_is),
-    row("put-1000", "put 256 B random, 1000 clients = 40x25", (Puts, Put), (40, 25), as_is)
+    row("put-256x1", "put 256 B random, 256 clients = 256x1", Puts, Put, (256, 1), as_is),
+    row("put-1000", "put 256 B random, 1000 clients = 40x25", Puts, Put, (40, 25), as_is)
         .with_three_members(),
-    row("put-sequential-64", "put 256 B sequential, 64 clients", (Puts, Put), (8, 8), in_sequence),
-    row("put-sequential-256", "put 256 B sequential, 256 clients", (Puts, Put), (16, 16),
-        in_sequence),
-    row("put-sequential-1000", "put 256 B sequential, 1000 clients", (Puts, Put), (40, 25),
-        in_sequence),
-    row("get-1", "read linearizable, 1 client", (Reads, Range), (1, 1), as_is),
-    row("get-64", "read linearizable, 64 clients", (Reads, Range), (8, 8), as_is)
+    row("put-sequential-64", "put 256 B sequential, 64 clients", Puts, Put, (8, 8), in_sequence),
+    row("put-sequential-256", "put 256 B sequential, 256 clients", Puts, Put, (16, 16), in_sequence),
+    row("put-sequential-1000", "put 256 B sequential, 1000 clients", Puts, Put, (40, 25), in_sequence),
+    row("get-1", "read linearizable, 1 client", Reads, Range, (1, 1), as_is),
+    row("get-64", "read linearizable, 64 clients", Reads, Range, (8, 8), as_is)
         .with_three_members().even_when_quick(),
-    row("get-256", "read linearizable, 256 clients", (Reads, Range), (16, 16), as_is)
+    row("get-256", "read linearizable, 256 clients", Reads, Range, (16, 16), as_is)
         .with_three_members(),
-    row("get-1000", "read linearizable, 1000 clients", (Reads, Range), (40, 25), as_is),
-    row("get-serializable-64", "read serializable, 64 clients", (Reads, RangeSerializable), (8, 8),
-        as_is).with_three_members(),
-    row("get-serializable-256", "read serializable, 256 clients", (Reads, RangeSerializable),
-        (16, 16), as_is),
-    row("mixed-64", "80 % reads, 20 % puts, 64 clients", (Reads, Mixed), (8, 8), as_is)
+    row("get-1000", "read linearizable, 1000 clients", Reads, Range, (40, 25), as_is),
+    row("get-serializable-64", "read serializable, 64 clients", Reads, RangeSerializable, (8, 8), as_is).with_three_members(),
+    row("get-serializable-256", "read serializable, 256 clients", Reads, RangeSerializable, (16, 16), as_is),
+    row("mixed-64", "80 % reads, 20 % puts, 64 clients", Reads, Mixed, (8, 8), as_is)
         .with_three_members(),
-    row("cas-64", "compare-and-swap 256 B, 64 clients", (Reads, Cas), (8, 8), as_is)
+    row("cas-64", "compare-and-swap 256 B, 64 clients", Reads, Cas, (8, 8), as_is)
         .with_three_members().even_when_quick(),
-    row("cas-256", "compare-and-swap 256 B, 256 clients", (Reads, Cas), (16, 16), as_is),
-    row("range-10k", "range of 10,000 keys, 2 clients", (Reads, Range), (2, 1),
-        |config, _| config.span = 10_000),
-    row("kubernetes-64", "Kubernetes mix, 4 watchers, 64 clients", (Pods, Kubernetes), (8, 8),
-        kubernetes).with_three_members(),
-    row("watch-1", "1 watcher, 1000 puts/s (events)", (Watches, Put), (1, 8),
-        |config, _| fan_out(config, 1)),
-    row("watch-100", "100 watchers, 200 puts/s (events)", (Watches, Put), (1, 8),
-        |config, _| fan_out(config, 100)),
-    row("watch-1000", "1000 watchers, 50 puts/s (events)", (Watches, Put), (1, 8),
-        |config, _| fan_out(config, 1000)),
-    row("lease-grant-64", "lease grant, 64 clients", (Leases, LeaseGrant), (8, 8), as_is),
-    row("lease-keepalive-64", "lease keepalive, 64 streams", (Leases, LeaseKeepalive), (8, 8),
-        as_is),
-    row("stall-quiet", "2000 puts/s, nothing beside", (Stalls, Put), (8, 8), paced),
-    row("stall-range", "2000 puts/s beside ranges of all keys", (Stalls, Put), (8, 8), paced)
+    row("cas-256", "compare-and-swap 256 B, 256 clients", Reads, Cas, (16, 16), as_is),
+    row("range-10k", "range of 10,000 keys, 2 clients", Reads, Range, (2, 1), |config, _| config.span = 10_000),
+    row("kubernetes-64", "Kubernetes mix, 4 watchers, 64 clients", Pods, Kubernetes, (8, 8), kubernetes).with_three_members(),
+    row("watch-1", "1 watcher, 1000 puts/s (events)", Watches, Put, (1, 8), |config, _| fan_out(config, 1)),
+    row("watch-100", "100 watchers, 200 puts/s (events)", Watches, Put, (1, 8), |config, _| fan_out(config, 100)),
+    row("watch-1000", "1000 watchers, 50 puts/s (events)", Watches, Put, (1, 8), |config, _| fan_out(config, 1000)),
+    row("lease-grant-64", "lease grant, 64 clients", Leases, LeaseGrant, (8, 8), as_is),
+    row("lease-keepalive-64", "lease keepalive, 64 streams", Leases, LeaseKeepalive, (8, 8), as_is),
+    row("stall-quiet", "2000 puts/s, nothing beside", Stalls, Put, (8, 8), paced),
+    row("stall-range", "2000 puts/s beside ranges of all keys", Stalls, Put, (8, 8), paced)
         .beside(Beside::Range),
-    row("stall-compaction", "2000 puts/s beside a compaction", (Stalls, Put), (8, 8), paced)
+    row("stall-compaction", "2000 puts/s beside a compaction", Stalls, Put, (8, 8), paced)
         .beside(Beside::Compaction),
-    row("count-4", "count of all of many keys, 4 clients", (Many, Range), (4, 1),
-        |config, scale| {
+    row("count-4", "count of all of many keys, 4 clients", Many, Range, (4, 1), |config, scale| {
             (config.keys, config.span) = (scale.many_keys, scale.many_keys);
             config.count_only = true;
         }),
-    row("count-1", "count of all of many keys, 1 client", (Many, Range), (1, 1),
-        |config, scale| {
+    row("count-1", "count of all of many keys, 1 client", Many, Range, (1, 1), |config, scale| {
             (config.keys, config.span) = (scale.many_keys, scale.many_keys);
             config.count_only = true;
         }),
-    row("many-get-64", "read linearizable of many keys, 64 clients", (Many, Range), (8, 8),
-        |config, scale| config.keys = scale.many_keys),
-    row("many-put-64", "put 256 B random of many keys, 64 clients", (Many, Put), (8, 8),
-        |config, scale| config.keys = scale.many_keys),
-    row("tls-put-64", "TLS: put 256 B random, 64 clients = 8x8", (Tls, Put), (8, 8), as_is)
+    row("many-get-64", "read linearizable of many keys, 64 clients", Many, Range, (8, 8), |config, scale| config.keys = scale.many_keys),
+    row("many-put-64", "put 256 B random of many keys, 64 clients", Many, Put, (8, 8), |config, scale| config.keys = scale.many_keys),
+    row("tls-put-64", "TLS: put 256 B random, 64 clients = 8x8", Tls, Put, (8, 8), as_is)
         .with_three_members().even_when_quick(),
-    row("tls-get-64", "TLS: read linearizable, 64 clients", (Tls, Range), (8, 8), as_is)
+    row("tls-get-64", "TLS: read linearizable, 64 clients", Tls, Range, (8, 8), as_is)
         .with_three_members().even_when_quick(),
-    row("tls-kubernetes-64", "TLS: Kubernetes mix, 4 watchers, 64 clients", (Tls, Kubernetes),
-        (8, 8), kubernetes).with_three_members(),
+    row("tls-kubernetes-64", "TLS: Kubernetes mix, 4 watchers, 64 clients", Tls, Kubernetes, (8, 8), kubernetes).with_three_members(),
 ];
 
 #[cfg(test)]

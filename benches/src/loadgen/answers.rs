@@ -99,7 +99,7 @@ mod tests {
         let pattern = Pattern::new(256);
         let mut answer = Vec::new();
         header(&mut answer, 5);
-        pb::put_message(&mut answer, 2, |out| pattern.put(out, (5, 256), 7, 9));
+        pb::put_message(&mut answer, 2, |out| pattern.put(out, 5, 256, 7, 9));
         assert_eq!(read(Kind::Range, &answer, false, &pattern).expect("good").pairs, 1);
         *answer.last_mut().expect("bytes") ^= 1;
         assert!(read(Kind::Range, &answer, false, &pattern).is_err());

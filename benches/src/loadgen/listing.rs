@@ -169,7 +169,7 @@ mod tests {
                 for key in keys.bytes() {
                     pb::put_message(out, 2, |out| {
                         pb::put_bytes(out, 1, &[key]);
-                        pattern.put(out, (5, 200), key.into(), 9);
+                        pattern.put(out, 5, 200, key.into(), 9);
                     });
                 }
             };

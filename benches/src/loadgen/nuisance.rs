@@ -77,7 +77,7 @@ impl Target<'_> {
             self.greeted(count.div_ceil(CALLS_ON_A_CONNECTION), CALLS_ON_A_CONNECTION)?;
         for conn in &mut conns {
             for slot in 0..conn.slots() {
-                conn.call(slot, (Call::Watch, Says::More), |out| watch(out, prefix, START_FIELD));
+                conn.call(slot, Call::Watch, Says::More, |out| watch(out, prefix, START_FIELD));
             }
             conn.flush(&mut Ignored);
         }
@@ -117,7 +117,7 @@ impl Target<'_> {
     /// Keeps a call in each slot of the connections, and drops the answers.
     fn repeat(&self, mut conns: Vec<Conn>, call: (Call, Says), fill: &Fill<'_>) -> Calls {
         for conn in &mut conns {
-            (0..conn.slots()).for_each(|slot| conn.call(slot, call, fill));
+            (0..conn.slots()).for_each(|slot| conn.call(slot, call.0, call.1, fill));
         }
         let (mut repeated, begun) =
             (Repeated { call, fill, calls: Calls::default() }, Instant::now());
@@ -169,7 +169,7 @@ impl Answers for Repeated<'_> {
     fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>) {
         self.calls.count(end.is_ok());
         if !conn.is_closed() {
-            conn.call(slot, self.call, self.fill);
+            conn.call(slot, self.call.0, self.call.1, self.fill);
         }
     }
 }

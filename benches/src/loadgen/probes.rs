@@ -73,7 +73,7 @@ impl Prober {
             pb::put_number(out, 3, revision);
         };
         for slot in 0..streams {
-            conn.call(slot, (Call::Watch, Says::More), |out| pb::put_message(out, 1, create));
+            conn.call(slot, Call::Watch, Says::More, |out| pb::put_message(out, 1, create));
         }
         let (mut events, begun) = (Events(0), Instant::now());
         while events.0 < streams as u64 && begun.elapsed() < PATIENCE && !conn.is_closed() {

@@ -24,7 +24,7 @@ const CALL: Duration = Duration::from_secs(5);
 pub fn wait_ready(address: SocketAddr, tls: Option<&Tls>, limit: Duration) -> Result<(), String> {
     let begun = Instant::now();
     loop {
-        let read = ask((address, tls), Call::Range, |out| pb::put_bytes(out, 1, b"ready?"));
+        let read = ask(address, tls, Call::Range, |out| pb::put_bytes(out, 1, b"ready?"));
         match read {
             Ok(_) => return Ok(()),
             Err(what) if begun.elapsed() > limit => {
@@ -52,7 +52,7 @@ pub(crate) struct Status {
 }
 
 pub(crate) fn status_of(address: SocketAddr, tls: Option<&Tls>) -> Result<Status, String> {
-    let status = ask((address, tls), Call::Status, |_| {})?;
+    let status = ask(address, tls, Call::Status, |_| {})?;
     let [member, revision] = [2, 3].map(|field| pb::number_of(pb::bytes_of(&status, 1), field));
     let [leader, term] = [4, 6].map(|field| pb::number_of(&status, field));
     Ok(Status { member, leader, revision, term })
@@ -147,7 +147,8 @@ impl Answers for Waiting {
 }
 
 fn ask(
-    (address, tls): (SocketAddr, Option<&Tls>),
+    address: SocketAddr,
+    tls: Option<&Tls>,
     call: Call,
     fill: impl FnOnce(&mut Vec<u8>),
 ) -> Result<Vec<u8>, String> {
@@ -168,7 +169,7 @@ fn answer(
     fill: impl FnOnce(&mut Vec<u8>),
 ) -> Result<Vec<u8>, String> {
     let mut waiting = Waiting { message: Vec::new(), end: None };
-    conn.call(0, (call, Says::Once), fill);
+    conn.call(0, call, Says::Once, fill);
     let begun = Instant::now();
     while waiting.end.is_none() && begun.elapsed() < limit {
         conn.ready(true, true, &mut waiting);

@@ -205,7 +205,7 @@ impl<'a> Source<'a> {
             _ => 0,
         };
         let random = self.random.next();
-        self.pattern.put(out, (field, least + more), random, now);
+        self.pattern.put(out, field, least + more, random, now);
     }
 
     fn page(&self, out: &mut Vec<u8>, start: &[u8]) {

@@ -46,7 +46,7 @@ impl Pattern {
     }
 
     /// Appends a field with a value of `size` bytes, sent at `now`, chosen by `random`.
-    pub fn put(&self, out: &mut Vec<u8>, (field, size): (u32, usize), random: u64, now: u64) {
+    pub fn put(&self, out: &mut Vec<u8>, field: u32, size: usize, random: u64, now: u64) {
         let from = (random % self.places as u64) as usize;
         pb::put_head(out, field, size);
         if let Some(rest) = size.checked_sub(HEAD) {
@@ -132,7 +132,7 @@ mod tests {
         let pattern = Pattern::new(256);
         for size in [24, 25, 256, 1 << 20] {
             let mut out = Vec::new();
-            pattern.put(&mut out, (2, size), 987_654_321, 1_234_567);
+            pattern.put(&mut out, 2, size, 987_654_321, 1_234_567);
             let value = pb::bytes_of(&out, 2).to_vec();
             assert_eq!((value.len(), pattern.check(&value)), (size, Some(1_234_567)));
             for at in [0, 7, size - 1] {

@@ -177,7 +177,8 @@ impl<'a> Work<'a> {
         state.asked = Some(Asked { request, due, before, answer: None });
         let source = &mut self.source;
         let fill = |out: &mut Vec<u8>| source.write(out, request, now_ns());
-        if open { conn.say(slot, fill) } else { conn.call(slot, request.call(), fill) }
+        let (call, says) = request.call();
+        if open { conn.say(slot, fill) } else { conn.call(slot, call, says, fill) }
     }
 
     fn choose(&mut self, conn: usize, slot: usize) -> Request {
@@ -191,7 +192,7 @@ impl<'a> Work<'a> {
                 Request::Range { key }
             }
             Op::Mixed => Request::Put { key },
-            Op::Kubernetes => self.choose_of_mix(key, (conn, slot)),
+            Op::Kubernetes => self.choose_of_mix(key, conn, slot),
             Op::Delete => Request::Delete { key },
             Op::Load => Request::Load { batch: self.issued },
             Op::LeaseGrant => Request::Grant,
@@ -205,7 +206,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    fn choose_of_mix(&mut self, key: u64, (conn, slot): (usize, usize)) -> Request {
+    fn choose_of_mix(&mut self, key: u64, conn: usize, slot: usize) -> Request {
         if let Some((page, after)) = self.slots[conn][slot].next_page.take() {
             self.source.page_after = after;
             return page;

@@ -187,7 +187,7 @@ impl Machine {
             _ => self.guard.permit(view, identity, Act::Op(op)),
         }?;
         let listed = |role: &str| auth::role(view, role).unwrap_or_default().permissions;
-        match permits_inverted(release, view, (identity, op), listed) {
+        match permits_inverted(release, view, identity, op, listed) {
             true => Ok(()),
             false => Err(Rejection::PermissionDenied),
         }
@@ -223,7 +223,8 @@ impl Machine {
 pub fn permits_inverted(
     release: Release,
     view: &dyn View,
-    (who, op): (&Identity, &Op),
+    who: &Identity,
+    op: &Op,
     listed: impl Fn(&str) -> Vec<Permission>,
 ) -> bool {
     let ranges = Inverted::of(op, release);

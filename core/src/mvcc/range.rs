@@ -181,7 +181,7 @@ impl Found {
     }
 
     /// An older version. Its length is not known.
-    fn older(at: RevSub, (created, version): (Revision, i64), kv: Option<Bytes>) -> Found {
+    fn older(at: RevSub, created: Revision, version: i64, kv: Option<Bytes>) -> Found {
         Found { at, created, version, len: PAIR_OVERHEAD, known: false, kv }
     }
 

@@ -252,7 +252,7 @@ impl Resolution {
                 self.previous_of_put(revision, prev, kv)
             }
             Stage::Delete { revision, done, kvs } => {
-                self.previous_of_delete((revision, done, kvs), view, budget)?
+                self.previous_of_delete(revision, done, kvs, view, budget)?
             }
             Stage::Counting { answer, len, held } => match self.cover(held) {
                 true => {
@@ -283,7 +283,9 @@ impl Resolution {
     /// Continues to read the pairs before a removal (law 4).
     fn previous_of_delete(
         &mut self,
-        (revision, done, mut kvs): (Revision, DeleteDone, Pairs<DELETE_PREVIOUS_FIELD>),
+        revision: Revision,
+        done: DeleteDone,
+        mut kvs: Pairs<DELETE_PREVIOUS_FIELD>,
         view: &dyn View,
         budget: &mut Budget,
     ) -> Result<Stage, ReadError> {

@@ -302,7 +302,7 @@ impl Checkpoints {
             // After a restart the disk may have entries before the first one that Raft knows.
             dropped = Index(0);
         }
-        self.purge((dropped, upto), state, raft, out);
+        self.purge(dropped, upto, state, raft, out);
     }
 
     /// Drops the entries that the receivers of snapshots need no more. Call this once per tick, so that
@@ -310,14 +310,15 @@ impl Checkpoints {
     pub fn tick(&mut self, state: &CheckpointContext<'_>, raft: &mut Raft, out: &mut Output) {
         if !raft.is_installing() {
             let dropped = Index(raft.log().first().0 - 1);
-            self.purge((dropped, self.delayed_purge.unwrap_or(dropped)), state, raft, out);
+            self.purge(dropped, self.delayed_purge.unwrap_or(dropped), state, raft, out);
         }
     }
 
     /// Drops the entries after `dropped` and up to `upto`, except for those that a peer needs.
     fn purge(
         &mut self,
-        (dropped, upto): (Index, Index),
+        dropped: Index,
+        upto: Index,
         state: &CheckpointContext<'_>,
         raft: &mut Raft,
         out: &mut Output,

@@ -292,7 +292,7 @@ impl Node {
         if !self.may(Duty::ManageMembers) {
             return Ok(());
         }
-        self.replacements.tend(&node, (&self.members, store), &mut self.proposer, &mut self.raft);
+        self.replacements.tend(&node, &self.members, store, &mut self.proposer, &mut self.raft);
         self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
     }
 

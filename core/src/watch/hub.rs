@@ -618,7 +618,7 @@ impl Hub {
         let mut previous = event.prev;
         for target in self.targets.drain(..) {
             let stream = self.streams.get_mut(&target.stream).expect("routes name open streams");
-            if stream.offer(target.watcher, (seq, event), runs_max, &mut self.routes) {
+            if stream.offer(target.watcher, seq, event, runs_max, &mut self.routes) {
                 stream.enqueue(&mut self.ready);
                 self.previous.extend(previous.take_if(|_| stream.wants_previous(target.watcher)));
             }

@@ -236,7 +236,8 @@ impl Stream {
     pub fn offer(
         &mut self,
         id: i64,
-        (seq, event): (u64, &Event),
+        seq: u64,
+        event: &Event,
         runs_max: usize,
         routes: &mut KeyIndex<Target>,
     ) -> bool {

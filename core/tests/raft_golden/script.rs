@@ -57,7 +57,7 @@ impl Script {
             "stray" => {
                 let (key, value) =
                     rest.get(1).and_then(|pair| pair.split_once('=')).ok_or("key=value")?;
-                self.world()?.stray(member(rest.first())?, (key, value));
+                self.world()?.stray(member(rest.first())?, key, value);
             }
             "log" => return self.log(member(rest.first())?),
             "trace" => self.world()?.trace = rest == ["on"],

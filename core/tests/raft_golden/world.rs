@@ -264,7 +264,7 @@ impl World {
     }
 
     /// Adds a key to a member's data that no log entry has put there.
-    pub fn stray(&mut self, id: MemberId, (key, value): (&str, &str)) {
+    pub fn stray(&mut self, id: MemberId, key: &str, value: &str) {
         self.is_parted = true;
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         let mark = slot.store.mark();

@@ -58,7 +58,7 @@ impl Authority {
 
     /// A certificate with this number, and its key, in PEM.
     pub fn make(&self, name: &str, hosts: &[&str], serial: u64) -> (String, String) {
-        self.sign((DnType::CommonName, name), hosts, serial)
+        self.sign(DnType::CommonName, name, hosts, serial)
     }
 
     /// Like [`Authority::make`], but `name` is the organization, and there is no common name.
@@ -68,10 +68,10 @@ impl Authority {
         hosts: &[&str],
         serial: u64,
     ) -> (String, String) {
-        self.sign((DnType::OrganizationName, name), hosts, serial)
+        self.sign(DnType::OrganizationName, name, hosts, serial)
     }
 
-    fn sign(&self, (kind, name): (DnType, &str), hosts: &[&str], serial: u64) -> (String, String) {
+    fn sign(&self, kind: DnType, name: &str, hosts: &[&str], serial: u64) -> (String, String) {
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(hosts).expect("hosts have names");
         params.distinguished_name = DistinguishedName::new();

@@ -251,12 +251,12 @@ impl ClusterClient {
                 let tools = self.tools.as_ref().ok_or("this side has no programs")?;
                 tools.run(line, &mut self.names).await.map_err(|cause| format!("{step}: {cause}"))
             }
-            Act::Call { method, message } => self.call(&step.caller, (method, message)).await,
+            Act::Call { method, message } => self.call(&step.caller, method, message).await,
             Act::Open { name, method, message } => {
-                self.open(&step.caller, name, (method, message)).await?;
+                self.open(&step.caller, name, method, message).await?;
                 Ok(Vec::new())
             }
-            Act::Post { path, body } => self.post(&step.caller, (path, body)).await,
+            Act::Post { path, body } => self.post(&step.caller, path, body).await,
             Act::Send { name, message } => self.send(name, message).await.map(|()| Vec::new()),
             Act::Close(name) => {
                 if let Some(going) = self.going.get_mut(name) {
@@ -280,21 +280,22 @@ impl ClusterClient {
     async fn call(
         &mut self,
         caller: &Caller,
-        (method, message): (&str, &str),
+        method: &str,
+        message: &str,
     ) -> Result<Vec<String>, String> {
         let method = self.method(method, message)?;
         let bytes = schema::encode(&self.names.resolve(message), &method.input)?;
         let (door, ticket) = (self.door(caller)?, self.ticket(caller));
         if method.streams {
             let call = Ongoing::start(door, method.clone(), ticket, bytes);
-            return Ok(self.collect(call, (&method, caller.member), None).await);
+            return Ok(self.collect(call, &method, caller.member, None).await);
         }
         let answer = wire::call(&door, &method, &ticket, bytes);
         let answer = tokio::time::timeout(PATIENCE, answer).await;
         let Ok(answer) = answer else { return Ok(vec!["no answer".to_owned()]) };
         Ok(vec![match answer {
             Ok(bytes) => {
-                let text = self.text((&method, caller.member), Some(message), &bytes);
+                let text = self.text(&method, caller.member, Some(message), &bytes);
                 format!("ok {text}").trim_end().to_owned()
             }
             Err(status) => self.status_text(&status),
@@ -305,7 +306,8 @@ impl ClusterClient {
     async fn post(
         &mut self,
         caller: &Caller,
-        (path, body): (&str, &str),
+        path: &str,
+        body: &str,
     ) -> Result<Vec<String>, String> {
         let method = self.schema.behind(path);
         let request = GatewayRequest {
@@ -317,14 +319,15 @@ impl ClusterClient {
         let call = Ongoing::post(self.door(caller)?, request, self.ticket(caller));
         // Without quotes the JSON has `ID:`, as the text format does.
         let request = body.replace('"', "");
-        Ok(self.collect(call, (&method, caller.member), Some(&request)).await)
+        Ok(self.collect(call, &method, caller.member, Some(&request)).await)
     }
 
     /// Reads a stream until it ends. Returns its lines, as for one answer.
     async fn collect(
         &mut self,
         mut call: Ongoing,
-        (method, member): (&Method, usize),
+        method: &Method,
+        member: usize,
         request: Option<&str>,
     ) -> Vec<String> {
         let mut lines = Vec::new();
@@ -332,7 +335,7 @@ impl ClusterClient {
         loop {
             match tokio::time::timeout_at(deadline, call.received.recv()).await {
                 Ok(Some(Item::Message(bytes))) => {
-                    lines.push(self.text((method, member), request, &bytes));
+                    lines.push(self.text(method, member, request, &bytes));
                 }
                 Ok(Some(Item::End(None))) => lines.push("end ok".to_owned()),
                 Ok(Some(Item::End(Some(status)))) => {
@@ -351,7 +354,8 @@ impl ClusterClient {
         &mut self,
         caller: &Caller,
         name: &str,
-        (method, message): (&str, &str),
+        method: &str,
+        message: &str,
     ) -> Result<(), String> {
         let method = self.method(method, message)?;
         let bytes = schema::encode(&self.names.resolve(message), &method.input)?;
@@ -374,7 +378,7 @@ impl ClusterClient {
             let (caller, method) = (going.caller.clone(), going.method.name.clone());
             self.further += 1;
             let name = format!("{name}+{}", self.further);
-            return self.open(&caller, &name, (&method, message)).await;
+            return self.open(&caller, &name, &method, message).await;
         }
         let bytes = schema::encode(&self.names.resolve(message), &going.method.input)?;
         if let Some(sender) = &going.call.sender {
@@ -421,7 +425,7 @@ impl ClusterClient {
         let count = items.len();
         for (name, method, member, item) in items {
             let line = match item {
-                Item::Message(bytes) => self.text((&method, member), None, &bytes),
+                Item::Message(bytes) => self.text(&method, member, None, &bytes),
                 Item::End(None) => "end ok".to_owned(),
                 Item::End(Some(status)) => format!("end {}", self.status_text(&status)),
             };
@@ -457,7 +461,8 @@ impl ClusterClient {
 
     fn text(
         &mut self,
-        (method, member): (&Method, usize),
+        method: &Method,
+        member: usize,
         request: Option<&str>,
         bytes: &Bytes,
     ) -> String {

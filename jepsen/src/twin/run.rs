@@ -73,7 +73,7 @@ pub async fn compare(
         }
         match theirs != answered && is_hash_of_no_key(reference, &theirs, &answered).await? {
             true => *outcome.listed.entry("hash-of-no-key").or_default() += 1,
-            false => judge(&mut outcome, nth + 1, (&step, &theirs, answered)),
+            false => judge(&mut outcome, nth + 1, &step, &theirs, answered),
         }
         outcome.entries.push(Entry { remarks: Vec::new(), step, lines: theirs });
         if outcome.differences.len() >= most {
@@ -124,7 +124,7 @@ fn call_of(line: &str) -> &str {
     line.split_once(": ").map_or(line, |(call, _)| call)
 }
 
-fn judge(outcome: &mut Outcome, at: usize, (step, theirs, ours): (&Step, &[String], Vec<String>)) {
+fn judge(outcome: &mut Outcome, at: usize, step: &Step, theirs: &[String], ours: Vec<String>) {
     if theirs == ours {
         return;
     }
@@ -156,7 +156,7 @@ pub async fn replay(side: &mut ClusterClient, script: &Script) -> Result<Outcome
     let mut outcome = Outcome::default();
     for (nth, entry) in script.entries.iter().enumerate() {
         let ours = side.run(&entry.step, OURS, Some(entry.lines.len())).await?;
-        judge(&mut outcome, nth + 1, (&entry.step, &entry.lines, ours));
+        judge(&mut outcome, nth + 1, &entry.step, &entry.lines, ours);
     }
     Ok(outcome)
 }

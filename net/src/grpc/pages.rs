@@ -158,7 +158,7 @@ impl Pages {
             }
             let ((request, body), (parts, answer)) = (mpsc::channel(1), mpsc::channel(1));
             let (_alive, dropped) = oneshot::channel();
-            let carrier = carry(shared.clone(), page, (request, answer), dropped);
+            let carrier = carry(shared.clone(), page, request, answer, dropped);
             self.open.push((page, Box::pin(carrier)));
             (self.server)(PageRequest {
                 head: *head,
@@ -183,7 +183,8 @@ impl Pages {
 async fn carry(
     shared: Rc<SharedConnection>,
     page: PageId,
-    (request, mut answer): (mpsc::Sender<Option<Bytes>>, mpsc::Receiver<PagePart>),
+    request: mpsc::Sender<Option<Bytes>>,
+    mut answer: mpsc::Receiver<PagePart>,
     dropped: oneshot::Receiver<()>,
 ) {
     let connection = || shared.connection.borrow_mut();

@@ -119,7 +119,7 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
     let mut envelope = Envelope::decode(data.clone()).map_err(|error| error.to_string())?;
     let header = envelope.header.take().unwrap_or_default();
     let command = if header.own_entry.is_empty() {
-        let (identity, op) = operation(data, (envelope, &header), flags)?;
+        let (identity, op) = operation(data, envelope, &header, flags)?;
         let identity = if identity == root() { Identity::SYSTEM } else { identity };
         codec::with_decoded_sender(match header.own_id[..] {
             [member, run, sequence] => {
@@ -145,7 +145,8 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
 /// The user and the operation of a request of etcd.
 fn operation(
     data: &Bytes,
-    (envelope, header): (Envelope, &Header),
+    envelope: Envelope,
+    header: &Header,
     flags: Flags,
 ) -> Result<(Identity, Op), String> {
     let version =

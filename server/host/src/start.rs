@@ -112,7 +112,7 @@ pub fn run<'a>(
         features::check(config, hosting.owns_process)?;
         let machine = RealMachine(hosting);
         let member = async || run_on(machine, config, control).await;
-        refusals::run_with_help(config, (machine, control), member).await
+        refusals::run_with_help(config, machine, control, member).await
     })
 }
 
@@ -171,7 +171,8 @@ fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
 /// That of `work`, or the fault of [`changed`].
 async fn while_unchanged<T>(
     config: &Config,
-    (directory, runtime): (&impl Directory, &impl Runtime),
+    directory: &impl Directory,
+    runtime: &impl Runtime,
     work: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
     let check = || directory.change().map_or(Ok(()), |seen| Err(changed(config, seen)));
@@ -278,7 +279,7 @@ impl<M: Machine> Opened<M> {
         let directory = machine.open_directory(config)?;
         let is_new = loss.is_some() || !Engine::exists(directory.disk())?;
         let search = Self::identify(machine, runtime, config, &directory, loss.as_ref());
-        let (tls, identity) = while_unchanged(config, (&directory, runtime), search).await?;
+        let (tls, identity) = while_unchanged(config, &directory, runtime, search).await?;
         if loss.is_none() {
             return Ok(Opened { directory, is_new, tls, identity });
         }
@@ -543,7 +544,7 @@ pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
     let config = Config { initial_cluster_state: ClusterState::New, ..config.clone() };
     let network = PeerNetwork { runtime: &TokioRuntime::new(), tls: &MemberTls::open(&config)? };
     let found = newcomer::find_identity(&config, &network, Past::Empty);
-    let found = while_unchanged(&config, (&directory, network.runtime), found);
+    let found = while_unchanged(&config, &directory, network.runtime, found);
     Ok(supervisor::on_own_event_loop(found)?? == Some(join::founder(&config)))
 }
 

@@ -153,7 +153,7 @@ impl Archive {
         (status, durable): (&Status, Index),
         state: &dyn Fn() -> Snapshot,
     ) {
-        self.start_orders(now, (status, durable), state);
+        self.start_orders(now, status, durable, state);
         self.warn_of_gap();
         self.warn_of_fork();
     }
@@ -161,7 +161,8 @@ impl Archive {
     fn start_orders(
         &mut self,
         now: Instant,
-        (status, durable): (&Status, Index),
+        status: &Status,
+        durable: Index,
         state: &dyn Fn() -> Snapshot,
     ) {
         self.archiver.leads(status.role == Role::Leader, status.last.index);

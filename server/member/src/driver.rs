@@ -119,7 +119,7 @@ impl Driver {
         let mut formats = PeerFormats::new(member);
         let membership = machine::membership(&engine);
         formats.set_members(&membership);
-        let peers = KnownPeers::of(&membership, (member, engine.birth()));
+        let peers = KnownPeers::of(&membership, member, engine.birth());
         let senders = Senders::at_start(&membership, &node, &engine, &*disk);
         let mut driver = Driver {
             output: TurnOutput::default(),
@@ -532,8 +532,8 @@ impl Driver {
                 if was_alone != membership.members.keys().eq([&self.member]) {
                     self.known.push_back(Input::CheckpointWanted);
                 }
-                let own = (self.member, self.engine.birth());
-                self.log_care.set_peers(KnownPeers::of(&membership, own), now);
+                let peers = KnownPeers::of(&membership, self.member, self.engine.birth());
+                self.log_care.set_peers(peers, now);
                 self.senders.set_membership(&membership);
                 self.formats.set_members(&membership);
                 self.choose_formats();

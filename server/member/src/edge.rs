@@ -321,7 +321,7 @@ impl Edge {
     ) -> Result<(), Rejection> {
         self.tick(now);
         if let Some(request) = self.intake().hold_watch(stream, request, by)? {
-            self.watches.request((stream, request), by, &mut self.access, self.state.snapshot());
+            self.watches.request(stream, request, by, &mut self.access, self.state.snapshot());
         }
         Ok(())
     }
@@ -431,7 +431,7 @@ impl Edge {
             true => self.watches.hub.fragment_events_bytes(),
             false => self.config.limits.whole_answer_bytes_max.div_ceil(2),
         };
-        self.calls.reads.read_piece((call, rest, view), bytes_max.min(room), self.state.source());
+        self.calls.reads.read_piece(call, rest, view, bytes_max.min(room), self.state.source());
     }
 
     /// Cancels a watcher whose long revision has a damaged value.

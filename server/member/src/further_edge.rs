@@ -182,7 +182,8 @@ impl EdgeSeed {
     /// The parts of all further edges. `snapshot` is the member's state before its first turn.
     pub(crate) fn all(
         config: &MemberConfig,
-        (writes, reports): (&WriteMemory, &Reports),
+        writes: &WriteMemory,
+        reports: &Reports,
         snapshot: &Snapshot,
         driver: &Arc<Notify>,
         pages: &PageRelay,
@@ -301,7 +302,7 @@ impl<R: Runtime> FurtherEdge<R> {
         let pages = move |request| drop(relay.send(request));
         let services = Rc::new(RefCell::new(Listening(self)));
         let services = Traced::around(spans.as_ref(), &streams, services);
-        reception::serve(accepted, (wrap(services), pages), streams, options).await;
+        reception::serve(accepted, wrap(services), pages, streams, options).await;
     }
 
     #[doc(hidden)]

@@ -144,7 +144,7 @@ impl<R: Runtime> Member<R> {
         let (writes, reports) = (write_memory(&config), Reports::default());
         let edge = Edge::new(edge_config(&config, 0, &writes), booted.engine.snapshot(), helpers);
         let pages = PageRelay::default();
-        let seeds = EdgeSeed::all(&config, (&writes, &reports), &state, &disks.wake, &pages);
+        let seeds = EdgeSeed::all(&config, &writes, &reports, &state, &disks.wake, &pages);
         let further = seeds.iter().map(|seed| seed.mailboxes.clone()).collect();
         let sessions = Rc::new(RefCell::new(EdgeServices::new(
             edge,

@@ -369,7 +369,7 @@ impl Peers {
             };
             let Ok(read @ 1..) = read else { return };
             if std::mem::take(&mut is_first) && self.is_page(&buffer[..read]) {
-                return self.serve_page(runtime, (&mut stream, &buffer[..read]), &stranger).await;
+                return self.serve_page(runtime, &mut stream, &buffer[..read], &stranger).await;
             }
             heard = true;
             link.receive(&buffer[..read], &mut events);

@@ -260,7 +260,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         options.remote = self.runtime.remote(&own.io);
         let (runtime, gate) = (self.runtime.clone(), self.gate.clone());
         let pages = move |request| runtime.spawn(gate.answer(request));
-        serve(own, (services, pages), streams, options).await;
+        serve(own, services, pages, streams, options).await;
     }
 }
 
@@ -268,7 +268,8 @@ impl<R: Runtime> ConnectionAcceptor<R> {
 /// gRPC.
 pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     accepted: Accepted<IO>,
-    (services, pages): (Rc<RefCell<dyn Services>>, impl Fn(PageRequest) + 'static),
+    services: Rc<RefCell<dyn Services>>,
+    pages: impl Fn(PageRequest) + 'static,
     streams: Rc<Streams>,
     mut options: GrpcOptions,
 ) {

@@ -226,12 +226,13 @@ where
 {
     let transport = Transport::of(visitor.is_secure, visitor.is_named);
     let known = Visitor { transport, ..Visitor::default() };
-    serve_visitor(io, (visitor, known), probe, options).await;
+    serve_visitor(io, visitor, known, probe, options).await;
 }
 
 async fn serve_visitor<T, P>(
     io: T,
-    (accepted, visitor): (AcceptedConnection, Visitor),
+    accepted: AcceptedConnection,
+    visitor: Visitor,
     probe: Rc<P>,
     options: Rc<HttpOptions>,
 ) where
@@ -256,7 +257,7 @@ async fn serve_visitor<T, P>(
             async move {
                 let _busy = Busy::new(&activity);
                 let (request, client) = (request.map(RequestBody::from), (is_secure, is_named));
-                let response = handle(request, &*probe, &options, client, (line, &upgraded)).await;
+                let response = handle(request, &*probe, &options, client, line, &upgraded).await;
                 Ok::<_, Infallible>(response.map(|body| body.noted(&activity)))
             }
         })
@@ -298,7 +299,7 @@ async fn serve_page(
     let handler = async |mut request: Request<RequestBody>, line| {
         request.extensions_mut().insert(visitor);
         // HTTP/2 forbids the fields that ask for a WebSocket.
-        handle(request, &*probe, &options, (true, is_named), (line, &Cell::default())).await
+        handle(request, &*probe, &options, (true, is_named), line, &Cell::default()).await
     };
     http2::serve(page, patience, handler).await;
 }
@@ -310,7 +311,8 @@ async fn handle(
     probe: &impl Probe,
     options: &HttpOptions,
     client: (bool, bool),
-    (line, upgraded): (HangUp, &Cell<Option<Socket>>),
+    line: HangUp,
+    upgraded: &Cell<Option<Socket>>,
 ) -> Reply {
     // `ctl console` is a client like one of gRPC, to which `--host-whitelist` does not apply.
     if request.uri().path().starts_with(console::RELAYED)
@@ -323,7 +325,7 @@ async fn handle(
     let gone = await_start(request.uri().path(), probe, options, &line).await;
     match gone.or_else(|| refusal(&request, probe, options, client)) {
         Some(refusal) => refusal,
-        None => answer(request, elsewhere, probe, options, (line, upgraded)).await,
+        None => answer(request, elsewhere, probe, options, line, upgraded).await,
     }
 }
 
@@ -400,7 +402,8 @@ async fn answer(
     elsewhere: Option<Reply>,
     probe: &impl Probe,
     options: &HttpOptions,
-    (line, upgraded): (HangUp, &Cell<Option<Socket>>),
+    line: HangUp,
+    upgraded: &Cell<Option<Socket>>,
 ) -> Response<Body> {
     // The console serves no other origin, whatever `--cors` says.
     if options.surface == Surface::Client && elsewhere.is_none() && console::takes(&request) {

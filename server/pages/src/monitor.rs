@@ -65,7 +65,7 @@ impl Monitor {
             let has_leader = self.services.borrow().view().status().leader.is_some();
             history.borrow_mut().leader.observe(wall_clock().0, has_leader);
             let mut reporter = reporter.lock().expect("nothing panics with the lock");
-            reporter.add(loads, (now, length), &self.metrics);
+            reporter.add(loads, now, length, &self.metrics);
         }
     }
 }

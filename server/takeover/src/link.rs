@@ -181,7 +181,7 @@ impl Link {
                     (StatusCode::OK, Ok(release)) => {
                         self.set_connected(&takeover, kind, true);
                         if let Err(why) =
-                            self.read(&takeover, (kind, release), answer.into_body()).await
+                            self.read(&takeover, kind, release, answer.into_body()).await
                         {
                             takeover.warn(peer, &why);
                         }
@@ -205,7 +205,8 @@ impl Link {
     async fn read(
         &self,
         takeover: &Takeover,
-        (kind, release): (Kind, Release),
+        kind: Kind,
+        release: Release,
         mut body: Incoming,
     ) -> Result<(), String> {
         let mut reader = Reader::new(kind, self.client.peer.0, takeover.own().0);

@@ -135,7 +135,8 @@ fn make(shipment: Shipment, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Result<
 /// Receives a snapshot, and installs it. The work goes on if the request's connection ends.
 pub(super) async fn receive(
     takeover: &Rc<Takeover>,
-    (from, release): (MemberId, Release),
+    from: MemberId,
+    release: Release,
     body: Incoming,
 ) -> Result<(), String> {
     if takeover.receiving.borrow().is_some() {
@@ -202,9 +203,11 @@ async fn import(
             EngineOptions { cache, seed, ..EngineOptions::default() },
         );
         Imported::new(
-            (&message, release),
+            &message,
+            release,
             &WhileWanted { file, is_wanted },
-            (store.map_err(text)?, disk),
+            store.map_err(text)?,
+            disk,
         )
     });
     imported.await

@@ -147,7 +147,7 @@ impl<'a> Visit<'a> {
         let small = async |body| within(SILENCE, collect(body, 64 << 10)).await.map_err(bad);
         let text = match (head.method.as_str(), head.uri.path()) {
             (method, path) if path.starts_with("/raft") => {
-                return self.raft((method, path), &head.headers, body).await;
+                return self.raft(method, path, &head.headers, body).await;
             }
             (_, path) if !OPEN.contains(&path) && !is_member(takeover, &head.headers) => {
                 return Err((StatusCode::FORBIDDEN, "this page is only for members".into()));
@@ -180,12 +180,7 @@ impl<'a> Visit<'a> {
         Ok((StatusCode::OK, Body::whole(text.into())))
     }
 
-    async fn raft(
-        &self,
-        (method, path): (&str, &str),
-        headers: &HeaderMap,
-        body: Incoming,
-    ) -> Page {
+    async fn raft(&self, method: &str, path: &str, headers: &HeaderMap, body: Incoming) -> Page {
         let takeover = &self.takeover;
         check_cluster(takeover, headers)?;
         let from = MemberId(hex(headers, FROM).ok_or_else(|| bad("invalid from"))?);
@@ -209,7 +204,7 @@ impl<'a> Visit<'a> {
                 takeover.receive(bytes.and_then(raftpb::Message::read).map_err(bad)?, release);
             }
             ("POST", "/raft/snapshot", _) => {
-                snapshots::receive(takeover, (from, release), body).await.map_err(unavailable)?
+                snapshots::receive(takeover, from, release, body).await.map_err(unavailable)?
             }
             _ => return Err(bad("invalid path")),
         }

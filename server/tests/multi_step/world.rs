@@ -76,8 +76,8 @@ impl World {
         let words: Vec<&str> = line.split_whitespace().collect();
         let mut lines = Vec::new();
         match words[..] {
-            ["hold", name, "=", ref call @ ..] => self.begin((name, true), call, &mut lines)?,
-            [name, "=", ref call @ ..] => self.begin((name, false), call, &mut lines)?,
+            ["hold", name, "=", ref call @ ..] => self.begin(name, true, call, &mut lines)?,
+            [name, "=", ref call @ ..] => self.begin(name, false, call, &mut lines)?,
             ["step", name] => {
                 if !self.step(name, &mut lines) {
                     lines.push(format!("{name} waits"));
@@ -107,7 +107,8 @@ impl World {
 
     fn begin(
         &mut self,
-        (name, held): (&str, bool),
+        name: &str,
+        held: bool,
         call: &[&str],
         lines: &mut Vec<String>,
     ) -> Parsed<()> {

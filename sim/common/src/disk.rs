@@ -218,7 +218,7 @@ impl SimDisk {
         let mut state = self.lock();
         let pending = state.pending.remove(&token)?;
         let covers = if token.owner == Owner::Wal { Covers::OwnParts } else { Covers::All };
-        let result = state.perform(pending.op, (pending.begun, covers));
+        let result = state.perform(pending.op, pending.begun, covers);
         Some(Completion { token, result })
     }
 
@@ -408,7 +408,7 @@ impl Disk for SimDisk {
             return Err(error);
         }
         state.inspect(&op)?;
-        state.perform(op, (begun, Covers::All))
+        state.perform(op, begun, Covers::All)
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
@@ -486,7 +486,7 @@ impl State {
         file.check_readable(sectors).inspect_err(|_| self.has_failed_read = true)
     }
 
-    fn perform(&mut self, op: DiskOp, (begun, covers): (u64, Covers)) -> io::Result<Done> {
+    fn perform(&mut self, op: DiskOp, begun: u64, covers: Covers) -> io::Result<Done> {
         let mut done = Done::default();
         self.fail_or_fake(&op)?;
         match op {
@@ -646,7 +646,7 @@ impl State {
             DiskOp::Rename { .. } | DiskOp::Remove { .. } => {
                 if self.rng.chance(50) {
                     let step = self.tick();
-                    let _ = self.perform(op, (step, Covers::All));
+                    let _ = self.perform(op, step, Covers::All);
                 }
             }
             DiskOp::Read { .. } | DiskOp::Finished(_) => {}

@@ -88,7 +88,7 @@ pub(crate) async fn run(world: &World, client: usize) {
         let call =
             Call { client, user: User::of(world, client), multi_step, patience: work.patience };
         let (op, answered) = call.make(world, open, query.clone()).await;
-        if learn(world, client, (op, &query), answered) == Outcome::Unknown {
+        if learn(world, client, op, &query, answered) == Outcome::Unknown {
             channel = None;
         }
         let pause = world.clients.borrow_mut()[client].think(work);
@@ -97,7 +97,7 @@ pub(crate) async fn run(world: &World, client: usize) {
 }
 
 /// Tells a client the result of its request.
-fn learn(world: &World, client: usize, (op, query): (OpId, &Query), answered: Answered) -> Outcome {
+fn learn(world: &World, client: usize, op: OpId, query: &Query, answered: Answered) -> Outcome {
     let hosts = world.hosts.len();
     let clients = &mut *world.clients.borrow_mut();
     match &answered {

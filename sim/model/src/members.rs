@@ -32,10 +32,10 @@ impl Members {
         }
         let known = self.all.get(&id).cloned();
         if let MemberChange::Add { peer_urls, is_learner, learners_max, .. } = change {
-            return self.add(id, peer_urls, (*is_learner, *learners_max));
+            return self.add(id, peer_urls, *is_learner, *learners_max);
         }
         if let MemberChange::BeginHistory(_) = change {
-            return self.add(id, &[], (true, u64::MAX));
+            return self.add(id, &[], true, u64::MAX);
         }
         let Some(mut member) = known else { return Err(Rejection::MemberNotFound) };
         match change {
@@ -72,7 +72,8 @@ impl Members {
         &mut self,
         id: MemberId,
         urls: &[String],
-        (is_learner, most): (bool, u64),
+        is_learner: bool,
+        most: u64,
     ) -> Result<AnswerBody, Rejection> {
         if self.all.contains_key(&id) {
             return Err(Rejection::MemberExists);

@@ -207,7 +207,7 @@ impl Cluster {
         // messages.
         let once = matches!(message, Message::Raft(raft) if raft.kind == RaftKind::Propose);
         let [first, again] = self.network.link(from, place).send(cx.now(), frame.len());
-        self.send_parts((from, place), first, frame.len(), cx);
+        self.send_parts(from, place, first, frame.len(), cx);
         for when in [first, again.filter(|_| !once)].into_iter().flatten() {
             let (connection, frame) = (connection.number, frame.clone());
             cx.at(when, Event::Arrive { from, to: place, connection, frame });
@@ -218,7 +218,8 @@ impl Cluster {
     /// Schedules the parts of a message that is complete at `end`, unless the message is lost.
     fn send_parts(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         end: Option<Moment>,
         bytes: usize,
         cx: &mut Context,
@@ -234,7 +235,8 @@ impl Cluster {
 
     pub(crate) fn arrive_part(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         connection: u64,
         cx: &mut Context,
     ) {
@@ -248,7 +250,8 @@ impl Cluster {
     /// connection.
     pub(crate) fn arrive(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         connection: u64,
         frame: &Bytes,
         cx: &mut Context,
@@ -269,7 +272,7 @@ impl Cluster {
             slot.ordered = Some(raft.term);
         }
         if let Message::Raft(raft) = &message {
-            slot.reads.note(raft, (from, connection, frame));
+            slot.reads.note(raft, from, connection, frame);
         }
         // A new member cannot recognise a wiped peer yet. The description of an empty log changes nothing.
         // The same holds for a learner that replays the log from before that peer's removal.
@@ -340,7 +343,7 @@ pub(crate) struct ReadRounds {
 }
 
 impl ReadRounds {
-    fn note(&mut self, raft: &RaftMessage, (from, connection, frame): (usize, u64, &Bytes)) {
+    fn note(&mut self, raft: &RaftMessage, from: usize, connection: u64, frame: &Bytes) {
         let received = (from, connection, frame.clone());
         let answers = raft.kind == RaftKind::HeartbeatResponse && !raft.context.is_empty();
         let asked = raft.entries.first().filter(|_| raft.kind == RaftKind::ReadIndex);

@@ -121,7 +121,8 @@ impl Cluster {
 pub(crate) fn new_edges(
     member: usize,
     now: Instant,
-    (config, state): (&BootConfig, &Snapshot),
+    config: &BootConfig,
+    state: &Snapshot,
     cx: &Context,
 ) -> (Edges, Vec<DriverInput>) {
     let answers = AnswerMemory::new(config.limits.answer_bytes_max);

@@ -220,7 +220,7 @@ impl FaultHandler<'_> {
                 vec![Victim { member, stage: Stage::Ageing(earlier) }]
             }
             BadDisk::Damage { damage, files, .. } => {
-                self.select(member, (damage, files), None, &mut rng).into_iter().collect()
+                self.select(member, damage, files, None, &mut rng).into_iter().collect()
             }
             BadDisk::Failure(failure) => self.arm(member, failure).into_iter().collect(),
             BadDisk::EveryMember(damage) => self.select_values(damage, &mut rng),
@@ -245,7 +245,8 @@ impl FaultHandler<'_> {
     fn select(
         &mut self,
         member: usize,
-        (damage, files): (Damage, Files),
+        damage: Damage,
+        files: Files,
         earlier: Option<&SimDisk>,
         rng: &mut Rng,
     ) -> Option<Victim> {
@@ -303,11 +304,11 @@ impl FaultHandler<'_> {
         match (stage, episode.what) {
             (Stage::Healing(last), _) => self.heal(episode, member, last),
             (Stage::Armed { failures, process }, what) => {
-                self.fire(episode, member, (failures, process), what)
+                self.fire(episode, member, failures, process, what)
             }
             _ if is_late => None,
             (Stage::Ageing(earlier), BadDisk::Damage { damage, files, .. }) => {
-                Some(self.select(member, (damage, files), Some(&earlier), &mut episode.rng)?.stage)
+                Some(self.select(member, damage, files, Some(&earlier), &mut episode.rng)?.stage)
             }
             (Stage::Ageing(_), _) => None,
             (Stage::Proving { places, process, proof }, _) => {
@@ -382,7 +383,8 @@ impl FaultHandler<'_> {
         &mut self,
         episode: &mut Episode,
         member: usize,
-        (failures, process): (u64, u64),
+        failures: u64,
+        process: u64,
         what: BadDisk,
     ) -> Option<Stage> {
         let disk = self.cluster[member].disk.clone();

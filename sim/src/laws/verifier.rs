@@ -230,7 +230,8 @@ pub fn log_place(index: Index) -> Option<usize> {
 pub fn commands_of(
     member: usize,
     entry: Option<&Entry>,
-    (at, digest): (Position, u32),
+    at: Position,
+    digest: u32,
 ) -> Result<Vec<Command>, String> {
     let entry = entry.filter(|entry| entry.at == at);
     let entry =

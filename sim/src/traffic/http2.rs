@@ -213,7 +213,7 @@ impl TrafficHandler<'_> {
                     self.end_renewal(op);
                 }
                 Heard::Message(Purpose::Watch { client, stream }, message) => {
-                    self.watch_message(named, (client, stream), &message);
+                    self.watch_message(named, client, stream, &message);
                 }
                 Heard::Message(Purpose::Probe(_), message) => {
                     // SERVING, or NOT_SERVING if the server is stopping.
@@ -326,7 +326,8 @@ impl TrafficHandler<'_> {
     pub(super) fn watch_send_http2(
         &mut self,
         client: usize,
-        (open, stream): (bool, u64),
+        open: bool,
+        stream: u64,
         requests: &[WatchRequest],
     ) {
         if open {
@@ -388,7 +389,7 @@ impl TrafficHandler<'_> {
         self.flush_client(connection);
     }
 
-    fn watch_message(&mut self, named: Named, (client, stream): (usize, u64), message: &[u8]) {
+    fn watch_message(&mut self, named: Named, client: usize, stream: u64, message: &[u8]) {
         let (connection, member, _) = named;
         match answer::watch((CLUSTER, member_id(member)), message) {
             Ok(response) => {

@@ -87,7 +87,7 @@ impl TrafficHandler<'_> {
             }
         }
         if self.cx.config.transport.is_some() {
-            return self.watch_send_http2(client, (open, stream), &requests);
+            return self.watch_send_http2(client, open, stream, &requests);
         }
         let member = self.traffic.watchers[client].member;
         let (now, link) = (self.cx.now(), self.traffic.clients.len() + client);
@@ -229,7 +229,7 @@ impl Traffic {
                 let violation = format!("member {member} cannot read for a watcher: {fault}");
                 return cx.broke("P1", violation);
             }
-            self.send_watch_responses(member, (client, stream), responses, cx);
+            self.send_watch_responses(member, client, stream, responses, cx);
         }
     }
 
@@ -263,7 +263,8 @@ impl Traffic {
     fn send_watch_responses(
         &mut self,
         member: usize,
-        (client, stream): (usize, u64),
+        client: usize,
+        stream: u64,
         responses: Vec<WatchResponse>,
         cx: &mut Context,
     ) {

@@ -246,10 +246,10 @@ impl SimArchive {
         if let Err(why) = self.check_copies(&mut rng, cx) {
             return cx.broke("B1", why);
         }
-        if let Err((law, why)) = self.check_owed((&objects, history), &mut rng, cluster, cx) {
+        if let Err((law, why)) = self.check_owed(&objects, history, &mut rng, cluster, cx) {
             cx.broke(law, why);
         }
-        self.restore_moments((&objects, history), &mut rng, cx);
+        self.restore_moments(&objects, history, &mut rng, cx);
     }
 }
 

@@ -50,7 +50,7 @@ impl World {
                 slot.admission = Admission::new(config.member, driver.engine().birth());
                 slot.admission.set_membership(machine::membership(&state));
                 slot.admission.set_log_facts(driver.node().log_facts());
-                let (edges, inbox) = new_edges(member, now, (&config, &state), &self.cx);
+                let (edges, inbox) = new_edges(member, now, &config, &state, &self.cx);
                 let archive = self.archive.archive_of(member, &state, &self.cx);
                 let (router, open_requests) = (edges.new_router(), OpenRequests::default());
                 let process = Process { driver, router, edges, inbox, open_requests, archive };

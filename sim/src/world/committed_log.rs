@@ -124,7 +124,7 @@ impl World {
     fn extend_log(&mut self, member: usize, driver: &Driver, at: Position, digest: u32) {
         let disk = self.cluster[member].disk.clone();
         let entry = MemberLog { driver, disk: &disk }.applied(at, &mut self.cluster.sent_entries);
-        self.commit(member, entry.as_ref(), (at, digest));
+        self.commit(member, entry.as_ref(), at, digest);
         if let Some(entry) = entry {
             self.cluster.leave_for_takeover(|| TakeoverWork::Committed(entry));
         }
@@ -135,9 +135,10 @@ impl World {
         &mut self,
         member: usize,
         entry: Option<&Entry>,
-        (at, digest): (Position, u32),
+        at: Position,
+        digest: u32,
     ) {
-        let commands = match commands_of(member, entry, (at, digest)) {
+        let commands = match commands_of(member, entry, at, digest) {
             Ok(commands) => commands,
             Err(what) => return self.cx.broke("R2", what),
         };

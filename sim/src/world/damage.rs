@@ -154,7 +154,7 @@ impl Scenario {
         let (kind, disk) =
             (KINDS[rng.below(KINDS.len() as u64) as usize], &self.world.cluster[member].disk);
         let damage = Damage::ALL[rng.below(Damage::ALL.len() as u64) as usize];
-        let Some(place) = Place::draw((disk, None), kind, damage, rng) else { return Ok(()) };
+        let Some(place) = Place::draw(disk, None, kind, damage, rng) else { return Ok(()) };
         self.world.cx.say(|| format!("m{member}: {place}"));
         place.inflict(disk);
         if stops {

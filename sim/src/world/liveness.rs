@@ -169,7 +169,8 @@ impl LivenessHandler<'_> {
 /// timeout.
 pub(super) fn check_campaign(
     member: usize,
-    (driver, term): (&Driver, Term),
+    driver: &Driver,
+    term: Term,
     facts: &[Fact],
     cx: &mut Context,
 ) {

@@ -94,7 +94,8 @@ pub(super) fn backup_of(state: &dyn View, founders: &[Member]) -> MemoryStore {
 pub(super) fn restore_onto(
     slot: &mut Slot,
     backup: &MemoryStore,
-    (config, founders): (&SeedConfig, &[Member]),
+    config: &SeedConfig,
+    founders: &[Member],
 ) {
     let mut store = slot.begin_restored(config, RESTORED_AT);
     import(backup, &mut store, founders);

@@ -121,7 +121,8 @@ impl Run {
     /// Starts a cluster, and plays a script. An error of the script breaks `law`.
     fn play(
         options: &RunOptions,
-        (config, rng): (SeedConfig, Rng),
+        config: SeedConfig,
+        rng: Rng,
         law: &'static str,
         script: impl FnOnce(&mut Run) -> Verdict,
     ) -> Run {

@@ -117,7 +117,7 @@ impl World {
         }
         let slot = &mut self.cluster[member];
         if let Some(term) = slot.ordered.take() {
-            check_campaign(member, (driver, term), facts, &mut self.cx);
+            check_campaign(member, driver, term, facts, &mut self.cx);
         }
         slot.shown.turned(self.cx.now(), now, !driver.wal().is_full());
     }

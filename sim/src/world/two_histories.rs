@@ -277,7 +277,7 @@ impl Scenario {
         slot.disk = Arc::new(SimDisk::new(rng, latency, self.world.cx.config.storage.capacity));
         (slot.halt, slot.failures) = (None, 0);
         if let Some(backup) = backup {
-            restore_onto(slot, backup, (&self.world.cx.config, &self.world.cx.genesis));
+            restore_onto(slot, backup, &self.world.cx.config, &self.world.cx.genesis);
         }
         let delay = Duration::from_millis(self.world.cx.chance.below(6_000));
         self.world.cluster.schedule_boot(member, delay, &mut self.world.cx);

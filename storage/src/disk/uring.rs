@@ -113,7 +113,7 @@ impl Uring {
         match opened {
             Ok(handle) => {
                 let sync = sync && !self.disk.options().no_fsync;
-                ring.take(Flight::new(token, (file, handle), parts, sync), ended);
+                ring.take(Flight::new(token, file, handle, parts, sync), ended);
             }
             Err(error) => ended.push(Completion { token, result: Err(error) }),
         }

@@ -89,7 +89,7 @@ impl CopiedStates {
     /// The superblock cannot be written.
     pub fn save_choice(&mut self) -> Result<(), Fault> {
         let Some(loaded) = self.chosen.take() else { return Ok(()) };
-        write_new_superblock((&self.superblock, Pair::Low), &loaded)
+        write_new_superblock(&self.superblock, Pair::Low, &loaded)
     }
 
     /// Removes the manifests of the other states, so that no start takes one for an arriving snapshot.

@@ -37,7 +37,7 @@ impl KnownPeers {
     }
 
     /// The peers that the member `own` with the birth `own_birth` finds in its state.
-    pub fn of(known: &Membership, (own, own_birth): (MemberId, u64)) -> KnownPeers {
+    pub fn of(known: &Membership, own: MemberId, own_birth: u64) -> KnownPeers {
         let removed = known.removed.iter().map(|id| (*id, 0));
         let mut births: BTreeMap<_, _> = known.births.clone().into_iter().chain(removed).collect();
         births.remove(&own);

@@ -115,13 +115,14 @@ impl Engine {
         let tree = load_tree(&*disk, &manifest.index, options.sizes.piece_bytes)?;
         let values = Values::sealed(source(&disk, &options), value_files);
         let state = State::new(tree, values, manifest.mark);
-        Engine::with_state(options, (superblock, pair), Loaded { manifest, state })
+        Engine::with_state(options, superblock, pair, Loaded { manifest, state })
     }
 
     /// Puts a loaded state to use.
     pub(super) fn with_state(
         options: EngineOptions,
-        (superblock, pair): (Superblock, Pair),
+        superblock: Superblock,
+        pair: Pair,
         Loaded { manifest, state }: Loaded,
     ) -> Result<Engine, Fault> {
         let (disk, identity) = (state.values.source.disk.clone(), superblock.identity);

@@ -76,12 +76,7 @@ impl Engine {
                     later_state(&known, &source, log_reaches)?.ok_or_else(|| fault.clone())?;
                 // The log may have begun with any checkpoint up to this one.
                 later.log_restart = later.mark.applied;
-                return Engine::with_new_superblock(
-                    options,
-                    (later, Pair::Low),
-                    loaded,
-                    fault.cause,
-                );
+                return Engine::with_new_superblock(options, later, Pair::Low, loaded, fault.cause);
             }
         };
         check_identity(superblock.identity, identity)?;
@@ -93,7 +88,7 @@ impl Engine {
             }
         });
         let fault = match manifest.clone().and_then(|manifest| load(manifest, &source)) {
-            Ok(loaded) => return Engine::with_state(options, (superblock, pair), loaded),
+            Ok(loaded) => return Engine::with_state(options, superblock, pair, loaded),
             Err(fault) => fault,
         };
         if fault.kind != FaultKind::DamagedState {
@@ -104,25 +99,29 @@ impl Engine {
         let Some((later, loaded)) = later_state(&superblock, &source, log_reaches)? else {
             return Engine::without_state(
                 options,
-                (superblock, pair),
-                (manifest.ok(), marker, source),
+                superblock,
+                pair,
+                manifest.ok(),
+                marker,
+                source,
                 fault,
             );
         };
         let cause =
             format!("its newest valid copy leads to a state that cannot be loaded ({fault})");
-        Engine::with_new_superblock(options, (later, pair), loaded, cause)
+        Engine::with_new_superblock(options, later, pair, loaded, cause)
     }
 
     /// Replaces the superblock, whose damage `cause` describes.
     fn with_new_superblock(
         options: EngineOptions,
-        (superblock, pair): (Superblock, Pair),
+        superblock: Superblock,
+        pair: Pair,
         loaded: Loaded,
         cause: String,
     ) -> Result<Engine, Fault> {
-        write_new_superblock((&superblock, pair), &loaded)?;
-        let mut engine = Engine::with_state(options, (superblock, pair), loaded)?;
+        write_new_superblock(&superblock, pair, &loaded)?;
+        let mut engine = Engine::with_state(options, superblock, pair, loaded)?;
         let fault = Fault::damage(Superblock::file().to_string(), cause);
         engine.repairs.report(fault, "a manifest has named the state");
         Ok(engine)
@@ -130,8 +129,11 @@ impl Engine {
 
     fn without_state(
         options: EngineOptions,
-        (superblock, pair): (Superblock, Pair),
-        (manifest, marker, source): (Option<Manifest>, Option<Marker>, Source),
+        superblock: Superblock,
+        pair: Pair,
+        manifest: Option<Manifest>,
+        marker: Option<Marker>,
+        source: Source,
         fault: Fault,
     ) -> Result<Engine, Fault> {
         let disk = source.disk.clone();
@@ -185,7 +187,8 @@ impl Engine {
 
 /// Replaces the file of the superblock by one that names a loaded state.
 pub(super) fn write_new_superblock(
-    (superblock, pair): (&Superblock, Pair),
+    superblock: &Superblock,
+    pair: Pair,
     loaded: &Loaded,
 ) -> Result<(), Fault> {
     let disk = &*loaded.state.values.source.disk;
@@ -244,7 +247,8 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
                 let start = before.and_then(Result::ok).unwrap_or(RevSub::default());
                 let (file, number) = Sealed::without_footer(
                     &*source.disk,
-                    (file_of(reference), reference.crc),
+                    file_of(reference),
+                    reference.crc,
                     start..end,
                 );
                 // Without a block of its own, the file cannot tell where the one before it ends.

@@ -27,7 +27,8 @@ const RECORD_BYTES: usize = 32;
 /// a state that was compacted to `compacted`.
 pub(super) fn records(
     values: &Values,
-    (newest, compacted): (Revision, Revision),
+    newest: Revision,
+    compacted: Revision,
     wanted: Range<RevSub>,
 ) -> RecordsAnswer {
     let end = wanted.end.min(newest.after()).max(wanted.start);

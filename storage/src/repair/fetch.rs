@@ -196,7 +196,7 @@ impl Fetcher {
             gap.phase == Phase::Pausing(0) && (!is_full || held.contains_key(&gap.name))
         };
         for gap in self.gaps.iter_mut().filter(may_begin).take(free) {
-            gap.begin_round((self.numbers.next(), disk.clone()), self.peers.clone(), work);
+            gap.begin_round(self.numbers.next(), disk.clone(), self.peers.clone(), work);
         }
         self.begin_search(context, work);
         if std::mem::take(&mut self.must_report) {
@@ -261,7 +261,8 @@ impl Fetcher {
 
     pub(super) fn answered(
         &mut self,
-        (peer, number): (MemberId, u64),
+        peer: MemberId,
+        number: u64,
         answer: RecordsAnswer,
         work: &mut Work,
     ) {
@@ -390,7 +391,8 @@ fn continue_search(mut search: Box<Search>, work: &mut Work) {
 impl Fetch {
     fn begin_round(
         &mut self,
-        (number, disk): (u64, Arc<dyn Disk>),
+        number: u64,
+        disk: Arc<dyn Disk>,
         peers: Vec<MemberId>,
         work: &mut Work,
     ) {

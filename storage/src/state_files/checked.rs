@@ -70,8 +70,8 @@ impl CheckedReader {
         };
         match Kind::parse(file.name.name()) {
             Some((Kind::Pages, _)) => self.read_pages(part, file.len, crc),
-            Some((Kind::Manifest, _)) => self.read_whole(part, file.len, (4, crc)),
-            _ => self.read_whole(part, file.len, (0, crc)),
+            Some((Kind::Manifest, _)) => self.read_whole(part, file.len, 4, crc),
+            _ => self.read_whole(part, file.len, 0, crc),
         }
     }
 
@@ -119,7 +119,8 @@ impl CheckedReader {
         &mut self,
         part: Range<u64>,
         len: u64,
-        (uncovered, crc): (usize, u32),
+        uncovered: usize,
+        crc: u32,
     ) -> Result<Bytes, Fault> {
         let whole = match self.whole.take() {
             Some(whole) => whole,

@@ -153,7 +153,8 @@ pub(super) fn count_live(view: View<'_>, top: Top, from: &[u8], below: Option<&[
 pub(super) fn nth_live(
     view: View<'_>,
     top: Top,
-    (from, below): (&[u8], &[u8]),
+    from: &[u8],
+    below: &[u8],
     place: u64,
 ) -> Option<Vec<u8>> {
     let mut left = rank(view, top, from).checked_add(place)?;

@@ -234,7 +234,8 @@ impl ValueCache {
         history: History,
         id: BlockId,
         block: &Block,
-        (at, how): (RevSub, Use),
+        at: RevSub,
+        how: Use,
     ) -> Option<Record> {
         self.disk_reads.fetch_add(1, Relaxed);
         if !block.has_large_records() {
@@ -456,15 +457,16 @@ mod tests {
         let cache = ValueCache::new(10_000);
         let history = cache.new_history();
         let large = |main| block(&[(main, None), (main + 1, None)], 4000);
-        cache.insert_read(history, id(0), &large(10), (RevSub::new(10, 0), Use::Wanted));
+        cache.insert_read(history, id(0), &large(10), RevSub::new(10, 0), Use::Wanted);
         assert!(!has(&cache, history, 11));
-        cache.insert_read(history, id(1), &large(20), (RevSub::new(21, 0), Use::Wanted));
+        cache.insert_read(history, id(1), &large(20), RevSub::new(21, 0), Use::Wanted);
         assert!(has(&cache, history, 21) && has(&cache, history, 10) && !has(&cache, history, 20));
         cache.insert_read(
             history,
             id(2),
             &block(&[(30, None)], 100),
-            (RevSub::new(30, 0), Use::Wanted),
+            RevSub::new(30, 0),
+            Use::Wanted,
         );
         assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
         assert_eq!(cache.counts().disk_reads, 3);
@@ -479,7 +481,7 @@ mod tests {
             let history = cache.new_history();
             for main in (0..20_000).map(|nth| nth % records) {
                 let block = block(&[(main, None)], 1000);
-                cache.insert_read(history, id(main), &block, (RevSub::new(main, 0), Use::Wanted));
+                cache.insert_read(history, id(main), &block, RevSub::new(main, 0), Use::Wanted);
             }
             cache.counts().avoidable_reads
         };
@@ -493,7 +495,7 @@ mod tests {
         let (history, at) = (cache.new_history(), RevSub::new(2, 0));
         let read = block(&[(2, None), (3, None), (4, None)], 5_000);
         let record =
-            cache.insert_read(history, id(0), &read, (at, Use::Wanted)).expect("it is large");
+            cache.insert_read(history, id(0), &read, at, Use::Wanted).expect("it is large");
         let Some(Item::Record(cached)) = cache.record(history, at) else { panic!("not cached") };
         assert_eq!(record.kv.as_ptr(), cached.kv.as_ptr());
         assert!(read.bytes().is_unique());
@@ -508,7 +510,7 @@ mod tests {
                 let at = RevSub::new(*main, 0);
                 let read = block(&[(*main, None)], 1_000);
                 cache.record(history, at).is_none()
-                    && cache.insert_read(history, id(*main), &read, (at, Use::Listed)).is_some()
+                    && cache.insert_read(history, id(*main), &read, at, Use::Listed).is_some()
             };
             let [.., last] = [(); 4].map(|()| (0..2 * records as i64).filter(misses).count());
             assert!(last < 2 * records * 2 / 3, "{last} misses with room for {records}");

@@ -81,8 +81,10 @@ impl Sealed {
     /// Visits the records of a gap from `from` on.
     pub(crate) fn scan_gap(
         &self,
-        (number, gap): (usize, Gap),
-        (from, floor): (RevSub, RevSub),
+        number: usize,
+        gap: Gap,
+        from: RevSub,
+        floor: RevSub,
         visit: &mut dyn FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         match &gap.patch {
@@ -156,7 +158,8 @@ impl Sealed {
     /// gap.
     pub(crate) fn without_footer(
         disk: &dyn Disk,
-        (file, crc): (Arc<DataFile>, u32),
+        file: Arc<DataFile>,
+        crc: u32,
         possible: Range<RevSub>,
     ) -> (Sealed, usize) {
         let mut footer = Footer { file_id: file.id().unwrap_or_default(), ..Footer::default() };

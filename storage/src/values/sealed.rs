@@ -112,7 +112,7 @@ impl Sealed {
         let read = read.map_err(|error| self.unread_block(number, &error));
         let block = read.and_then(|()| self.verify(number, bytes.into()));
         let block = block.map_err(|fault| self.note_gap(source, number, fault))?;
-        let record = source.cache.insert_read(source.history, id, &block, (at, how));
+        let record = source.cache.insert_read(source.history, id, &block, at, how);
         Ok((block, record))
     }
 
@@ -145,7 +145,7 @@ impl Sealed {
             let blocks = match read {
                 Ok(blocks) => blocks,
                 Err(gap) => {
-                    if self.scan_gap((number, gap), (from, source.floor), visit)?.is_break() {
+                    if self.scan_gap(number, gap, from, source.floor, visit)?.is_break() {
                         return Ok(ControlFlow::Break(()));
                     }
                     number += 1;

@@ -73,7 +73,8 @@ impl Programs {
     pub fn start(
         store_urls: &str,
         run: &Run<'_>,
-        (folder, logs): (&Path, &Path),
+        folder: &Path,
+        logs: &Path,
     ) -> Result<Programs, String> {
         let certificates = &run.setting.certificates;
         let certificates = certificates.canonicalize().map_err(at(certificates))?;

@@ -52,7 +52,7 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
         let full = if pods.alike { 5_800_000 } else { 1_000_000 };
         pods.keys = options.objects.unwrap_or(if options.quick { full / 20 } else { full });
         for (side, binary) in &setting.sides {
-            let cluster = load((*side, binary), &setting.data, &pods);
+            let cluster = load(*side, binary, &setting.data, &pods);
             let mut trial = cluster.map(|cluster| Trial {
                 cluster,
                 pods: pods.clone(),
@@ -71,7 +71,7 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     table.finish(options, "replace.md")
 }
 
-fn load((side, binary): (Side, &Path), data: &Path, pods: &Config) -> Result<Cluster, String> {
+fn load(side: Side, binary: &Path, data: &Path, pods: &Config) -> Result<Cluster, String> {
     let mut flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
     flags.extend(
         (side == Side::Holdfast).then(|| format!("--experimental-memory-bytes={}", 4_u64 << 30)),

@@ -162,12 +162,7 @@ impl Conn {
     }
 
     /// Starts a call in an idle slot; `fill` writes the request message.
-    pub fn call(
-        &mut self,
-        slot: usize,
-        (call, says): (Call, Says),
-        fill: impl FnOnce(&mut Vec<u8>),
-    ) {
+    pub fn call(&mut self, slot: usize, call: Call, says: Says, fill: impl FnOnce(&mut Vec<u8>)) {
         let state = &mut self.slots[slot];
         state.out.clear();
         state.partial.clear();
@@ -242,7 +237,7 @@ impl Conn {
         let state = &mut self.slots[slot];
         (state.stream, state.send_window) = (stream, self.stream_window);
         let at = self.output.len();
-        frame(&mut self.output, 0, (frame::HEADERS, frame::END_HEADERS), stream);
+        frame(&mut self.output, 0, frame::HEADERS, frame::END_HEADERS, stream);
         self.encoder.request(&mut self.output, &self.authority, call.path());
         frame::close_frame(&mut self.output, at);
         self.pump(slot);
@@ -260,7 +255,7 @@ impl Conn {
             }
             state.closed = state.last && count == left;
             let flags = if state.closed { frame::END_STREAM } else { 0 };
-            frame(&mut self.output, count, (frame::DATA, flags), state.stream);
+            frame(&mut self.output, count, frame::DATA, flags, state.stream);
             self.output.extend_from_slice(&state.out[state.sent..state.sent + count]);
             state.sent += count;
             state.send_window -= count as i64;
@@ -326,7 +321,7 @@ impl Conn {
             frame::DATA => self.data(frame, answers),
             frame::HEADERS => {
                 let block = frame::block_of(&frame)?;
-                self.block((frame.flags, frame.stream), block.to_vec(), frame.flags, answers)
+                self.block(frame.flags, frame.stream, block.to_vec(), frame.flags, answers)
             }
             frame::CONTINUATION => {
                 let (begun, first, mut block) = self.partial.take().expect("checked above");
@@ -334,7 +329,7 @@ impl Conn {
                 if begun != frame.stream || block.len() > BLOCK_MAX {
                     return Err("a bad CONTINUATION frame".to_owned());
                 }
-                self.block((first, begun), block, frame.flags, answers)
+                self.block(first, begun, block, frame.flags, answers)
             }
             frame::RST_STREAM => {
                 let why = format!("the stream was reset, code {}", number(frame.payload));
@@ -354,7 +349,7 @@ impl Conn {
             frame::SETTINGS if !frame.is(frame::ACK) => self.settings(frame.payload),
             frame::PING if !frame.is(frame::ACK) => {
                 let length = frame.payload.len();
-                frame::frame(&mut self.output, length, (frame::PING, frame::ACK), 0);
+                frame::frame(&mut self.output, length, frame::PING, frame::ACK, 0);
                 self.output.extend_from_slice(frame.payload);
             }
             frame::WINDOW_UPDATE => {
@@ -392,7 +387,7 @@ impl Conn {
                 _ => {}
             }
         }
-        frame(&mut self.output, 0, (frame::SETTINGS, frame::ACK), 0);
+        frame(&mut self.output, 0, frame::SETTINGS, frame::ACK, 0);
         self.settled = true;
         self.unblock();
         self.begin_queued();
@@ -461,7 +456,8 @@ impl Conn {
     /// those of its last frame so far.
     fn block(
         &mut self,
-        (first, stream): (u8, u32),
+        first: u8,
+        stream: u32,
         block: Vec<u8>,
         last: u8,
         answers: &mut impl Answers,
@@ -519,17 +515,17 @@ impl Hasher for StreamHasher {
 /// The first frames of a client.
 fn greeting() -> Vec<u8> {
     let mut output = frame::PREFACE.to_vec();
-    frame(&mut output, 12, (frame::SETTINGS, 0), 0);
+    frame(&mut output, 12, frame::SETTINGS, 0, 0);
     output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]); // no push; the window of streams
     output.extend_from_slice(&STREAM_WINDOW.to_be_bytes());
-    frame(&mut output, 4, (frame::WINDOW_UPDATE, 0), 0);
+    frame(&mut output, 4, frame::WINDOW_UPDATE, 0, 0);
     output.extend_from_slice(&(CONN_WINDOW - frame::WINDOW as u32).to_be_bytes());
     output
 }
 
 /// Lets the server send as much again as it has sent.
 fn confirm(output: &mut Vec<u8>, stream: u32, unconfirmed: &mut u32) {
-    frame(output, 4, (frame::WINDOW_UPDATE, 0), stream);
+    frame(output, 4, frame::WINDOW_UPDATE, 0, stream);
     output.extend_from_slice(&std::mem::take(unconfirmed).to_be_bytes());
 }
 

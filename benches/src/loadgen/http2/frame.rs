@@ -123,7 +123,8 @@ pub(in crate::loadgen) fn next_frame<'a>(rest: &mut &'a [u8]) -> Result<Option<F
 pub(in crate::loadgen) fn frame(
     out: &mut Vec<u8>,
     length: usize,
-    (kind, flags): (u8, u8),
+    kind: u8,
+    flags: u8,
     stream: u32,
 ) {
     out.extend_from_slice(&(length as u32).to_be_bytes()[1..]);
@@ -190,7 +191,7 @@ mod tests {
     #[test]
     fn a_frame_is_taken_only_when_it_is_whole() {
         let mut out = Vec::new();
-        frame(&mut out, 0, (DATA, END_STREAM), 7);
+        frame(&mut out, 0, DATA, END_STREAM, 7);
         put_grpc(&mut out, |out| out.extend_from_slice(b"abc"));
         close_frame(&mut out, 0);
         let mut cut = &out[..out.len() - 1];

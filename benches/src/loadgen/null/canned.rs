@@ -31,7 +31,7 @@ impl Canned {
         let pair = |out: &mut Vec<u8>| {
             pb::put_bytes(out, 1, &key);
             pb::put_number(out, 3, 1);
-            pattern.put(out, (5, size), 7, 0);
+            pattern.put(out, 5, size, 7, 0);
         };
         let pairs = |out: &mut Vec<u8>, count: u64| {
             (0..count).for_each(|_| pb::put_message(out, 2, pair));

@@ -55,10 +55,10 @@ pub(super) struct Peer {
 impl Peer {
     pub fn new(socket: Socket) -> Peer {
         let mut output = Vec::new();
-        frame(&mut output, 6, (frame::SETTINGS, 0), 0);
+        frame(&mut output, 6, frame::SETTINGS, 0, 0);
         output.extend_from_slice(&[0, 4]);
         output.extend_from_slice(&STREAM_WINDOW.to_be_bytes());
-        frame(&mut output, 4, (frame::WINDOW_UPDATE, 0), 0);
+        frame(&mut output, 4, frame::WINDOW_UPDATE, 0, 0);
         output.extend_from_slice(&CONN_WINDOW.to_be_bytes());
         Peer {
             socket,
@@ -152,7 +152,7 @@ impl Peer {
         self.input.copy_within(from..self.filled, 0);
         self.filled = left;
         if self.unconfirmed >= CONN_WINDOW / 2 {
-            frame(&mut self.output, 4, (frame::WINDOW_UPDATE, 0), 0);
+            frame(&mut self.output, 4, frame::WINDOW_UPDATE, 0, 0);
             self.output.extend_from_slice(&std::mem::take(&mut self.unconfirmed).to_be_bytes());
         }
         Ok(())
@@ -173,7 +173,7 @@ impl Peer {
             }
             frame::DATA => self.data(frame, canned, noticed)?,
             frame::SETTINGS if !frame.is(frame::ACK) => {
-                frame::frame(&mut self.output, 0, (frame::SETTINGS, frame::ACK), 0);
+                frame::frame(&mut self.output, 0, frame::SETTINGS, frame::ACK, 0);
             }
             _ => {}
         }
@@ -218,7 +218,7 @@ impl Peer {
 
 fn put_headers(out: &mut Vec<u8>, stream: u32, known: &mut (bool, bool)) {
     let head = out.len();
-    frame(out, 0, (frame::HEADERS, frame::END_HEADERS), stream);
+    frame(out, 0, frame::HEADERS, frame::END_HEADERS, stream);
     out.push(STATUS);
     match *known {
         (false, _) => out.extend_from_slice(CONTENT_TYPE),
@@ -231,14 +231,14 @@ fn put_headers(out: &mut Vec<u8>, stream: u32, known: &mut (bool, bool)) {
 
 fn put_data(out: &mut Vec<u8>, stream: u32, message: &[u8]) {
     for chunk in message.chunks(frame::FRAME_MAX) {
-        frame(out, chunk.len(), (frame::DATA, 0), stream);
+        frame(out, chunk.len(), frame::DATA, 0, stream);
         out.extend_from_slice(chunk);
     }
 }
 
 fn put_trailers(out: &mut Vec<u8>, stream: u32, known: &mut (bool, bool)) {
     let head = out.len();
-    frame(out, 0, (frame::HEADERS, frame::END_HEADERS | frame::END_STREAM), stream);
+    frame(out, 0, frame::HEADERS, frame::END_HEADERS | frame::END_STREAM, stream);
     if known.1 {
         out.push(0x80 | 62);
     } else {

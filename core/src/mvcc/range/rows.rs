@@ -157,9 +157,9 @@ impl RangeScan {
             let kv = decode(&record)?;
             let (created, version) = (kv.create_revision, kv.version);
             let kv = if self.index_only() { index_only_pair(&kv) } else { kv.encode() };
-            Found::older(at, (created, version), Some(kv))
+            Found::older(at, created, version, Some(kv))
         } else {
-            Found::older(at, (Revision(0), 0), None)
+            Found::older(at, Revision(0), 0, None)
         };
         self.count += i64::from(self.counting);
         if self.passes(&found) {

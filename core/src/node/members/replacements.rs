@@ -156,7 +156,8 @@ impl Replacements {
     pub fn tend(
         &mut self,
         node: &NodeContext<'_>,
-        (members, view): (&Members, &dyn View),
+        members: &Members,
+        view: &dyn View,
         proposer: &mut Proposer,
         raft: &mut Raft,
     ) {

@@ -67,7 +67,7 @@ impl Synced {
             let Some(id) = self.listed.pop() else { return Ok(()) };
             turn.budget.spend(1, 0);
             if let Some(watcher) = watchers.get_mut(id) {
-                let sent = self.send_front((id, watcher), bytes, unsynced, turn)?;
+                let sent = self.send_front(id, watcher, bytes, unsynced, turn)?;
                 bytes = bytes.saturating_sub(sent);
             }
             if turn.budget.is_spent() {
@@ -81,7 +81,8 @@ impl Synced {
     /// their bytes.
     fn send_front(
         &mut self,
-        (id, watcher): (i64, &mut Watcher),
+        id: i64,
+        watcher: &mut Watcher,
         bytes: usize,
         unsynced: &mut Unsynced,
         turn: &mut PollContext<'_>,

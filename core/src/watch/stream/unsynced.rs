@@ -314,7 +314,7 @@ impl Unsynced {
         if page.resume_at.is_none() {
             let served = self.reading.range(..(page.upto.next(), i64::MIN));
             for (before, id) in served.copied().collect::<Vec<_>>() {
-                self.advance((before, id), &mut watchers[id], next_after(page, turn), turn.routes);
+                self.advance(before, id, &mut watchers[id], next_after(page, turn), turn.routes);
             }
         }
         Ok(())
@@ -332,7 +332,7 @@ impl Unsynced {
         {
             let (watcher, found) = (&mut watchers[id], page.found.remove(&id).unwrap_or_default());
             let unsent = send_history(id, watcher, &found, turn)?;
-            self.advance((before, id), watcher, unsent.or(next_after(&page, turn)), turn.routes);
+            self.advance(before, id, watcher, unsent.or(next_after(&page, turn)), turn.routes);
             turn.budget.spend(1, 0);
             // The page no longer has this watcher's unsent events.
             if unsent.is_some() || turn.budget.is_spent() {
@@ -345,7 +345,8 @@ impl Unsynced {
     /// Moves a reading watcher from the revision `before` to `next`. With `None` it is synced.
     fn advance(
         &mut self,
-        (before, id): (Revision, i64),
+        before: Revision,
+        id: i64,
         watcher: &mut Watcher,
         next: Option<Revision>,
         routes: &mut KeyIndex<Target>,

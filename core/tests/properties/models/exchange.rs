@@ -206,7 +206,7 @@ impl Cluster {
             return None;
         }
         for end in [0, 1] {
-            self.note_exceptions((pair[end], &both[end]), &both[1 - end], topic);
+            self.note_exceptions(pair[end], &both[end], &both[1 - end], topic);
         }
         let ends = [0, 1].map(|end| (pair[end], both[end].disk.id));
         let mut exchange =
@@ -218,7 +218,7 @@ impl Cluster {
     }
 
     /// Decides whether the promises cover this connection of a member to a peer.
-    fn note_exceptions(&mut self, (machine, own): (u8, &Summary), peer: &Summary, topic: Topic) {
+    fn note_exceptions(&mut self, machine: u8, own: &Summary, peer: &Summary, topic: Topic) {
         let (id, birth) = (own.disk.id, own.disk.birth);
         let is_reborn =
             self.rules.has_births() && *self.ledger.births.entry(id).or_insert(birth) != birth;

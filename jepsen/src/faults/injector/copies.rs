@@ -66,7 +66,7 @@ impl Injector<'_> {
         fs::create_dir(&copy).map_err(at(&copy))?;
         let folders = self.testbed.folders(victim);
         let names = Vec::from_iter(folders.iter().flat_map(|is| is.file_name()).map(PathBuf::from));
-        tool.copy((&round, &copy), &names, is_running)?;
+        tool.copy(&round, &copy, &names, is_running)?;
         self.testbed.start(victim)?;
         self.wait_for_service().await?;
         sleep(Duration::from_millis(500)).await;
@@ -75,7 +75,7 @@ impl Injector<'_> {
         }
         self.kill(&[victim])?;
         if fault == Fault::UnpackedBackup {
-            tool.copy((&copy, &round), &names, false)?;
+            tool.copy(&copy, &round, &names, false)?;
         } else {
             self.wipe(victim)?;
             let put_back = |name| fs::rename(copy.join(name), round.join(name));
@@ -102,7 +102,8 @@ impl Injector<'_> {
 impl Tool {
     fn copy(
         self,
-        (from, to): (&Path, &Path),
+        from: &Path,
+        to: &Path,
         names: &[PathBuf],
         may_change: bool,
     ) -> Result<(), String> {

@@ -87,23 +87,23 @@ pub const RULES: &[Rule] = &[
     Rule {
         name: "lease-keys",
         reason: "etcd lists a lease's keys in the order of a Go map",
-        apply: |asked, message| unordered(asked, message, ("Lease.LeaseTimeToLive", "keys")),
+        apply: |asked, message| unordered(asked, message, "Lease.LeaseTimeToLive", "keys"),
     },
     Rule {
         name: "lease-order",
         reason: "etcd lists leases in no order where another member than the leader is asked, and those that end at the \
                  same time everywhere",
-        apply: |asked, message| unordered(asked, message, ("Lease.LeaseLeases", "leases")),
+        apply: |asked, message| unordered(asked, message, "Lease.LeaseLeases", "leases"),
     },
     Rule {
         name: "member-order",
         reason: "members are in the order of their ids, which differ",
-        apply: |asked, message| unordered(asked, message, ("Cluster.", "members")),
+        apply: |asked, message| unordered(asked, message, "Cluster.", "members"),
     },
     Rule {
         name: "alarm-order",
         reason: "etcd lists alarms in the order of a Go map",
-        apply: |asked, message| unordered(asked, message, ("Maintenance.Alarm", "alarms")),
+        apply: |asked, message| unordered(asked, message, "Maintenance.Alarm", "alarms"),
     },
     Rule {
         name: "alarm-text",
@@ -352,7 +352,7 @@ fn clear_where(message: &mut DynamicMessage, field: &str, is_right: impl Fn(u64)
 
 /// Sorts a list whose order has no meaning, for a method or for all methods with the same
 /// beginning. Ids are sorted by their names.
-fn unordered(asked: &Asked<'_>, message: &mut DynamicMessage, (method, field): (&str, &str)) {
+fn unordered(asked: &Asked<'_>, message: &mut DynamicMessage, method: &str, field: &str) {
     if asked.method.starts_with(method) {
         sort_list(message, field, |value| asked.names.hide(&format!("{value}")));
     }

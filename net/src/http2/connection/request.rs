@@ -377,7 +377,7 @@ impl Connection {
         if data.is_empty() && !head.has(END_STREAM) {
             self.idle_frame()?;
         }
-        self.hear(slot, data, payload.len() as u32, (head.has(END_STREAM), names));
+        self.hear(slot, data, payload.len() as u32, head.has(END_STREAM), names);
         if head.has(END_STREAM) { self.end_of_stream(slot, names) } else { Ok(()) }
     }
 
@@ -407,13 +407,7 @@ impl Connection {
 
     /// Handles bytes of a call. `length` includes their padding.
     #[inline]
-    fn hear(
-        &mut self,
-        slot: u32,
-        data: &[u8],
-        length: u32,
-        (ended, names): (bool, &mut dyn Names),
-    ) {
+    fn hear(&mut self, slot: u32, data: &[u8], length: u32, ended: bool, names: &mut dyn Names) {
         let Some(stream) = self.slab.get(slot) else { return };
         if stream.foreign.is_some() || stream.answered {
             return self.return_window(slot, length);

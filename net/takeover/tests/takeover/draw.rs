@@ -235,7 +235,7 @@ pub fn nested(depth: usize, op: TxnOp) -> Txn {
     (1..depth).fold(txn(vec![op]), |inner, _| txn(vec![TxnOp::Txn(Box::new(inner))]))
 }
 
-pub fn grant(role: &str, (key, end): (&'static str, &'static str), kind: PermissionType) -> Op {
+pub fn grant(role: &str, key: &'static str, end: &'static str, kind: PermissionType) -> Op {
     let permission = Some(Permission { key: key.into(), range_end: end.into(), kind });
     Op::Auth(AuthOp::RoleGrantPermission { role: role.into(), permission })
 }

@@ -58,7 +58,7 @@ fn import(replayed: &Replica, database: &[u8], release: Release) -> Engine {
     let store = Import::new(disk.clone(), identity, EngineOptions::default()).expect("it is empty");
     // A large database gives many value files. A receiver takes them only in the manifest's order.
     let imported =
-        Imported::new((&message, release), &database, (store.with_files_of(1), disk.clone()));
+        Imported::new(&message, release, &database, store.with_files_of(1), disk.clone());
     let mut engine =
         Engine::open(disk, identity, EngineOptions::default()).expect("the import is complete");
     let mut sent = Vec::new();
@@ -144,7 +144,7 @@ fn the_switch_merges_the_permissions_for_one_range() {
     let mut replica = three_members();
     replica.run(Op::Auth(AuthOp::RoleAdd { name: "bob".into() }));
     for (end, kind) in [("c", 0), ("b", 1), ("b", 0)] {
-        replica.run(grant("bob", ("a", end), PermissionType(kind)));
+        replica.run(grant("bob", "a", end, PermissionType(kind)));
     }
     replica.run(switch(&[4, 5, 6]));
     let role = machine::role(&replica.store, "bob").expect("it was added");
@@ -176,7 +176,7 @@ fn the_rules_for_transactions_follow_the_release_of_the_sender() {
         replica.run(Op::Auth(AuthOp::RoleAdd { name: name.into() }));
         replica.run(Op::Auth(AuthOp::UserGrantRole { user: name.into(), role: name.into() }));
     }
-    replica.run(grant("bob", ("a", ""), PermissionType::WRITE));
+    replica.run(grant("bob", "a", "", PermissionType::WRITE));
     replica.run(Op::Auth(AuthOp::Enable));
     let bob = Identity { user: "bob".into(), auth_revision: 100 };
     let releases = [(6, 8), (6, 9), (6, 10), (6, 11), (6, 13), (6, 14), (7, 0), (7, 1)];

@@ -76,7 +76,7 @@ pub fn verify(flags: &Verify) -> Result<String, Failure> {
     for (timeline, history) in timelines {
         text += &head(&archived.catalog, timeline);
         let first = if flags.all { 0 } else { history.bases().len().saturating_sub(2) };
-        let verified = work.verify(&archived, history, first, (&mut text, &mut bar));
+        let verified = work.verify(&archived, history, first, &mut text, &mut bar);
         if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {
             // The check has failed because its files are being removed. The other thread ends the
             // process.
@@ -116,7 +116,8 @@ impl WorkDir {
         archived: &Archived,
         history: &History,
         first: usize,
-        (text, bar): (&mut String, &mut Bar),
+        text: &mut String,
+        bar: &mut Bar,
     ) -> Result<u32, String> {
         let bases = &history.bases()[first..];
         let mut restored = self.restore(archived, &bases[0], bar)?;

@@ -49,12 +49,10 @@ impl Relay {
         let filter = |from: Side, bytes: &[u8], passed: &mut Vec<u8>| {
             let (tap, see) = &mut *observers();
             tap.push(from, bytes);
-            self.filter((number, from), tap, passed, see)
+            self.filter(number, from, tap, passed, see)
         };
         let requests = async {
-            drop(
-                self.pump((number, Side::Client), &mut from_client, &mut to_member, &filter).await,
-            );
+            drop(self.pump(number, Side::Client, &mut from_client, &mut to_member, &filter).await);
             // The member may still answer a client that has closed its half.
             std::future::pending().await
         };
@@ -63,7 +61,7 @@ impl Relay {
             () = self.until(|state| !state.connections.contains_key(&number)) => return,
             () = self.until(|state| number <= state.last_dead) => {}
             () = requests => return,
-            _ = self.pump((number, Side::Member), &mut from_member, &mut to_client, &filter) => return,
+            _ = self.pump(number, Side::Member, &mut from_member, &mut to_client, &filter) => return,
         }
         drop(open);
         self.change(|state| state.half_open += 1);
@@ -77,7 +75,8 @@ impl Relay {
 
     async fn pump(
         &self,
-        (number, side): (u64, Side),
+        number: u64,
+        side: Side,
         mut from: impl AsyncRead + Unpin,
         mut to: impl AsyncWrite + Unpin,
         filter: impl Fn(Side, &[u8], &mut Vec<u8>) -> ControlFlow<()>,
@@ -104,7 +103,8 @@ impl Relay {
     /// Adds the bytes of the tap's frames that may pass. Returns whether the connection breaks after them.
     fn filter(
         &self,
-        (number, from): (u64, Side),
+        number: u64,
+        from: Side,
         tap: &mut Tap,
         passed: &mut Vec<u8>,
         mut see: impl FnMut(Side, CallPart),

@@ -113,7 +113,8 @@ impl<R: Runtime> PeerNetwork<'_, R> {
     pub async fn serve(
         &self,
         listeners: Vec<PeerListener<R>>,
-        (closing, patience): (impl Future<Output = ()>, Duration),
+        closing: impl Future<Output = ()>,
+        patience: Duration,
         serve: impl AsyncFn(MaybeTls<R::Stream>),
     ) {
         let accepted = listeners.into_iter().map(|listener| {

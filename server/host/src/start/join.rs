@@ -223,7 +223,7 @@ async fn is_dialled_by_peers<R: Runtime>(
         biased;
         () = wanted.notified() => true,
         // The last connection may have been the wanted one.
-        () = network.serve(listeners, (network.runtime.sleep(SOUGHT), GREETING), greet) => {
+        () = network.serve(listeners, network.runtime.sleep(SOUGHT), GREETING, greet) => {
             wanted.notified().now_or_never().is_some()
         }
     }

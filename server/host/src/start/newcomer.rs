@@ -100,7 +100,7 @@ pub(super) async fn find_identity(
     tokio::select! {
         biased;
         found = search.run(config) => Ok(found),
-        () = network.serve(listeners, (std::future::pending(), PATIENCE), answer) => {
+        () = network.serve(listeners, std::future::pending(), PATIENCE, answer) => {
             unreachable!("the listeners never close")
         }
     }

@@ -31,7 +31,8 @@ const RELEASE: Duration = Duration::from_secs(5);
 /// Runs `member`, and once more if the archive has repaired its log.
 pub(super) async fn run_with_help(
     config: &Config,
-    (machine, control): (RealMachine, &Control),
+    machine: RealMachine,
+    control: &Control,
     member: impl AsyncFn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut ended = member().await;

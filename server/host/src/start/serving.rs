@@ -49,7 +49,8 @@ pub trait FurtherEdges {
 /// The member cannot serve, or a fault has halted it.
 pub async fn serve_until_stopped<R: Runtime, E: FurtherEdges + Spread<R::Stream> + 'static>(
     member: &Member<R>,
-    (gate, edges): (Rc<dyn Gate<R::Stream>>, Rc<E>),
+    gate: Rc<dyn Gate<R::Stream>>,
+    edges: Rc<E>,
     control: &Arc<Control>,
     on_ready: impl FnOnce(),
 ) -> Result<(), Failure> {

@@ -171,7 +171,7 @@ pub(super) async fn run_until_stopped(
         web.start();
         console.inspect(|console| console.log_addresses());
     };
-    serve_until_stopped(&member, (gate, threads), control, on_ready).await
+    serve_until_stopped(&member, gate, threads, control, on_ready).await
 }
 
 fn open_archive(

@@ -275,7 +275,9 @@ impl Reads {
     /// Begins the next piece of a long message, from `view` (law 8).
     pub(super) fn read_piece(
         &mut self,
-        (call, asked, view): (StreamId, Unread, SharedView),
+        call: StreamId,
+        asked: Unread,
+        view: SharedView,
         bytes_max: usize,
         source: &Source,
     ) {
@@ -485,10 +487,10 @@ impl Reads {
                 }
                 return;
             }
-            Read::Range(range) => return self.scan((call, &range), false, source, answers),
-            Read::Piece(range) => return self.scan((call, &range), true, source, answers),
+            Read::Range(range) => return self.scan(call, &range, false, source, answers),
+            Read::Piece(range) => return self.scan(call, &range, true, source, answers),
             Read::HashKv(at, audience) => {
-                return self.hash_kv(call, (at, audience), source, answers);
+                return self.hash_kv(call, at, audience, source, answers);
             }
             Read::Hash => match HashAll::new(&source.snapshot) {
                 Ok(hash) => ReadWork::Hash(hash),
@@ -549,7 +551,7 @@ impl Reads {
             left.for_each(|((call, _), _)| answers.refuse(*call, refusal));
         }
         for (call, range) in large.into_iter().map(|place| &points[place]) {
-            self.scan((*call, range), false, source, answers);
+            self.scan(*call, range, false, source, answers);
         }
         self.points = points;
         self.points.clear();
@@ -558,7 +560,8 @@ impl Reads {
     /// Begins a range, or a piece of a RangeStream.
     fn scan(
         &mut self,
-        (call, range): (StreamId, &Range),
+        call: StreamId,
+        range: &Range,
         is_bulk: bool,
         source: &Source,
         answers: &mut Answers,
@@ -578,7 +581,8 @@ impl Reads {
     fn hash_kv(
         &mut self,
         call: StreamId,
-        (revision, audience): (i64, Audience),
+        revision: i64,
+        audience: Audience,
         source: &Source,
         answers: &mut Answers,
     ) {

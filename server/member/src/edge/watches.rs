@@ -97,7 +97,8 @@ impl Watches {
     /// refused before the permission is checked, and everything else after.
     pub fn request(
         &mut self,
-        (stream, request): (WatchStreamId, WatchRequest),
+        stream: WatchStreamId,
+        request: WatchRequest,
         by: &Credential,
         access: &mut Access,
         snapshot: &Snapshot,

@@ -57,7 +57,8 @@ impl Peers {
     pub(super) async fn serve_page<R: Runtime>(
         &self,
         runtime: &R,
-        (io, first): (&mut dyn Duplex, &[u8]),
+        io: &mut dyn Duplex,
+        first: &[u8],
         stranger: &Stranger<'_>,
     ) {
         let Some(pages) = self.pages.get() else { return };

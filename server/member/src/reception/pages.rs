@@ -98,7 +98,8 @@ impl Services for NoServices {
 /// Serves HTTP/2 on a port without gRPC, until the connection ends.
 pub async fn serve_only_pages<R: Runtime>(
     runtime: &R,
-    (session, io): (Session, R::Stream),
+    session: Session,
+    io: R::Stream,
     gate: Rc<dyn Gate<R::Stream>>,
 ) {
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(runtime.clone())));

@@ -47,9 +47,11 @@ impl Imported {
     /// # Errors
     /// The database is damaged or does not fit the message, or the disk fails.
     pub fn new(
-        (message, release): (&raftpb::Message, Release),
+        message: &raftpb::Message,
+        release: Release,
         file: &impl ReadAt,
-        (mut store, disk): (Import, Arc<dyn Disk>),
+        mut store: Import,
+        disk: Arc<dyn Disk>,
     ) -> Result<Imported, String> {
         let database = Database::open(file).map_err(|error| error.to_string())?;
         let content = database.state().map_err(|error| error.to_string())?;

@@ -100,7 +100,7 @@ impl Gateway {
             }
         };
         if route.is_stream {
-            return self.stream(route, call, objects, (line, limit)).await;
+            return self.stream(route, call, objects, line, limit).await;
         }
         tokio::select! {
             biased;
@@ -137,13 +137,14 @@ impl Gateway {
         route: &'static Route,
         call: Call,
         objects: Objects,
-        (line, limit): (HangUp, impl Future<Output = ()> + 'static),
+        line: HangUp,
+        limit: impl Future<Output = ()> + 'static,
     ) -> Response<Body> {
         let (lines, taken) = mpsc::channel(1);
         let room = self.room.clone();
         let run = async move {
             let conversation =
-                streaming_call::converse(route, call, objects, (line, room, lines.clone()));
+                streaming_call::converse(route, call, objects, line, room, lines.clone());
             tokio::select! {
                 biased;
                 () = conversation => {}

@@ -281,7 +281,8 @@ impl HttpGate {
         let visitor = Visitor { remote: socket.peer(), transport, certified_user, relaying };
         Box::pin(http::serve_visitor(
             io,
-            (accepted, visitor),
+            accepted,
+            visitor,
             self.probe.clone(),
             self.options.clone(),
         ))
@@ -329,7 +330,7 @@ pub fn accept_within(
                     None => MaybeTls::Plain(stream),
                     Some(tls) => match handshake(&runtime, tls, &mut stream, &[]).await {
                         Some(session) if session.speaks == Some(Speaks::Http2) => {
-                            return serve_only_pages(&runtime, (session, stream), gate).await;
+                            return serve_only_pages(&runtime, session, stream, gate).await;
                         }
                         Some(session) => MaybeTls::Tls(session.on(stream)),
                         None => return,

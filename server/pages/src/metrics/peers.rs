@@ -107,13 +107,13 @@ pub fn render(page: &mut Page<'_>, own: MemberId, peers: &Peers) {
     }
     for (name, help, kind, label, value) in ROWS {
         let mut family = page.family(name, help, kind);
-        peers.tallies(&mut |id, peer, _| put(&mut family, (label, id), &value, peer));
+        peers.tallies(&mut |id, peer, _| put(&mut family, label, id, &value, peer));
     }
     for (sent, received, help, kind, value) in SNAPSHOTS {
         let mut family = page.family(sent, help, kind);
-        peers.tallies(&mut |id, peer, _| put(&mut family, ("To", id), &value, &peer.sending));
+        peers.tallies(&mut |id, peer, _| put(&mut family, "To", id, &value, &peer.sending));
         let mut family = page.family(received, help, kind);
-        peers.tallies(&mut |id, peer, _| put(&mut family, ("From", id), &value, &peer.receiving));
+        peers.tallies(&mut |id, peer, _| put(&mut family, "From", id, &value, &peer.receiving));
     }
     let both =
         |id: MemberId| format!("{{Local=\"{}\",Remote=\"{}\"}}", Hex::from(own), Hex::from(id));
@@ -127,7 +127,7 @@ pub fn render(page: &mut Page<'_>, own: MemberId, peers: &Peers) {
 }
 
 /// Appends one series, or one histogram, of a peer.
-fn put<T>(family: &mut Family<'_>, (label, id): (&str, MemberId), value: &Value<T>, of: &T) {
+fn put<T>(family: &mut Family<'_>, label: &str, id: MemberId, value: &Value<T>, of: &T) {
     let label = format!("{label}=\"{}\"", Hex::from(id));
     match value {
         Number(number) => family.labelled(&format!("{{{label}}}"), number(of)),

@@ -52,12 +52,7 @@ type Row<'a> = (&'a Option<Client>, &'a Subject);
 
 impl Reporter {
     /// Takes the loads of all edges in a period that ends now.
-    pub fn add(
-        &mut self,
-        loads: Vec<EdgeLoad>,
-        (now, length): (Instant, Duration),
-        metrics: &Metrics,
-    ) {
+    pub fn add(&mut self, loads: Vec<EdgeLoad>, now: Instant, length: Duration, metrics: &Metrics) {
         let (mut tables, mut slow, mut delays) = (Vec::new(), Vec::new(), Delays::default());
         self.lagging.clear();
         for load in loads {

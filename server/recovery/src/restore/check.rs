@@ -77,7 +77,7 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let has_peers = has_peers.or(matches!(start, Start::Waits(_)).then_some(true));
     let id = owner.map_or("ID".to_owned(), |owner| Hex(owner.member.0).to_string());
     let advice = Advice { path, id: &id, has_peers };
-    let count = list(&mut text, (&findings, &log), has_peers, start.end_of_copy().is_some());
+    let count = list(&mut text, &findings, &log, has_peers, start.end_of_copy().is_some());
     let verdict = match start.lacks_data() || !findings.values.is_empty() {
         true => Verdict::Lacking,
         false if count > 0 => Verdict::Redundant,
@@ -93,7 +93,8 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
 /// Writes each finding with its consequence. Returns their number.
 fn list(
     text: &mut String,
-    (data, log): (&Findings, &LogInspection),
+    data: &Findings,
+    log: &LogInspection,
     has_peers: Option<bool>,
     is_copy: bool,
 ) -> usize {

@@ -146,7 +146,7 @@ impl Replay<'_> {
             return Ok(());
         };
         let listed = |role: &str| rules.grants.listed(role);
-        if !permits_inverted(rules.release(), applier.store(), (&who, &op), listed) {
+        if !permits_inverted(rules.release(), applier.store(), &who, &op, listed) {
             return Ok(());
         }
         match &mut op {

@@ -104,13 +104,13 @@ impl RelayHandle {
             tokio::select! {
                 biased;
                 _ = shared.outcome.wait() => {}
-                () = accept(listener, (index, target), relay) => {}
+                () = accept(listener, index, target, relay) => {}
             }
         }))
     }
 }
 
-async fn accept(listener: TcpListener, (index, target): (usize, SocketAddr), relay: Arc<Relay>) {
+async fn accept(listener: TcpListener, index: usize, target: SocketAddr, relay: Arc<Relay>) {
     loop {
         let Ok((client, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_AGAIN).await;

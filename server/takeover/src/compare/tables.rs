@@ -58,7 +58,7 @@ pub(super) async fn compare(
         let own = before.mark().revision.0..=after.mark().revision.0;
         let mut found = pair
             .takeover
-            .apart(move |_| differences([before, after], (theirs, leases), &sample))
+            .apart(move |_| differences([before, after], theirs, leases, &sample))
             .await;
         if !own.contains(&header.revision) {
             found.insert(
@@ -137,11 +137,7 @@ impl Source {
 }
 
 /// The rows that are equal in both states and not in etcd, each with its two values.
-fn differences(
-    states: [Snapshot; 2],
-    (mut theirs, leases): (Rows, Vec<i64>),
-    sample: &[i64],
-) -> Rows {
+fn differences(states: [Snapshot; 2], mut theirs: Rows, leases: Vec<i64>, sample: &[i64]) -> Rows {
     theirs.extend(leases.into_iter().map(lease_row));
     let [before, after] = states.map(|state| own_rows(&state, sample));
     let names: BTreeSet<&String> = before.keys().chain(theirs.keys()).collect();

@@ -73,7 +73,7 @@ async fn over_http2(secure: &Secure, url: &str, line: &str, fields: Fields<'_>) 
 }
 
 /// Asserts that only programs, the own origin and perhaps the named one get the `status`.
-async fn check(secure: &Secure, (url, line): (&str, &str), status: u16, is_named: bool) {
+async fn check(secure: &Secure, url: &str, line: &str, status: u16, is_named: bool) {
     let cases = FOREIGN.map(|it| (it, false)).into_iter().chain(HARMLESS.map(|it| (it, true)));
     for (fields, passes) in cases.chain([(NAMED, is_named)]) {
         let found = match status {
@@ -113,9 +113,9 @@ async fn a_certificate_serves_no_page_of_another_origin() {
             // A browser asks this before a gRPC call.
             ("OPTIONS /etcdserverpb.KV/Put", 200),
         ] {
-            check(&secure, (url, line), status, flag == LIST).await;
+            check(&secure, url, line, status, flag == LIST).await;
         }
-        check(&secure, (&metrics, "GET /livez"), 200, false).await;
+        check(&secure, &metrics, "GET /livez", 200, false).await;
     }
 }
 
@@ -128,8 +128,8 @@ async fn a_certificate_serves_no_page_of_another_origin_at_a_proxy() {
     proxy.start("grpc-proxy", &flags.iter().map(String::as_str).collect::<Vec<_>>(), None);
     proxy.cluster.says(0, "started gRPC proxy").await;
     let (secure, url) = (Secure::new(client), format!("https://{}", proxy.address()));
-    check(&secure, (&url, "GET /proxy/metrics"), 200, false).await;
-    check(&secure, (&url, "POST /v3/kv/put"), 404, false).await;
+    check(&secure, &url, "GET /proxy/metrics", 200, false).await;
+    check(&secure, &url, "POST /v3/kv/put", 404, false).await;
 }
 
 #[tokio::test]

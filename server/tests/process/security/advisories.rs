@@ -58,7 +58,7 @@ impl Guarded {
         has_all(&self.call(token, path, request).to_string(), &["\"header\""]);
     }
 
-    fn refuses(&self, token: &str, (path, request): (&str, &Value), why: &str) {
+    fn refuses(&self, token: &str, path: &str, request: &Value, why: &str) {
         let answer = self.call(token, path, request);
         assert_eq!(answer.get("error").unwrap_or(&answer)["message"], why, "{path} {request}");
     }
@@ -68,7 +68,7 @@ impl Guarded {
         let nested = |branch: &str, txn: &Value| json!({branch: [{"request_txn": txn}]});
         let deep = nested("success", &nested("failure", txn));
         for txn in [txn, &nested("success", txn), &nested("failure", txn), &deep] {
-            self.refuses(&self.bob, ("kv/txn", txn), DENIED);
+            self.refuses(&self.bob, "kv/txn", txn, DENIED);
             self.allows(&self.root, "kv/txn", txn);
         }
     }
@@ -96,10 +96,10 @@ async fn cve_2026_33413_members_alarms_leases_and_compaction_need_a_user() {
         ("maintenance/alarm", alarm("ACTIVATE"), false),
         ("maintenance/alarm", alarm("DEACTIVATE"), false),
     ] {
-        member.refuses("", (path, &request), NAMELESS);
+        member.refuses("", path, &request, NAMELESS);
         match bob_may {
             true => member.allows(&member.bob, path, &request),
-            false => member.refuses(&member.bob, (path, &request), DENIED),
+            false => member.refuses(&member.bob, path, &request, DENIED),
         }
         member.allows(&member.root, path, &request);
     }

@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Cluster, Server, ctl, has_all, put, run};
 
 /// The first row of a list that has this text. `work` is repeated until there is one.
-async fn row(endpoint: &str, (list, text): (&str, &str), mut work: impl AsyncFnMut()) -> Value {
+async fn row(endpoint: &str, list: &str, text: &str, mut work: impl AsyncFnMut()) -> Value {
     let start = Instant::now();
     loop {
         work().await;
@@ -36,9 +36,9 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
     let mut kv = server.kv().await;
     let mut write =
         async || drop(kv.put(put("/a/b/c", &"x".repeat(1 << 20))).await.expect("it is put"));
-    let watch = row(url, ("watches", "reads slowly"), &mut write).await;
+    let watch = row(url, "watches", "reads slowly", &mut write).await;
     has_all(&watch.to_string(), &["/a/b/", "127.0.0.1:"]);
-    let busiest = row(url, ("prefixes", ""), &mut write).await;
+    let busiest = row(url, "prefixes", "", &mut write).await;
     assert_eq!([&busiest["prefix"], &busiest["client"]], ["/a/b/", "127.0.0.1"]);
     assert_eq!(busiest["writes"], busiest["requests"]);
     has_all(
@@ -47,7 +47,7 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
     );
 
     let stream = async || drop(ctl(&server, &["get", "/b/c/", "--prefix", "--stream"]));
-    assert!(row(url, ("prefixes", "/b/c/"), stream).await["sent"].as_f64() > Some(0.0));
+    assert!(row(url, "prefixes", "/b/c/", stream).await["sent"].as_f64() > Some(0.0));
 
     for words in [&["user", "add", "root:r"][..], &["user", "add", "bob:b"], &["auth", "enable"]] {
         ctl(&server, words);
@@ -73,7 +73,7 @@ async fn a_write_that_waits_for_a_peer_has_the_phase_replication() {
     let url = cluster.layout.client_url(cluster.leader().await.expect("one leads"));
     let (asked, paused) = if url == cluster.layout.client_url(0) { (0, 1) } else { (1, 0) };
     let mut kv = KvClient::new(cluster.channel(asked).await);
-    let call = row(&url, ("slow", "replication"), async || {
+    let call = row(&url, "slow", "replication", async || {
         cluster.signal(paused, Signal::STOP).expect("it runs");
         let resume = async {
             tokio::time::sleep(Duration::from_millis(300)).await;

@@ -159,7 +159,7 @@ async fn ctl_leads_until_a_signal_and_resigns() {
 async fn ctl_looks_after_users_and_roles() {
     let server = Server::start("ctl_users", &["--bcrypt-cost=4"]).await;
     let done = |args: &[&str], printed: &str| done(&server, args, printed);
-    let fails = |args: &[&str], code: i32, sentence: &str| fails(&server, args, (code, sentence));
+    let fails = |args: &[&str], code: i32, sentence: &str| fails(&server, args, code, sentence);
     done(&["auth", "status"], "Authentication Status: false\nAuthRevision: 1\n");
     fails(&["auth", "enable"], 1, "etcdserver: root user does not exist");
     done(&["user", "add", "root:r"], "User root created\n");
@@ -201,7 +201,7 @@ async fn ctl_looks_after_users_and_roles() {
 fn ctl_logs_in(server: &Server) {
     let as_root = ["--user", "root:r"];
     let done = |args: &[&str], printed: &str| done(server, args, printed);
-    let fails = |args: &[&str], code: i32, sentence: &str| fails(server, args, (code, sentence));
+    let fails = |args: &[&str], code: i32, sentence: &str| fails(server, args, code, sentence);
     fails(&["put", "a", "1"], 1, "etcdserver: user name is empty");
     let wrong = "etcdserver: authentication failed, invalid user ID or password";
     fails(&["--user", "bob:x", "put", "a", "1"], 2, wrong);
@@ -250,7 +250,7 @@ fn done(server: &Server, args: &[&str], printed: &str) {
     assert_eq!(ctl(server, args, ""), wanted, "{args:?}");
 }
 
-fn fails(server: &Server, args: &[&str], (code, sentence): (i32, &str)) {
+fn fails(server: &Server, args: &[&str], code: i32, sentence: &str) {
     let wanted = (Some(code), String::new(), format!("Error: {sentence}\n"));
     assert_eq!(ctl(server, args, ""), wanted, "{args:?}");
 }

@@ -26,7 +26,7 @@ impl Calls {
     pub fn see(&mut self, from: Side, CallPart { stream, method, content }: CallPart) {
         match content {
             Content::Data(messages) => {
-                messages.iter().for_each(|message| self.message(from, (stream, method), message));
+                messages.iter().for_each(|message| self.message(from, stream, method, message));
             }
             Content::End { error } if error.is_empty() => self.end(stream, Outcome::Ok, "ends"),
             Content::End { error } => {
@@ -39,7 +39,7 @@ impl Calls {
         }
     }
 
-    fn message(&mut self, from: Side, (stream, method): (u32, Method), message: &[u8]) {
+    fn message(&mut self, from: Side, stream: u32, method: Method, message: &[u8]) {
         world().record().absorb(message);
         match (from, method.is_stream()) {
             (Side::Client, is_stream) => {

@@ -20,7 +20,7 @@ pub(crate) async fn run(world: &World, number: usize, client: &RefCell<WatchClie
         let host = in_use(world, client.borrow().member);
         if let Some(channel) = Channel::open(world, host).await {
             let user = User::of(world, (number + 1) % world.config.work.clients);
-            watch(world, client, (&channel, &user), requests).await;
+            watch(world, client, &channel, &user, requests).await;
         }
         client.borrow_mut().lost();
         sleep(PAUSE).await;
@@ -31,7 +31,8 @@ pub(crate) async fn run(world: &World, number: usize, client: &RefCell<WatchClie
 async fn watch(
     world: &World,
     client: &RefCell<WatchClient>,
-    (channel, user): (&Channel, &User),
+    channel: &Channel,
+    user: &User,
     mut requests: Vec<WatchRequest>,
 ) -> Option<()> {
     let opened = truth();
@@ -51,7 +52,7 @@ async fn watch(
         while let Ok(message) = timeout(end.since(truth()), stream.next()).await {
             match answer::watch(channel.origin, &message.ok()?) {
                 Ok(response) => {
-                    receive(world, &mut client.borrow_mut(), (channel, opened), &response)
+                    receive(world, &mut client.borrow_mut(), channel, opened, &response)
                 }
                 Err(breach) => world.broke("V6", format!("member {}: {breach}", channel.member)),
             }
@@ -70,7 +71,8 @@ async fn watch(
 fn receive(
     world: &World,
     client: &mut WatchClient,
-    (channel, opened): (&Channel, Moment),
+    channel: &Channel,
+    opened: Moment,
     response: &WatchResponse,
 ) {
     let (member, events) = (channel.member, response.events.len() as u64);

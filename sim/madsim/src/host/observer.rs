@@ -156,7 +156,7 @@ impl SimObserver {
     fn extend_log(&self, log: &MemberLog<'_>, at: Position, digest: u32) {
         let world = &self.world;
         let entry = log.applied(at, &mut world.sent_entries.borrow_mut());
-        let commands = match commands_of(self.member, entry.as_ref(), (at, digest)) {
+        let commands = match commands_of(self.member, entry.as_ref(), at, digest) {
             Ok(commands) => commands,
             Err(what) => return world.broke("R2", what),
         };

@@ -125,8 +125,8 @@ fn compare(client: &mut Client, mix: &WorkMix) -> Compare {
 fn txn(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Txn {
     let compares = (0..client.rng.below(3)).map(|_| compare(client, mix)).collect();
     let depth = if client.extra.chance(10) { 3 } else { 1 };
-    let success = branch(client, (mix, known), &mut BTreeSet::new(), depth);
-    let failure = branch(client, (mix, known), &mut BTreeSet::new(), depth);
+    let success = branch(client, mix, known, &mut BTreeSet::new(), depth);
+    let failure = branch(client, mix, known, &mut BTreeSet::new(), depth);
     Txn { compares, success, failure }
 }
 
@@ -134,7 +134,8 @@ fn txn(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Txn {
 /// written so far, including those of nested transactions.
 fn branch(
     client: &mut Client,
-    (mix, known): (&WorkMix, KnownRevisions),
+    mix: &WorkMix,
+    known: KnownRevisions,
     used: &mut BTreeSet<Bytes>,
     depth: u32,
 ) -> Vec<TxnOp> {
@@ -157,8 +158,8 @@ fn branch(
             }
             6 if depth > 0 => {
                 let compares = vec![compare(client, mix)];
-                let success = branch(client, (mix, known), used, depth - 1);
-                let failure = branch(client, (mix, known), used, depth - 1);
+                let success = branch(client, mix, known, used, depth - 1);
+                let failure = branch(client, mix, known, used, depth - 1);
                 ops.push(TxnOp::Txn(Box::new(Txn { compares, success, failure })));
             }
             _ => {

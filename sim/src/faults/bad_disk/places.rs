@@ -57,7 +57,8 @@ impl Place {
     /// A byte that is in use, in one of the files whose names end with `end`. With an `earlier` copy of
     /// the disk, it is a byte that has changed since.
     pub(crate) fn draw(
-        (disk, earlier): (&SimDisk, Option<&SimDisk>),
+        disk: &SimDisk,
+        earlier: Option<&SimDisk>,
         end: &str,
         damage: Damage,
         rng: &mut Rng,
@@ -128,7 +129,7 @@ pub fn select(
         Files::Witness => vec!["end"],
     };
     let count = if files == Files::LogAndState || rng.chance(25) { 2 } else { 1 };
-    let draw = |end| Place::draw((disk, earlier), end, damage, rng);
+    let draw = |end| Place::draw(disk, earlier, end, damage, rng);
     ends.into_iter().take(count).filter_map(draw).collect()
 }
 
@@ -139,7 +140,7 @@ pub(super) fn anywhere(disk: &SimDisk, rng: &mut Rng) -> Vec<Place> {
     let draw = |_| {
         let end = ends[rng.below(ends.len() as u64) as usize];
         let damage = Damage::ALL[rng.below(Damage::ALL.len() as u64) as usize];
-        Place::draw((disk, None), end, damage, rng)
+        Place::draw(disk, None, end, damage, rng)
     };
     (0..count).filter_map(draw).collect()
 }
@@ -154,7 +155,7 @@ pub fn values_with_good_copies(
 ) -> Vec<Vec<Place>> {
     let before: Vec<_> = disks.iter().map(|disk| readable(disk, None, model)).collect();
     let mut attempt = |_| {
-        let draw = |disk: &&SimDisk| Place::draw((disk, None), ".values", damage, rng);
+        let draw = |disk: &&SimDisk| Place::draw(disk, None, ".values", damage, rng);
         let places: Vec<Place> = disks.iter().map(draw).collect::<Option<_>>()?;
         // `readable` sees only the durable checkpoint. It would miss the records that damage destroys
         // in a file of an unfinished checkpoint.

@@ -31,7 +31,7 @@ impl Trial<'_> {
         let prefixes = self.draw_prefixes(disk);
         let foreign = files_with(&prefixes, &other);
         self.story = vec![format!("{prefixes:?} are replaced by another member's {foreign:?}")];
-        exchange(disk, &prefixes, (&own, &other));
+        exchange(disk, &prefixes, &own, &other);
         let started = self.start(disk);
         if started.is_ok() && foreign.iter().any(|file| OWNED.contains(&&*file.0)) {
             self.broke("D2", String::from("accepts them"));
@@ -39,7 +39,7 @@ impl Trial<'_> {
         let booted = started.ok().or_else(|| {
             self.story.push(String::from("the files are put back"));
             self.count("D7:put-back");
-            exchange(disk, &prefixes, (&other, &own));
+            exchange(disk, &prefixes, &other, &own);
             self.must_start(disk)
         });
         if let Some(booted) = booted {
@@ -72,7 +72,7 @@ impl Trial<'_> {
 }
 
 /// Removes the files with these prefixes that `old` has, and brings in those of `new`.
-fn exchange(disk: &SimDisk, prefixes: &[String], (old, new): (&SimDisk, &SimDisk)) {
+fn exchange(disk: &SimDisk, prefixes: &[String], old: &SimDisk, new: &SimDisk) {
     let added = files_with(prefixes, new);
     let replaced = [files_with(prefixes, old), added.clone()].concat();
     for (file, _) in disk.files().iter().filter(|(file, _)| replaced.contains(file)) {

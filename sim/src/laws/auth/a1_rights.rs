@@ -24,7 +24,7 @@ impl Checker for Rights {
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
-            Seen::Committed { id, who, op, .. } => check_identity(scene, (*id, who), op),
+            Seen::Committed { id, who, op, .. } => check_identity(scene, *id, who, op),
             Seen::Returned { op } => {
                 let record = scene.history.record(*op);
                 check_outcome(scene, *op, record).map_err(|what| {
@@ -46,11 +46,7 @@ fn is_about_rights(rejection: Rejection) -> bool {
 }
 
 /// Checks that a command has the identity of its client, and an auth revision that has existed.
-fn check_identity(
-    scene: &Scene<'_>,
-    (id, who): (RequestId, &Identity),
-    op: &Op,
-) -> Result<(), String> {
+fn check_identity(scene: &Scene<'_>, id: RequestId, who: &Identity, op: &Op) -> Result<(), String> {
     let Some(request) = scene.requests.ops.get(&id) else {
         return Ok(()); // R8 checks the commands of the cluster itself
     };

@@ -83,7 +83,7 @@ impl WatchRights {
         if !refusal.is_some_and(|why| why.ends_with(Rejection::InvalidAuthToken.text())) {
             scene.compared();
         }
-        if states.any(|users| is_right(users, (user, spec), refusal)) {
+        if states.any(|users| is_right(users, user, spec, refusal)) {
             return Ok(());
         }
         let who = user.unwrap_or("nobody");
@@ -98,11 +98,7 @@ impl WatchRights {
 
 /// Whether an answer is right in this state. Any refusal of a token counts as right, because the
 /// state does not contain tokens.
-fn is_right(
-    users: &Users,
-    (user, spec): (Option<&str>, &WatchSpec),
-    refusal: Option<&str>,
-) -> bool {
+fn is_right(users: &Users, user: Option<&str>, spec: &WatchSpec, refusal: Option<&str>) -> bool {
     let Some(reason) = refusal else {
         return users.may_read(user.unwrap_or_default(), &spec.keys);
     };
@@ -143,7 +139,7 @@ mod tests {
             (&off, None, &may_not, None, true),
             (&off, Some("u"), &may_not, denied, false),
         ] {
-            let found = is_right(model.users(), (user, spec), refusal);
+            let found = is_right(model.users(), user, spec, refusal);
             assert_eq!(found, right, "{user:?} {:?} {refusal:?}", spec.keys);
         }
     }

@@ -313,7 +313,7 @@ impl TokensEnd {
         }
         let place = of.edge.map(|edge| (member, edge, id));
         let known = [place.and_then(|place| self.taken.get(&place)), self.given.get(&id)];
-        if known.into_iter().flatten().any(|known| self.must_take(scene, id, (known, of))) {
+        if known.into_iter().flatten().any(|known| self.must_take(scene, id, known, of)) {
             scene.compared();
             if !taken {
                 return Err(format!(
@@ -329,7 +329,7 @@ impl TokensEnd {
     }
 
     /// Whether a member that knew a token must still know it.
-    fn must_take(&self, scene: &Scene<'_>, id: TokenId, (known, of): (&Known, &Use)) -> bool {
+    fn must_take(&self, scene: &Scene<'_>, id: TokenId, known: &Known, of: &Use) -> bool {
         let later = self.changes.iter().rev().take_while(|step| **step >= known.steps);
         (known.member, known.life) == (of.member, of.memory.life)
             && scene.now < known.asked.after(shortest(scene))

@@ -34,7 +34,7 @@ impl Checker for OldRevisions {
             Outcome::Rejected(rejection) if newest => check_overtaken(scene, record, rejection),
             _ if newest => Ok(()),
             Outcome::Answered(_) => check_answer(scene, *op, record),
-            Outcome::Rejected(rejection) => check_refusal(scene, *op, (record, &named), rejection),
+            Outcome::Rejected(rejection) => check_refusal(scene, *op, record, &named, rejection),
             Outcome::Pending | Outcome::Unknown => Ok(()),
         };
         checked.map_err(|what| format!("request {} ({:?}): {what}", op.0, record.query))
@@ -101,7 +101,8 @@ fn is_serializable(query: &Query) -> bool {
 fn check_refusal(
     scene: &Scene<'_>,
     op: OpId,
-    (record, named): (&Record, &[i64]),
+    record: &Record,
+    named: &[i64],
     rejection: Rejection,
 ) -> Result<(), String> {
     if !matches!(rejection, Rejection::Compacted | Rejection::FutureRevision) {

@@ -147,7 +147,7 @@ impl NamedState {
                 let received: Vec<&[u8]> = keys.iter().collect();
                 model.lease_keys_after(last, id.0) == received
             }
-            AnswerBody::LeaseLeases(leases) => self.lived(leases, (first, last)),
+            AnswerBody::LeaseLeases(leases) => self.lived(leases, first, last),
             AnswerBody::MemberList(received) => {
                 model.members_between(first, last).any(|members| members.values().eq(received))
             }
@@ -185,7 +185,7 @@ impl NamedState {
     }
 
     /// Whether `leases` was the set of all leases at some point after `first` to `last` commands.
-    fn lived(&self, leases: &Pairs, (first, last): (usize, usize)) -> bool {
+    fn lived(&self, leases: &Pairs, first: usize, last: usize) -> bool {
         let listed = leases.iter().fold(0, |listed, lease| listed ^ mark(lease));
         let later = self.leases.partition_point(|(since, _)| *since <= first);
         let mut among = self.leases[later - 1..].iter().take_while(|(since, _)| *since <= last);

@@ -34,8 +34,8 @@ pub(in crate::laws) fn answered_ranges(scene: &Scene<'_>, op: OpId) -> Vec<Answe
             all.push(AnsweredRange { range: range.clone(), answer: received.clone(), expected });
         }
         (Query::Txn(txn), AnswerBody::Txn(received)) => {
-            if let Some(expected) = expected(scene, (op, revision), txn) {
-                of_txn(txn, (received, &expected), &mut all);
+            if let Some(expected) = expected(scene, op, revision, txn) {
+                of_txn(txn, received, &expected, &mut all);
             }
         }
         _ => {}
@@ -45,7 +45,7 @@ pub(in crate::laws) fn answered_ranges(scene: &Scene<'_>, op: OpId) -> Vec<Answe
 
 /// The model's answer to a transaction: the result in the log, or for a transaction of reads the
 /// result at its revision.
-fn expected(scene: &Scene<'_>, (op, read_at): (OpId, Revision), txn: &Txn) -> Option<TxnAnswer> {
+fn expected(scene: &Scene<'_>, op: OpId, read_at: Revision, txn: &Txn) -> Option<TxnAnswer> {
     if txn.is_read_only() {
         return Some(scene.model.read_txn(read_at, txn));
     }
@@ -56,7 +56,7 @@ fn expected(scene: &Scene<'_>, (op, read_at): (OpId, Revision), txn: &Txn) -> Op
     }
 }
 
-fn of_txn(txn: &Txn, (received, expected): (&TxnAnswer, &TxnAnswer), all: &mut Vec<AnsweredRange>) {
+fn of_txn(txn: &Txn, received: &TxnAnswer, expected: &TxnAnswer, all: &mut Vec<AnsweredRange>) {
     if received.succeeded != expected.succeeded {
         return;
     }
@@ -68,7 +68,7 @@ fn of_txn(txn: &Txn, (received, expected): (&TxnAnswer, &TxnAnswer), all: &mut V
                 all.push(AnsweredRange { range: range.clone(), answer, expected });
             }
             (TxnOp::Txn(inner), OpAnswer::Txn(received), OpAnswer::Txn(expected)) => {
-                of_txn(inner, (received, expected), all);
+                of_txn(inner, received, expected, all);
             }
             _ => {}
         }

@@ -56,7 +56,7 @@ impl Checker for GrantedAnew {
                 let first = self.marks.partition_point(|(steps, _)| *steps <= before);
                 let passed = self.marks[first..].iter().take_while(|(steps, _)| *steps <= now);
                 for id in passed.map(|(_, id)| *id).collect::<BTreeSet<_>>() {
-                    self.check(scene, (*view, now), id)
+                    self.check(scene, *view, now, id)
                         .map_err(|what| format!("lease {id} on member {member}: {what}"))?;
                 }
             }
@@ -102,7 +102,8 @@ impl GrantedAnew {
     fn check(
         &self,
         scene: &Scene<'_>,
-        (view, steps): (&dyn View, usize),
+        view: &dyn View,
+        steps: usize,
         id: LeaseId,
     ) -> Result<(), String> {
         let lives = self.lives.get(&id).map_or(&[][..], |lives| &lives[..]);

@@ -149,7 +149,7 @@ impl TimeLeft {
             ));
         }
         match left {
-            Some(left) => self.judge(scene, record, (id, left), promised),
+            Some(left) => self.judge(scene, record, id, left, promised),
             None => {
                 life.promised = life.promised.max(Some(record.invoked));
                 Ok(())
@@ -169,7 +169,8 @@ impl TimeLeft {
         &mut self,
         scene: &Scene<'_>,
         record: &Record,
-        (id, left): (LeaseId, i64),
+        id: LeaseId,
+        left: i64,
         promised: Option<Moment>,
     ) -> Result<(), String> {
         let Some(life) = self.only_life(scene, record, id).cloned() else { return Ok(()) };

@@ -47,7 +47,7 @@ impl Checker for MajoritiesMeet {
                 if *commit <= before || terms.term_at(*commit) != Some(*term) {
                     return Ok(());
                 }
-                self.commits(scene, (*member, *term), (before, *commit), *durable)
+                self.commits(scene, *member, *term, before, *commit, *durable)
             }
             Seen::Booted { member, .. } => {
                 self.committed.remove(member);
@@ -62,8 +62,10 @@ impl MajoritiesMeet {
     fn commits(
         &self,
         scene: &Scene<'_>,
-        (member, term): (usize, Term),
-        (before, commit): (Index, Index),
+        member: usize,
+        term: Term,
+        before: Index,
+        commit: Index,
         durable: Index,
     ) -> Result<(), String> {
         scene.compared();

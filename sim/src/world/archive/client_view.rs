@@ -110,7 +110,8 @@ impl SimArchive {
     /// Looks up a time, and judges the entry that the archive names. `Ok(Err(..))` is a refusal.
     fn look_up(
         &self,
-        (objects, history): (&Objects, &History),
+        objects: &Objects,
+        history: &History,
         time: Time,
         now: Time,
         cx: &Context,
@@ -131,7 +132,7 @@ impl SimArchive {
             let end = history.stretches().last().map_or(now, |last| last.last.time.min(now));
             let times = (1..TIMES).map(|_| Time(now.0 - rng.below(6_000)));
             for time in times.chain([end]) {
-                let judged = self.look_up((objects, history), time, now, cx);
+                let judged = self.look_up(objects, history, time, now, cx);
                 drop(judged.map_err(|why| format!("{time} in the archive of {now}: {why}"))?);
             }
         }
@@ -161,7 +162,8 @@ impl SimArchive {
     /// Checks B5, and B1 for the times that it looks up. The error names the law.
     pub(super) fn check_owed(
         &self,
-        (objects, history): (&Objects, &History),
+        objects: &Objects,
+        history: &History,
         rng: &mut Rng,
         cluster: &Cluster,
         cx: &Context,
@@ -185,7 +187,7 @@ impl SimArchive {
         let now = self.true_time(cx.now());
         let drawn = (1..TIMES).map(|_| rng.between(*times.start(), *times.end()));
         for time in drawn.chain([*times.end()]).map(Time) {
-            let judged = self.look_up((objects, history), time, now, cx);
+            let judged = self.look_up(objects, history, time, now, cx);
             let found = judged.map_err(|why| ("B1", format!("{time}: {why}")))?;
             let is_owed =
                 !self.is_in_jump(time, cx) && excused.is_none_or(|first| first.time <= time);

@@ -25,7 +25,8 @@ impl SimArchive {
     /// Restores some moments, from the whole archive (B1) and from a damaged one (B2).
     pub(super) fn restore_moments(
         &mut self,
-        (objects, history): (&Objects, &History),
+        objects: &Objects,
+        history: &History,
         rng: &mut Rng,
         cx: &mut Context,
     ) {

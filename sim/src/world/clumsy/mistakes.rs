@@ -195,7 +195,7 @@ impl Shelf {
                 backup = &self.backups[0];
             }
             site.change_disk(at, None);
-            restore_onto(&mut site.machines[at].slot, backup, (&site.config, &site.genesis));
+            restore_onto(&mut site.machines[at].slot, backup, &site.config, &site.genesis);
         }
         if site.rng.chance(50) {
             let others: Vec<usize> =

@@ -200,7 +200,7 @@ impl TakeOver {
         let own = raft.entry(index).expect("the log has what is committed").clone();
         if index > self.world.cx.log().len() as u64 {
             let entry = entry::from_etcd(&own, RELEASE, Flags::of(&self.world.cx.config.limits))?;
-            self.world.commit(member, Some(&entry), (at, crc32fast::hash(&entry.data)));
+            self.world.commit(member, Some(&entry), at, crc32fast::hash(&entry.data));
             self.extend_replay(own.clone())?;
         }
         // A removed etcd may get entries from after the switch. It stops at its removal.

@@ -283,7 +283,7 @@ impl TakeOver {
         } else {
             store
         };
-        let imported = Imported::new((message, RELEASE), &database, (store, disk))?;
+        let imported = Imported::new(message, RELEASE, &database, store, disk)?;
         self.end_feed(member, false);
         self.links.feeds.insert(member, Feed { imported, number, route });
         self.offer(member, number);

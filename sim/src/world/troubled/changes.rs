@@ -40,7 +40,7 @@ const CONNECTED: Duration = Duration::from_secs(6);
 
 pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     let voters = [3, 3, 3, 3, 4, 5, 2, 1][rng.below(8) as usize];
-    Run::play(options, (config(options.seed, voters, SPARES), rng), LAW, |run| {
+    Run::play(options, config(options.seed, voters, SPARES), rng, LAW, |run| {
         run.pause(CONNECTED);
         run.trouble_minority(voters)?;
         let (listed, judged) = (run.listed(), run.scenario.world.cx.model().steps().len());

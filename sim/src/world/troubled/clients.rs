@@ -39,7 +39,7 @@ const KEY: &str = "watched";
 
 pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     let voters = if rng.chance(25) { 5 } else { 3 };
-    Run::play(options, (config(options.seed, voters, 0), rng), CALLS, |run| {
+    Run::play(options, config(options.seed, voters, 0), rng, CALLS, |run| {
         Load { run, judged_from: Moment(0), acknowledged: VecDeque::new() }.script(voters)
     })
 }

@@ -33,7 +33,7 @@ pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     // on a real member.
     (config.storage.segment_bytes, config.storage.reserve_bytes) = (512 << 10, 512 << 10);
     config.storage.segments_grow = false;
-    Run::play(options, (config, rng), LAW, |run| {
+    Run::play(options, config, rng, LAW, |run| {
         (0..3 * CALLS).try_for_each(|_| run.must_put(0, 100))?;
         let first = run.rng.below(3) as usize;
         let [a, b, c] = [0, 1, 2].map(|offset| (first + offset) % voters);

@@ -37,7 +37,7 @@ pub(super) fn play(options: &RunOptions, rng: Rng) -> Run {
     (limits.checkpoint_bytes, limits.snapshot_log_bytes) = (128 << 10, 128 << 10);
     (limits.catchup_bytes, limits.snapshot_garbage_bytes) = (Some(128 << 10), Some(32 << 10));
     limits.garbage_bytes = limits.garbage_bytes.min(32 << 10);
-    Run::play(options, (config, rng), LAW, |run| {
+    Run::play(options, config, rng, LAW, |run| {
         let small = run.rng.below(VOTERS as u64) as usize;
         let writer = (small + 1) % VOTERS;
         run.limit_disk(small, FREE_BYTES as u64);

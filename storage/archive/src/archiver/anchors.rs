@@ -32,7 +32,8 @@ impl Archiver {
     pub(super) fn anchor_read(
         &mut self,
         now: Instant,
-        (index, waits): (Index, Option<Surveyed>),
+        index: Index,
+        waits: Option<Surveyed>,
         entries: Result<Vec<Entry>, ()>,
     ) {
         self.read_failures = if entries.is_ok() { 0 } else { (self.read_failures + 1) % READS_MAX };

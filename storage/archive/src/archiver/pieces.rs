@@ -73,7 +73,7 @@ impl Archiver {
         let upto = match self.under_way.take() {
             Some(UnderWay::Read(upto)) => upto,
             Some(UnderWay::Anchor(index, waits)) => {
-                return self.anchor_read(now, (index, waits), entries);
+                return self.anchor_read(now, index, waits, entries);
             }
             _ => unreachable!("the entries were asked for"),
         };

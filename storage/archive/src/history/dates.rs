@@ -236,7 +236,7 @@ impl History {
         let earlier = dates.until(time).map_or(first.at, |one| one.at.max(first.at));
         let skipped = logs.partition_point(|log| log.name.end().at <= earlier);
         let from = logs[..skipped].last().unwrap_or(&base).name.end().at;
-        let entries = entries(&logs[skipped..], needed.len() - skipped, (from, time), read)?;
+        let entries = entries(&logs[skipped..], needed.len() - skipped, from, time, read)?;
         let upto = entries.last().map_or(from, |last| last.at);
         let mut readings = names(self);
         let after = |at| readings.partition_point(|one| one.at <= at);
@@ -289,7 +289,8 @@ impl History {
 fn entries(
     logs: &[Object],
     needed: usize,
-    (mut from, time): (Position, Time),
+    mut from: Position,
+    time: Time,
     read: &ReadPiece<'_>,
 ) -> Result<Vec<Reading>, String> {
     let mut readings: Vec<Reading> = Vec::new();

@@ -85,7 +85,8 @@ impl Flight {
     /// An operation with these parts, and its first pieces.
     pub fn new(
         token: Token,
-        (file, handle): (FileName, Arc<Handle>),
+        file: FileName,
+        handle: Arc<Handle>,
         parts: Vec<(u64, Buffer)>,
         sync: bool,
     ) -> (Flight, Vec<Piece>) {

@@ -75,7 +75,7 @@ fn open(source: &Source, file: DataFile, crc: Option<u32>, findings: &mut Findin
         Err(fault) => fault.cause,
     };
     let nothing = RevSub::default()..RevSub::default();
-    let (sealed, _) = Sealed::without_footer(disk, (file.clone(), crc.unwrap_or(0)), nothing);
+    let (sealed, _) = Sealed::without_footer(disk, file.clone(), crc.unwrap_or(0), nothing);
     let offset = sealed.footer.end_of_blocks();
     let is_short = crc != Some(sealed.footer.encode().1);
     if is_missing(disk, &file.name) {

@@ -78,7 +78,8 @@ mod tests {
                 history,
                 id(main),
                 &block(&[(main, None)], 4000),
-                (RevSub::new(main, 0), Use::Wanted),
+                RevSub::new(main, 0),
+                Use::Wanted,
             );
         }
         for _ in 0..3 {

@@ -133,9 +133,9 @@ impl History {
             self.ask("", Op::Auth(AuthOp::UserGrantRole { user: name.into(), role: name.into() }));
         }
         self.draw.password = Secret(self.etcd.state.users[0].password.clone().into());
-        self.ask("", grant("bob", ("a", ""), PermissionType::WRITE));
+        self.ask("", grant("bob", "a", "", PermissionType::WRITE));
         for (end, kind) in [("b", 0), ("\0", 1), ("\0", 0), ("b", 2)] {
-            self.ask("", grant("eve", ("a", end), PermissionType(kind)));
+            self.ask("", grant("eve", "a", end, PermissionType(kind)));
         }
         self.ask("", Op::Auth(AuthOp::Enable));
         if self.etcd.release < Release(3, 7, 0) {

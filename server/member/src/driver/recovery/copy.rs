@@ -86,7 +86,7 @@ impl Opening<'_> {
             return Ok(None);
         }
         let (last, tail) = (rest.left.entries.last().map_or(after, |it| it.at), rest.left.tail);
-        let aside = tail.map(|tail| keep_aside(self, (&log, &states), tail)).transpose()?;
+        let aside = tail.map(|tail| keep_aside(self, &log, &states, tail)).transpose()?;
         states.save_choice()?;
         self.with_tail(rest.left, &states)?.save(&**disk, after)?;
         states.forget_others()?;
@@ -201,7 +201,8 @@ impl Opening<'_> {
 /// Law 4. A repeated start finds the same name for the folder, and a later rollback another one.
 fn keep_aside(
     opening: &Opening<'_>,
-    (log, states): (&CopiedLog<'_>, &CopiedStates),
+    log: &CopiedLog<'_>,
+    states: &CopiedStates,
     tail: Position,
 ) -> Result<String, Fault> {
     let id = log.token() ^ (tail.index.0 as u32) ^ (tail.term.0 as u32).reverse_bits();

@@ -201,12 +201,7 @@ impl<'a> Continuation<'a> {
                 intake.calls.requests.return_deferred(inbox);
             }
             Unidentified::Watch(stream, request, by) => {
-                self.watches.request(
-                    (stream, request),
-                    &by,
-                    intake.access,
-                    intake.state.snapshot(),
-                );
+                self.watches.request(stream, request, &by, intake.access, intake.state.snapshot());
             }
         }
     }

@@ -7,7 +7,7 @@ use super::*;
 const LARGE: usize = 600_000;
 
 impl Rig {
-    fn put_over(&mut self, (connection, call): (u64, u64), key: &str, bytes: usize) {
+    fn put_over(&mut self, connection: u64, call: u64, key: &str, bytes: usize) {
         let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
         let put = Put { key: key.to_owned().into(), value: vec![7; bytes].into(), ..put };
         self.write_over((connection, call), Write::Put(put));
@@ -31,7 +31,7 @@ impl Rig {
 
     /// Connection 1 sends the large puts 1 to 10. Returns the requests of the two that fill the window.
     fn flood(&mut self) -> Vec<RequestId> {
-        (1..=10).for_each(|call| self.put_over((1, call), "/registry/events/a", LARGE));
+        (1..=10).for_each(|call| self.put_over(1, call, "/registry/events/a", LARGE));
         let (calls, requests) = self.passed();
         assert_eq!(calls, [1, 2]);
         requests
@@ -62,13 +62,13 @@ impl Rig {
 fn quiet_flows_and_deletes_pass_a_flood() {
     let mut rig = Rig::new(0, 64);
     let requests = rig.flood();
-    rig.put_over((2, 20), "/registry/events/b", 100);
-    rig.put_over((1, 21), "/registry/leases/a", 100);
-    rig.put_over((1, 22), "/registry/events/b", 100);
+    rig.put_over(2, 20, "/registry/events/b", 100);
+    rig.put_over(1, 21, "/registry/leases/a", 100);
+    rig.put_over(1, 22, "/registry/events/b", 100);
     let keys = KeyRange::from_wire("/registry/events/a".into(), Bytes::new());
     rig.write_over((1, 23), Write::DeleteRange(DeleteRange { keys, prev_kv: false }));
     rig.write_over((1, 24), Write::LeaseGrant { id: LeaseId(1), ttl: 5 });
-    rig.put_over((3, 25), "/registry/events/c", 100_000);
+    rig.put_over(3, 25, "/registry/events/c", 100_000);
     assert_eq!(rig.passed().0, [20, 21, 23, 24], "22 belongs to the flood, and 25 is large");
     let delays = rig.edge.delays();
     let flow = &delays.flows[0];
@@ -86,9 +86,9 @@ fn quiet_flows_and_deletes_pass_a_flood() {
 fn a_flood_over_many_prefixes_leaves_the_reserve_to_other_connections() {
     let mut rig = Rig::new(0, 64);
     rig.flood();
-    (100..2_100).for_each(|call| rig.put_over((1, call), &format!("/tenants/{call}/a"), 100));
+    (100..2_100).for_each(|call| rig.put_over(1, call, &format!("/tenants/{call}/a"), 100));
     assert!((100..300).contains(&rig.passed().0.len()));
-    rig.put_over((2, 20), "/tenants/0/a", 100);
+    rig.put_over(2, 20, "/tenants/0/a", 100);
     assert_eq!(rig.passed().0, [20]);
 }
 
@@ -119,7 +119,7 @@ impl Rig {
     fn admitted(&mut self, connection: u64, key: impl Fn(u64) -> String) -> usize {
         for call in 0..200 {
             let key = key(call);
-            self.put_over((connection, self.next_call()), &key, 2_000 - 1_024 - key.len());
+            self.put_over(connection, self.next_call(), &key, 2_000 - 1_024 - key.len());
         }
         let refused = self.taken();
         assert!(refused.iter().all(|(_, answer)| *answer == Err(Rejection::TooManyRequests)));
@@ -141,7 +141,7 @@ fn without_memory_the_flow_that_holds_the_most_is_refused() {
     assert_eq!(rig.admitted(1, |_| "/registry/events/a".into()), 0);
     assert_eq!(rig.admitted(1, |_| "/registry/nodes/a".into()), 4, "a sixteenth of a share");
     assert_eq!(rig.edge.delays().refused_writes, 1_000 - 179);
-    (1..=10).for_each(|call| rig.put_over((1, call), "/registry/events/a", LARGE));
+    (1..=10).for_each(|call| rig.put_over(1, call, "/registry/events/a", LARGE));
     assert_eq!(rig.taken().len(), 1, "large writes have a pool of their own");
 }
 
@@ -207,7 +207,7 @@ fn a_late_checkpoint_stops_a_flood_for_a_while_and_no_quiet_client() {
         Status { saving: true, unsaved_bytes: limits.unsaved_bytes_max / 2, ..Status::default() };
     rig.edge.turned(status, &[]);
     rig.succeed(&requests);
-    rig.put_over((2, 20), "a", 100);
+    rig.put_over(2, 20, "a", 100);
     let (calls, requests) = rig.passed();
     assert_eq!(calls, [20]);
     rig.succeed(&requests);
@@ -219,11 +219,11 @@ fn a_late_checkpoint_stops_a_flood_for_a_while_and_no_quiet_client() {
 #[test]
 fn the_window_is_larger_where_a_single_write_is_slow() {
     let mut rig = Rig::new(0, 64);
-    rig.put_over((1, 20), "a", 100);
+    rig.put_over(1, 20, "a", 100);
     let (_, requests) = rig.passed();
     rig.now = rig.now + Duration::from_millis(50);
     rig.succeed(&requests);
-    (1..=10).for_each(|call| rig.put_over((1, call), "a", LARGE));
+    (1..=10).for_each(|call| rig.put_over(1, call, "a", LARGE));
     assert_eq!(rig.passed().0.len(), 7);
 }
 
@@ -266,7 +266,7 @@ fn each_part_of_the_reserve_is_bounded_and_returns() {
         for first in [100, 200] {
             for call in first..=first + fitting {
                 let key = format!("/tenants/{}/a", call % flows);
-                rig.put_over((2 + call % connections, call), &key, (16 << 10) - 1_024 - key.len());
+                rig.put_over(2 + call % connections, call, &key, (16 << 10) - 1_024 - key.len());
             }
             let (calls, requests) = rig.passed();
             assert_eq!(calls, Vec::from_iter(first..first + fitting));

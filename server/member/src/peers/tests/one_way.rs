@@ -64,13 +64,14 @@ struct Process {
 
 impl Process {
     fn call(pipes: &Pipes, one: &Rc<Peers>, run: u64, may_be_clone: Option<bool>) -> Process {
-        Process::call_as(pipes, one, (run, listed_urls(one)), may_be_clone)
+        Process::call_as(pipes, one, run, listed_urls(one), may_be_clone)
     }
 
     fn call_as(
         pipes: &Pipes,
         one: &Rc<Peers>,
-        (run, urls): (u64, Vec<String>),
+        run: u64,
+        urls: Vec<String>,
         may_be_clone: Option<bool>,
     ) -> Process {
         let standing = Standing { may_be_clone, ..one.admission.borrow().standing() };
@@ -166,7 +167,7 @@ fn a_caller_with_another_url_gets_messages_only_after_an_update() {
     on_pipes(async |pipes| {
         let (complaints, urls) = (Rc::default(), vec!["http://nowhere:1".to_owned()]);
         let one = one_with(&pipes, UNDIALLABLE[0], &complaints);
-        let caller = Process::call_as(&pipes, &one, (2, urls.clone()), Some(false));
+        let caller = Process::call_as(&pipes, &one, 2, urls.clone(), Some(false));
         pipes.sleep(SETTLED).await;
         assert!(!caller.gets_messages(&pipes, &one).await);
         assert!(complaints.0.borrow().iter().any(|line| line.contains("none of its listed URLs")));

@@ -20,7 +20,7 @@ const PAGE_ROWS: usize = 25;
 const GRANTS_MAX: usize = 100;
 
 pub(super) fn users(state: &dyn View, from: &[u8]) -> Value {
-    page(state, (Table::Users, from), |name| {
+    page(state, Table::Users, from, |name| {
         let user = machine::user(state, name).unwrap_or_default();
         let roles = user.roles.iter().take(GRANTS_MAX).map(|role| text(role.as_bytes()));
         json!({
@@ -31,7 +31,7 @@ pub(super) fn users(state: &dyn View, from: &[u8]) -> Value {
 }
 
 pub(super) fn roles(state: &dyn View, from: &[u8]) -> Value {
-    page(state, (Table::Roles, from), |name| {
+    page(state, Table::Roles, from, |name| {
         let all =
             machine::role(state, &String::from_utf8_lossy(name)).unwrap_or_default().permissions;
         let shown = Value::from_iter(all.iter().take(GRANTS_MAX).map(permission));
@@ -39,7 +39,7 @@ pub(super) fn roles(state: &dyn View, from: &[u8]) -> Value {
     })
 }
 
-fn page(state: &dyn View, (table, from): (Table, &[u8]), row: impl Fn(&[u8]) -> Value) -> Value {
+fn page(state: &dyn View, table: Table, from: &[u8], row: impl Fn(&[u8]) -> Value) -> Value {
     let (mut rows, mut next) = (Vec::new(), None);
     state.table_scan(table, from, &mut |name, _| {
         if rows.len() == PAGE_ROWS {

@@ -133,7 +133,8 @@ impl<V: View> Readable<V> {
     /// are read. Returns the key to continue with.
     pub fn entries(
         &self,
-        (prefix, from): (&[u8], &[u8]),
+        prefix: &[u8],
+        from: &[u8],
         rows_max: u64,
         mut visit: impl FnMut(&Entry) -> ControlFlow<()>,
     ) -> Option<Vec<u8>> {
@@ -191,7 +192,7 @@ impl<V: View> Readable<V> {
 /// The entries of a prefix from a key on. Folders that have nothing but one subfolder are skipped.
 pub(super) fn page(keys: &Readable<impl View>, prefix: &[u8], from: &[u8]) -> Value {
     let (folder, mut rows, mut bytes) = (keys.common_folder(prefix), Vec::new(), 0);
-    let next = keys.entries((&folder, from), ROWS_MAX, |entry| {
+    let next = keys.entries(&folder, from, ROWS_MAX, |entry| {
         rows.push(entry.json());
         bytes += entry.name.len();
         if rows.len() == PAGE_ENTRIES || bytes > PAGE_BYTES { Break(()) } else { Continue(()) }

@@ -71,7 +71,7 @@ impl<V: View> Content<'_, V> {
                 largest.sort_by_key(|tile| Reverse(size(tile)));
             }
         };
-        self.keys.entries((folder, b""), rows_max, |entry| {
+        self.keys.entries(folder, b"", rows_max, |entry| {
             (all.keys, all.bytes) = (all.keys + entry.keys, all.bytes + entry.bytes);
             all.is_estimated |= entry.is_estimated;
             offer(entry, old.remove(&entry.name[..]).unwrap_or(0));

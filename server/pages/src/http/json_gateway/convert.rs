@@ -50,7 +50,8 @@ pub async fn write(route: &'static Route, answer: Answer) -> Result<Bytes, Statu
 /// The call has failed, or the client has gone.
 pub async fn write_in_pieces(
     route: &'static Route,
-    (answers, mut length): (&mut Answers, usize),
+    answers: &mut Answers,
+    mut length: usize,
     room: &MemoryBudget,
     out: &Sender<Result<Bytes, Status>>,
 ) -> Result<(), Status> {

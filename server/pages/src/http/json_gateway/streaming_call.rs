@@ -96,7 +96,9 @@ pub async fn converse(
     route: &'static Route,
     call: Call,
     objects: Objects,
-    (line, room, lines): (HangUp, MemoryBudget, Sender<Line>),
+    line: HangUp,
+    room: MemoryBudget,
+    lines: Sender<Line>,
 ) {
     let converse = async {
         let Open { requests, answers } = call.open().await?;
@@ -150,7 +152,7 @@ async fn listen(
 ) -> Result<(), Status> {
     while let Some(length) = answers.begin_next().await? {
         if length > WHOLE_BYTES_MAX {
-            write_in_pieces(route, (&mut answers, length), room, lines).await?;
+            write_in_pieces(route, &mut answers, length, room, lines).await?;
             continue;
         }
         let json = write(route, answers.whole(length, room).await?).await?;
@@ -188,7 +190,7 @@ pub async fn ask_once(
     let has_failed = Rc::new(Cell::new(false));
     let failure = has_failed.clone();
     let run = async move {
-        if let Err(status) = write_in_pieces(route, (&mut answers, length), &room, &lines).await {
+        if let Err(status) = write_in_pieces(route, &mut answers, length, &room, &lines).await {
             failure.set(true);
             // The client may have gone.
             drop(lines.send(Err(status)).await);

@@ -91,7 +91,7 @@ fn pages_have_each_readable_entry_once_whatever_the_budget() {
         let (keys, rows_max) = (Readable { state, spans }, [1, 3, 1000][seed as usize % 3]);
         let (mut found, mut next) = (Vec::new(), Some(Vec::new()));
         while let Some(from) = next {
-            next = keys.entries((prefix, &from), rows_max, |entry| {
+            next = keys.entries(prefix, &from, rows_max, |entry| {
                 found.push(entry.clone());
                 if found.len() % 3 == 0 { Break(()) } else { Continue(()) }
             });
