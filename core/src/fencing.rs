@@ -101,8 +101,8 @@ impl Fencing {
 
     /// A peer knows another process of this member. The connections must learn of that in this turn, so that
     /// they take no further messages.
-    pub fn meet_twin(&mut self, now: Instant) {
-        self.placement.meet_twin(now);
+    pub fn meet_clone(&mut self, now: Instant) {
+        self.placement.meet_clone(now);
         self.findings.is_due = true;
     }
 

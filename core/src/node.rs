@@ -289,7 +289,7 @@ impl Node {
                 self.replacements.heard(intro.peer);
                 self.fencing.met(&node, intro, &mut self.raft);
             }
-            Input::Refused { why: PeerRefusal::Twin, .. } => self.fencing.meet_twin(now),
+            Input::Refused { why: PeerRefusal::Twin, .. } => self.fencing.meet_clone(now),
             Input::Refused { peer, why } => self.fencing.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Routed { peer, route } => self.fencing.routes.set(peer, route),

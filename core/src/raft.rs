@@ -53,7 +53,6 @@ use duties::{Condition, Conditions, Duty};
 pub mod duties;
 mod fingerprints;
 mod fitness;
-mod gate;
 pub mod log;
 mod membership;
 pub mod message;
@@ -62,13 +61,14 @@ mod raw;
 mod read_requests;
 pub mod reads;
 mod repair;
+mod validation;
 
 use fitness::Fitness;
-pub(crate) use gate::is_possible;
 use log::Log;
 use older_copy::OlderCopies;
 use raw::Raw;
 use read_requests::ReadRequests;
+pub(crate) use validation::is_possible;
 
 /// The recovered checkpoint and log, for [`Raft`].
 #[derive(Clone, Debug)]
@@ -230,7 +230,7 @@ impl Raft {
     /// Handles a message from a peer. Messages that the crate cannot use are dropped, since Raft
     /// tolerates lost messages.
     pub fn receive(&mut self, mut received: RaftMessage) {
-        if !gate::is_sound(&received, self.log().last().index) || !self.may_heed(&received) {
+        if !validation::is_sound(&received, self.log().last().index) || !self.may_heed(&received) {
             return;
         }
         if received.kind == RaftKind::ReadIndex && !self.takes_read(&received) {

@@ -13,11 +13,11 @@
 //! gives one response with header r5 and one event.
 
 mod catchup;
-mod history;
 pub mod hub;
 mod index;
 mod inline_queue;
 mod interval;
+mod kept_states;
 mod load;
 mod log;
 pub(crate) mod long_revision;
@@ -35,11 +35,11 @@ use bytes::Bytes;
 use crate::api::key_range::KeyRange;
 use crate::api::unread::Unread;
 use crate::id::Revision;
-#[doc(hidden)]
-pub use history::SharedView;
 pub use hub::{Hub, HubCounts, HubOptions};
 #[doc(hidden)]
-pub use load::HistoryLoad;
+pub use kept_states::SharedView;
+#[doc(hidden)]
+pub use load::EventLoad;
 
 /// Identifies an open Watch stream within its edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

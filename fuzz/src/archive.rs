@@ -1,19 +1,19 @@
 //! Parses damaged objects of an archive, and any text as the name of an object.
 
 use bytes::Bytes;
+use holdfast_archive::log_object::{Dated, Link, LogObject, fuzz_log_object};
 use holdfast_archive::name::{Name, Owner};
-use holdfast_archive::piece::{Dated, Link, Piece, fuzz_piece};
 use holdfast_archive::time::Time;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{ClusterId, Position};
 
 use crate::patch::patched;
 
-/// Parses a piece of the log that the input has damaged, then the input itself as an object's name.
+/// Parses a log object that the input has damaged, then the input itself as an object's name.
 pub fn archive(data: &[u8]) {
-    let mut files = vec![piece()];
+    let mut files = vec![log_object()];
     patched(&mut files, data);
-    files.into_iter().for_each(fuzz_piece);
+    files.into_iter().for_each(fuzz_log_object);
     if let Ok(text) = str::from_utf8(data) {
         let names = [
             Name::parse(text).map(|name| name.to_string()),
@@ -24,12 +24,12 @@ pub fn archive(data: &[u8]) {
 }
 
 /// Three entries of different sizes.
-fn piece() -> Vec<u8> {
+fn log_object() -> Vec<u8> {
     let entries = (5..8).map(|index| {
         let data = Bytes::from(vec![7; index as usize * 9 - 45]);
         let entry = Entry { at: Position::new(index, 2), kind: EntryKind::Normal, data };
         Dated { entry, time: Time(index) }
     });
     let (cluster, before) = (ClusterId(1), Position::new(4, 2));
-    Piece { cluster, before, link: Link::Unknown, entries: entries.collect() }.encode().to_vec()
+    LogObject { cluster, before, link: Link::Unknown, entries: entries.collect() }.encode().to_vec()
 }

@@ -18,9 +18,9 @@
 
 mod ceiling;
 mod connection;
-mod loop_timer;
 #[doc(hidden)]
-pub mod pages;
+pub mod http_requests;
+mod loop_timer;
 mod pools;
 mod streams;
 pub mod tally;
@@ -40,9 +40,9 @@ use holdfast_core::time::Instant;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::call::FromClient;
-use crate::http2::PageMode;
+use crate::http2::HttpMode;
 use connection::Task;
-use pages::{PageRequest, PageServer, Pages};
+use http_requests::{HttpRequest, HttpRequests, HttpServer};
 
 pub use crate::http2::{Http2Options, KeepaliveOptions, Taken};
 #[doc(hidden)]
@@ -81,20 +81,20 @@ pub struct GrpcOptions {
     pub remote: Option<SocketAddr>,
     http2: Http2Options,
     timer: Rc<dyn Timer>,
-    pages: Option<(PageMode, PageServer)>,
+    http_requests: Option<(HttpMode, HttpServer)>,
 }
 
 impl GrpcOptions {
     /// etcd's limits, where etcd has any.
     pub fn new(timer: Rc<dyn Timer>) -> GrpcOptions {
         let http2 = Http2Options::default();
-        GrpcOptions { certified_user: None, remote: None, http2, timer, pages: None }
+        GrpcOptions { certified_user: None, remote: None, http2, timer, http_requests: None }
     }
 
     /// Lets the connection pass requests for pages to `server`, which must not wait.
     #[doc(hidden)]
-    pub fn serve_pages(&mut self, mode: PageMode, server: impl Fn(PageRequest) + 'static) {
-        self.pages = Some((mode, Rc::new(server)));
+    pub fn serve_http(&mut self, mode: HttpMode, server: impl Fn(HttpRequest) + 'static) {
+        self.http_requests = Some((mode, Rc::new(server)));
     }
 }
 
@@ -151,15 +151,15 @@ pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     streams: Rc<Streams>,
     options: GrpcOptions,
 ) -> Result<(), ServeError> {
-    let GrpcOptions { certified_user, remote, http2, timer, pages } = options;
+    let GrpcOptions { certified_user, remote, http2, timer, http_requests } = options;
     let shared = streams.join(http2, timer.now(), remote);
-    let pages = pages.map(|(mode, server)| {
-        shared.connection.borrow_mut().serve_pages(mode);
-        Pages::new(server)
+    let http_requests = http_requests.map(|(mode, server)| {
+        shared.connection.borrow_mut().serve_http(mode);
+        HttpRequests::new(server)
     });
     let mut task = Task::new(io, shared, services, streams, timer);
     task.certified_user = certified_user;
-    task.pages = pages;
+    task.http_requests = http_requests;
     task.receive(&first);
     // This buffer would be half of an idle connection's memory.
     drop(first);

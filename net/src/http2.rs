@@ -54,13 +54,13 @@ pub mod tap;
 #[doc(hidden)]
 pub use connection::FirstRequest;
 pub use connection::{Broken, Connection, End, Names, Taken};
-pub(crate) use connection::{LargeRequest, MemoryUse, PageId, PagePart, Pressure};
+pub(crate) use connection::{HttpPart, HttpStreamId, LargeRequest, MemoryUse, Pressure};
 pub use field::timeout;
 pub use frame::Reason;
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_http2;
 #[doc(hidden)]
-pub use head::{PageFields, PageHead, PageMode};
+pub use head::{HttpFields, HttpHead, HttpMode};
 pub use keepalive::KeepaliveOptions;
 pub use options::Http2Options;
 pub use police::Rate;

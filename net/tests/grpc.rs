@@ -6,6 +6,6 @@
 
 mod calls;
 mod hostile;
+mod random_clients;
 mod sharing;
-mod twin;
 mod world;

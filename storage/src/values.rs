@@ -130,8 +130,9 @@ impl Values {
     /// whether there are any. Damage is reported when these pairs are visited.
     pub(crate) fn prefetch(&self, at: &[RevSub]) -> bool {
         let (first, mut near, mut last, mut bytes) = (self.resident(), None, None, 0);
-        let Source { cache, history, .. } = &self.source;
-        let records = at.chunks(TOGETHER).flat_map(|group| cache.records(*history, group, first));
+        let Source { cache, generation, .. } = &self.source;
+        let records =
+            at.chunks(TOGETHER).flat_map(|group| cache.records(*generation, group, first));
         let others = at.iter().zip(records).filter(|(at, record)| **at < first && record.is_none());
         for (at, _) in others.filter(|(at, _)| self.cached_block(**at, &mut near).is_none()) {
             let Ok(value_file) = self.value_file(*at) else { continue };
@@ -150,7 +151,7 @@ impl Values {
     /// from memory, so these begin for all pairs before the first one is used.
     fn cached_each(&self, group: &[RevSub], reach: Reach) -> [Option<Item>; TOGETHER] {
         let (first, mut near) = (self.resident(), None);
-        let mut items = self.source.cache.records(self.source.history, group, first);
+        let mut items = self.source.cache.records(self.source.generation, group, first);
         for (at, item) in group.iter().zip(&mut items).filter(|(at, _)| **at < first) {
             *item = item.take().or_else(|| self.cached_block(*at, &mut near));
             if item.is_none() && reach == Reach::Memory {
@@ -173,16 +174,16 @@ impl Values {
     /// are read together are often in one block.
     fn cached(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
         let is_near = near.as_ref().is_some_and(|block| block.may_have(at));
-        let record = (!is_near).then(|| self.source.cache.record(self.source.history, at));
+        let record = (!is_near).then(|| self.source.cache.record(self.source.generation, at));
         record.flatten().or_else(|| self.cached_block(at, near))
     }
 
     /// The same for records that are cached with their whole block.
     fn cached_block(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
         if !near.as_ref().is_some_and(|block| block.may_have(at)) {
-            let Source { cache, history, .. } = &self.source;
+            let Source { cache, generation, .. } = &self.source;
             let id = self.sealed.get(self.value_file_at(at))?.block_of(at)?;
-            *near = Some(cache.block(*history, id)?);
+            *near = Some(cache.block(*generation, id)?);
         }
         near.clone().map(Item::Block)
     }
@@ -191,7 +192,7 @@ impl Values {
     fn load(&self, at: RevSub, near: &mut Option<Block>, how: Use) -> Result<Item, Fault> {
         if let Some(block) = near.as_ref().filter(|block| block.may_have(at))
             && let Some(record) =
-                self.source.cache.insert_neighbour(self.source.history, block, at, how)
+                self.source.cache.insert_neighbour(self.source.generation, block, at, how)
         {
             return Ok(Item::Record(record));
         }

@@ -118,7 +118,7 @@ impl OwnView {
 
     /// Whether a peer that the state does not list must connect again when it can show its history.
     /// The only voter needs that to notice that it is an old copy.
-    fn awaits_history(&self, intro: &Introduction) -> bool {
+    fn awaits_events(&self, intro: &Introduction) -> bool {
         let is_forced = self.known.history().forced != 0;
         let asks = is_forced || (self.is_only_voter() && intro.standing.is_some());
         asks && intro.history().is_none() && !self.lists(intro.peer) && self.lists(self.member)
@@ -222,14 +222,14 @@ impl Admission {
 
     /// Whether another process than `run` counts as the peer (law 5).
     #[doc(hidden)]
-    pub fn is_twin(&self, peer: MemberId, run: Incarnation) -> bool {
+    pub fn is_clone(&self, peer: MemberId, run: Incarnation) -> bool {
         self.reached.get(&peer).is_some_and(|reached| reached.run != run)
     }
 
     /// Notes a twin, and returns whether both processes run. After a power failure, the connection to the
     /// earlier process stays open for some seconds. One answer may have been under way, so two are needed.
     #[doc(hidden)]
-    pub fn is_proven_twin(&mut self, peer: MemberId, run: Incarnation) -> bool {
+    pub fn is_proven_clone(&mut self, peer: MemberId, run: Incarnation) -> bool {
         let Some(Reached { rival, .. }) = self.reached.get_mut(&peer) else { return false };
         rival.take_if(|(known, _)| *known != run);
         rival.get_or_insert((run, 0)).1 >= 2
@@ -274,7 +274,7 @@ impl Admission {
         if own.is_foreign(intro) {
             return Some(PeerRefusal::OtherHistory);
         }
-        if own.log.is_forcing || own.awaits_history(intro) {
+        if own.log.is_forcing || own.awaits_events(intro) {
             return Some(PeerRefusal::Unknown);
         }
         if birth.is_none() && !own.is_mistaken_by(intro) {

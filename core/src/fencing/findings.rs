@@ -200,7 +200,7 @@ impl Review<'_> {
     fn found_elsewhere(&self, seen: String) -> Found {
         let found = Found::new(Finding::Elsewhere, seen);
         let moved = Found { remedy: advice::UPDATE_URLS, ..found.clone() };
-        match self.fencing.placement.has_twin() {
+        match self.fencing.placement.has_clone() {
             true => Found { remedy: advice::STOP_COPY, ..found },
             false if self.holds_for_majority(|voter| (self.is_connected)(*voter)) => moved,
             false => self.with_old_name(moved),

@@ -8,7 +8,7 @@
 //!  1. A process is *in doubt* if neither its name nor its peer URLs are the listed ones. A member that has a
 //!     new address, or stands behind a proxy, keeps its name.
 //!  2. A process is also in doubt once a peer has shown that another one runs for its member
-//!     ([`crate::fencing::admission::Admission::is_proven_twin`]).
+//!     ([`crate::fencing::admission::Admission::is_proven_clone`]).
 //!  3. A process in doubt says so in its Hello, and names only the listed URLs. It gets no messages over the
 //!     connections that it has dialled. The doubt ends with the first message over a connection that a peer has
 //!     dialled, because that peer has reached the process at an address of its member.
@@ -34,7 +34,7 @@ use crate::time::Instant;
 const PATIENCE: Duration = Duration::from_secs(8);
 
 const MOVED: &str = "the data belong to a member with another name and other URLs";
-const TWIN: &str = "another process runs under this member's id";
+const CLONE: &str = "another process runs under this member's id";
 
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
@@ -83,21 +83,21 @@ impl Placement {
         self.met_at.get_or_insert(now);
     }
 
-    pub fn has_twin(&self) -> bool {
-        self.doubt.is_some_and(|(_, reason)| reason == TWIN)
+    pub fn has_clone(&self) -> bool {
+        self.doubt.is_some_and(|(_, reason)| reason == CLONE)
     }
 
     /// The name with which a new start would get messages (laws 1 and 5). No name helps while no peer answers.
     pub fn name_without_doubt(&self) -> Option<&String> {
         self.listed_name
             .as_ref()
-            .filter(|_| !self.is_confirmed && self.met_at.is_some() && !self.has_twin())
+            .filter(|_| !self.is_confirmed && self.met_at.is_some() && !self.has_clone())
     }
 
     /// Puts this process in doubt, because another one runs for its member (law 2).
-    pub fn meet_twin(&mut self, now: Instant) {
+    pub fn meet_clone(&mut self, now: Instant) {
         self.meet_peer(now);
-        self.doubt.get_or_insert((now, TWIN)).1 = TWIN;
+        self.doubt.get_or_insert((now, CLONE)).1 = CLONE;
     }
 
     /// Law 4: what this process has seen, if that fences it.

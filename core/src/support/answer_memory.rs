@@ -477,12 +477,12 @@ mod tests {
 
     /// A simple model: sums over lists, in the order of the tickets.
     #[derive(Default)]
-    struct Twin {
+    struct Model {
         open: Vec<(u64, usize)>,
         complete: Vec<usize>,
     }
 
-    impl Twin {
+    impl Model {
         fn used(&self) -> usize {
             self.open.iter().map(|(_, bytes)| bytes).sum::<usize>()
                 + self.complete.iter().sum::<usize>()
@@ -503,7 +503,7 @@ mod tests {
         #[test]
         fn what_is_taken_is_bounded_and_given_back(max in 1..20_000usize, moves in moves()) {
             let memory = AnswerMemory::new(max);
-            let (mut twin, mut holds, mut sealed) = (Twin::default(), Vec::new(), Vec::new());
+            let (mut model, mut holds, mut sealed) = (Model::default(), Vec::new(), Vec::new());
             let mut largest = 0;
             for next in moves {
                 match next {
@@ -514,20 +514,20 @@ mod tests {
                         let before = hold.taken;
                         let asks = *used > before && *used > memory.allowance();
                         let ticket = hold.ticket.unwrap_or(u64::MAX);
-                        let expected = !asks || twin.grows(ticket, *used - before, max);
+                        let expected = !asks || model.grows(ticket, *used - before, max);
                         prop_assert_eq!(hold.cover(*used), expected);
                         prop_assert_eq!(hold.starved().is_some(), !expected);
                         prop_assert!(!expected || hold.taken.max(memory.allowance()) >= *used);
                         if let Some(ticket) = hold.ticket {
-                            twin.open.retain(|(other, _)| *other != ticket);
-                            twin.open.push((ticket, hold.taken));
-                            twin.open.sort_unstable();
+                            model.open.retain(|(other, _)| *other != ticket);
+                            model.open.push((ticket, hold.taken));
+                            model.open.sort_unstable();
                         }
                         largest = largest.max(hold.taken);
                     }
                     Move::Seal(nth) if nth < holds.len() => {
                         let (hold, _) = holds.remove(nth);
-                        twin.open.retain(|(other, _)| Some(*other) != hold.ticket);
+                        model.open.retain(|(other, _)| Some(*other) != hold.ticket);
                         sealed.push(hold.seal());
                     }
                     Move::Split(nth, bytes) if nth < sealed.len() => {
@@ -536,13 +536,13 @@ mod tests {
                     }
                     Move::Drop(nth) if nth < holds.len() => {
                         let (hold, _) = holds.remove(nth);
-                        twin.open.retain(|(other, _)| Some(*other) != hold.ticket);
+                        model.open.retain(|(other, _)| Some(*other) != hold.ticket);
                     }
                     Move::Send(nth) if nth < sealed.len() => drop(sealed.remove(nth)),
                     _ => {}
                 }
-                twin.complete = sealed.iter().map(Sealed::bytes).collect();
-                prop_assert_eq!(memory.used(), twin.used());
+                model.complete = sealed.iter().map(Sealed::bytes).collect();
+                prop_assert_eq!(memory.used(), model.used());
                 prop_assert!(memory.used() <= max.max(max / 2 + largest));
             }
             drop((holds, sealed));

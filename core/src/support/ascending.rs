@@ -99,23 +99,23 @@ mod tests {
     proptest! {
         #[test]
         fn it_is_a_map(steps in vec((any::<bool>(), 1..4u64, any::<u16>()), 0..300)) {
-            let (mut ring, mut twin) = (Ascending::default(), BTreeMap::new());
+            let (mut ring, mut model) = (Ascending::default(), BTreeMap::new());
             let mut next = 0;
             for (add, gap, pick) in steps {
                 if add {
                     // Mostly consecutive, sometimes not.
                     next += if gap == 3 { 1 + u64::from(pick) } else { 1 };
                     ring.push(next, pick);
-                    twin.insert(next, pick);
+                    model.insert(next, pick);
                 } else {
-                    let key = next.saturating_sub(u64::from(pick) % (twin.len() as u64 * 2 + 1));
-                    prop_assert_eq!(ring.contains(key), twin.contains_key(&key));
-                    prop_assert_eq!(ring.get(key), twin.get(&key));
-                    prop_assert_eq!(ring.remove(key), twin.remove(&key));
+                    let key = next.saturating_sub(u64::from(pick) % (model.len() as u64 * 2 + 1));
+                    prop_assert_eq!(ring.contains(key), model.contains_key(&key));
+                    prop_assert_eq!(ring.get(key), model.get(&key));
+                    prop_assert_eq!(ring.remove(key), model.remove(&key));
                 }
-                prop_assert_eq!(ring.len(), twin.len());
-                prop_assert_eq!(ring.first().map(|(key, _)| key), twin.keys().next().copied());
-                prop_assert!(ring.values_mut().eq(twin.values_mut()));
+                prop_assert_eq!(ring.len(), model.len());
+                prop_assert_eq!(ring.first().map(|(key, _)| key), model.keys().next().copied());
+                prop_assert!(ring.values_mut().eq(model.values_mut()));
             }
         }
     }

@@ -43,7 +43,7 @@ pub(super) struct Bounds {
 
 /// The part of history that one pass has read.
 #[derive(Debug)]
-pub(super) struct HistoryPage {
+pub(super) struct EventBatch {
     /// Everything up to here was read.
     pub upto: Revision,
     /// The first unread change, if the pass has stopped within its first revision.
@@ -68,7 +68,7 @@ pub(super) fn read(
     source: (&EventLog, &dyn View),
     bounds: Bounds,
     wanted: &Wanted<'_>,
-) -> Result<HistoryPage, Fault> {
+) -> Result<EventBatch, Fault> {
     let mut pass = Pass::new(from, to, bounds);
     let (log, view) = source;
     if log.has_all_from(from) {
@@ -119,7 +119,7 @@ pub(super) fn read_own(
     &OwnSource { own, view, may_wait, wants_previous }: &OwnSource<'_>,
     bounds: Bounds,
     wanted: &Wanted<'_>,
-) -> Result<Option<HistoryPage>, Fault> {
+) -> Result<Option<EventBatch>, Fault> {
     let mut pass = Pass::new(from, to, bounds);
     let is_out_of_reach = |at: RevSub| !may_wait && !view.is_in_memory(at);
     for at in own.since(from) {
@@ -143,7 +143,7 @@ pub(super) fn read_own(
 }
 
 struct Pass {
-    page: HistoryPage,
+    page: EventBatch,
     bounds: Bounds,
     /// The revision being read.
     current: Option<Revision>,
@@ -158,7 +158,7 @@ impl Pass {
     fn new(from: RevSub, to: Revision, bounds: Bounds) -> Pass {
         let upto = Revision(from.main.0 - 1);
         let page =
-            HistoryPage { upto, resume_at: None, found: BTreeMap::new(), changes: 0, bytes: 0 };
+            EventBatch { upto, resume_at: None, found: BTreeMap::new(), changes: 0, bytes: 0 };
         let is_resumed = from.sub > 0;
         let current = is_resumed.then_some(from.main);
         let revisions = usize::from(is_resumed);
@@ -219,7 +219,7 @@ impl Pass {
         }
     }
 
-    fn finish(mut self) -> HistoryPage {
+    fn finish(mut self) -> EventBatch {
         if !self.stopped {
             self.page.upto = self.to;
         }

@@ -30,9 +30,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::history::{History, SharedView};
 use super::index::KeyIndex;
-use super::load::HistoryLoad;
+use super::kept_states::{KeptStates, SharedView};
+use super::load::EventLoad;
 use super::log::EventLog;
 use super::own_changes::ChangeRoom;
 use super::ready::ReadyStreams;
@@ -53,7 +53,7 @@ use crate::time::Instant;
 const PRELOADS_MAX: usize = 256;
 
 /// The most streams whose history is loaded at the same time.
-const HISTORY_LOADS_MAX: usize = 16;
+const EVENT_LOADS_MAX: usize = 16;
 
 /// Bounds and periods of a hub; a bound of 0 counts as 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ pub struct Hub {
     log: EventLog,
     log_ageing: Ageing<Revision>,
     /// States with compacted changes that watchers may still read.
-    history: History,
+    kept_states: KeptStates,
     change_room: ChangeRoom,
     streams: BTreeMap<WatchStreamId, Stream>,
     /// Synced watchers by their keys.
@@ -167,9 +167,9 @@ pub struct Hub {
     /// Streams with watchers that wait for these pairs.
     held: BTreeSet<WatchStreamId>,
     /// Whether the owner performs loads of history, those that wait, and the number under way.
-    loads_history: bool,
-    history_loads: VecDeque<HistoryLoad>,
-    history_loads_running: usize,
+    loads_events: bool,
+    event_loads: VecDeque<EventLoad>,
+    event_loads_running: usize,
     rng: Rng,
     /// Reused for each event.
     targets: Vec<Target>,
@@ -190,7 +190,7 @@ impl Hub {
         Hub {
             log: EventLog::new(at.revision.next(), options.log_bytes),
             log_ageing: Ageing::new(options.ageing_period / 4),
-            history: History::new(),
+            kept_states: KeptStates::new(),
             change_room: ChangeRoom::new(options.log_bytes / 4),
             announced: at,
             published: at,
@@ -203,9 +203,9 @@ impl Hub {
             previous: Vec::new(),
             loading: BTreeSet::new(),
             held: BTreeSet::new(),
-            loads_history: false,
-            history_loads: VecDeque::new(),
-            history_loads_running: 0,
+            loads_events: false,
+            event_loads: VecDeque::new(),
+            event_loads_running: 0,
             rng,
             options,
             targets: Vec::new(),
@@ -237,7 +237,7 @@ impl Hub {
     /// The state from which the last poll has read a revision, if that is compacted.
     #[doc(hidden)]
     pub fn compacted_state(&self, revision: Revision) -> Option<SharedView> {
-        self.history.share(revision).filter(|_| revision < self.announced.compacted)
+        self.kept_states.share(revision).filter(|_| revision < self.announced.compacted)
     }
 
     /// The most bytes that the events of one fragment may have together.
@@ -330,8 +330,8 @@ impl Hub {
     /// records of all changes from revision `first` on. The hub keeps it while it is needed (law 7).
     pub fn keep(&mut self, view: impl View + Send + Sync + 'static, first: Revision, now: Instant) {
         if self.is_open() {
-            self.release_history(now);
-            self.history.keep(Arc::new(view), first, now);
+            self.release_kept_states(now);
+            self.kept_states.keep(Arc::new(view), first, now);
         }
     }
 
@@ -359,19 +359,19 @@ impl Hub {
     }
 
     /// A hub whose polls do not wait for history on the disk. Its owner must perform the loads of
-    /// [`Hub::next_history_load`] after each poll, and after each load.
+    /// [`Hub::next_event_load`] after each poll, and after each load.
     #[doc(hidden)]
-    pub fn with_history_loads(self) -> Hub {
-        Hub { loads_history: true, ..self }
+    pub fn with_event_loads(self) -> Hub {
+        Hub { loads_events: true, ..self }
     }
 
     /// The next load that may begin.
     #[doc(hidden)]
-    pub fn next_history_load(&mut self) -> Option<HistoryLoad> {
-        while self.history_loads_running < HISTORY_LOADS_MAX {
-            let load = self.history_loads.pop_front()?;
+    pub fn next_event_load(&mut self) -> Option<EventLoad> {
+        while self.event_loads_running < EVENT_LOADS_MAX {
+            let load = self.event_loads.pop_front()?;
             if self.streams.contains_key(&load.stream) {
-                self.history_loads_running += 1;
+                self.event_loads_running += 1;
                 return Some(load);
             }
         }
@@ -380,8 +380,8 @@ impl Hub {
 
     /// Takes a load that has ended.
     #[doc(hidden)]
-    pub fn history_loaded(&mut self, load: HistoryLoad) {
-        self.history_loads_running -= 1;
+    pub fn events_loaded(&mut self, load: EventLoad) {
+        self.event_loads_running -= 1;
         if let Some(stream) = self.streams.get_mut(&load.stream) {
             stream.load_ended(load);
             stream.enqueue(&mut self.ready);
@@ -406,7 +406,7 @@ impl Hub {
         let Some(from) = self.announcing else { return Ok(()) };
         self.observe_compaction(view.mark());
         let view = match from.main < view.mark().compacted {
-            true => self.history.read(from.main),
+            true => self.kept_states.read(from.main),
             false => Some(view as &dyn View),
         };
         let Some(view) = view.filter(|_| !self.streams.is_empty()) else {
@@ -487,9 +487,9 @@ impl Hub {
             mark: self.announced,
             announcing: self.announcing.is_some(),
             loading: self.loading.first().copied(),
-            loads_history: self.loads_history,
+            loads_events: self.loads_events,
             log: &self.log,
-            history: &mut self.history,
+            kept_states: &mut self.kept_states,
             change_room: &self.change_room,
             options: &self.options,
             view,
@@ -502,7 +502,7 @@ impl Hub {
         let polled = state.poll(&mut turn);
         // A failed poll may have read a whole page.
         turn.budget.spend(1, if polled.is_ok() { 0 } else { self.options.catchup_bytes });
-        self.history_loads.extend(state.take_wanted_load());
+        self.event_loads.extend(state.take_wanted_load());
         if state.is_held() {
             self.held.insert(stream);
         }
@@ -552,7 +552,7 @@ impl Hub {
         }
         let ageing = if self.log.bytes() > 0 { self.log_ageing.deadline() } else { Instant::NEVER };
         let progress = self.ticks.first().map_or(Instant::NEVER, |(at, _)| *at);
-        progress.min(self.history.deadline()).min(ageing)
+        progress.min(self.kept_states.deadline()).min(ageing)
     }
 
     /// Reports progress on the streams whose period has passed, and drops kept states and old events
@@ -563,8 +563,8 @@ impl Hub {
             let queued = self.streams.values().filter_map(|stream| stream.oldest_queued(floor, at));
             self.log.drop_before(queued.fold(old.next(), Revision::min));
         }
-        if self.history.deadline() <= now {
-            self.release_history(now);
+        if self.kept_states.deadline() <= now {
+            self.release_kept_states(now);
         }
         while let Some(&(at, stream)) = self.ticks.first().filter(|(at, _)| *at <= now) {
             self.ticks.remove(&(at, stream));
@@ -625,12 +625,12 @@ impl Hub {
         }
     }
 
-    fn release_history(&mut self, now: Instant) {
+    fn release_kept_states(&mut self, now: Instant) {
         let at = self.announced.revision;
         let spared = self.streams.values().filter_map(|stream| stream.oldest_spared(at));
         // Any synced watcher may turn out to need the changes that are not announced yet.
         let needed = spared.chain(self.announcing.map(|_| at.next())).min();
-        self.history.release(needed.filter(|needed| *needed < self.published.compacted), now);
+        self.kept_states.release(needed.filter(|needed| *needed < self.published.compacted), now);
     }
 
     fn resynchronise(&mut self, mark: Mark) {
@@ -686,23 +686,23 @@ mod tests {
     #[test]
     fn a_history_load_frees_its_place_even_if_its_stream_has_closed() {
         let mut hub = Hub::new(HubOptions::default(), Mark::EMPTY);
-        for stream in (0..=3 * HISTORY_LOADS_MAX as u64).map(WatchStreamId) {
+        for stream in (0..=3 * EVENT_LOADS_MAX as u64).map(WatchStreamId) {
             let mut loads = Loads::default();
             loads.want(stream, Revision(1), Vec::new(), 8);
             hub.open(stream, Instant(0));
-            hub.history_loads.extend(loads.take_wanted());
+            hub.event_loads.extend(loads.take_wanted());
         }
         hub.close(WatchStreamId(0));
         for closes in [false, true, false] {
-            let running: Vec<_> = std::iter::from_fn(|| hub.next_history_load()).collect();
-            assert_eq!(running.len(), HISTORY_LOADS_MAX);
+            let running: Vec<_> = std::iter::from_fn(|| hub.next_event_load()).collect();
+            assert_eq!(running.len(), EVENT_LOADS_MAX);
             for load in running {
                 if closes {
                     hub.close(load.stream);
                 }
-                hub.history_loaded(load);
+                hub.events_loaded(load);
             }
         }
-        assert!(hub.next_history_load().is_none());
+        assert!(hub.next_event_load().is_none());
     }
 }

@@ -1,6 +1,6 @@
 //! Reads history ahead of the watchers of one stream, on a thread that may wait for the disk.
 //!
-//! Watchers are served on a thread that may also run consensus. So a [`HistoryLoad`] reads their next
+//! Watchers are served on a thread that may also run consensus. So a [`EventLoad`] reads their next
 //! revisions first, and the previous pairs that they want. The stream then finds the records in the
 //! system's page cache, and the pairs in the store's cache. Leaves out faults: the stream reports them
 //! when it reads the same records. A long search for the watchers' own changes is a load, too.
@@ -30,7 +30,7 @@ use crate::store::{Record, View};
 /// History that is being loaded for a stream.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct HistoryLoad {
+pub struct EventLoad {
     pub(super) stream: WatchStreamId,
     work: Work,
 }
@@ -41,7 +41,7 @@ enum Work {
     Search(ChangeSearch),
 }
 
-impl HistoryLoad {
+impl EventLoad {
     /// Continues until the budget is spent. Returns true when nothing is left to do.
     pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
         match &mut self.work {
@@ -120,7 +120,7 @@ pub(super) struct Loads {
     /// Whether the last load has stopped before the store's newest revision.
     is_cut: bool,
     /// A load that has not begun.
-    wanted: Option<HistoryLoad>,
+    wanted: Option<EventLoad>,
     /// Whether a load is wanted or under way (law 1).
     is_waiting: bool,
     /// The size of the last load.
@@ -164,22 +164,22 @@ impl Loads {
             is_cut: false,
         };
         (self.wanted, self.is_waiting) =
-            (Some(HistoryLoad { stream, work: Work::Records(load) }), true);
+            (Some(EventLoad { stream, work: Work::Records(load) }), true);
     }
 
     /// Asks for the rest of a search.
     pub fn want_search(&mut self, stream: WatchStreamId, search: ChangeSearch) {
         (self.wanted, self.is_waiting) =
-            (Some(HistoryLoad { stream, work: Work::Search(search) }), true);
+            (Some(EventLoad { stream, work: Work::Search(search) }), true);
     }
 
     /// The load that the last poll has asked for.
-    pub fn take_wanted(&mut self) -> Option<HistoryLoad> {
+    pub fn take_wanted(&mut self) -> Option<EventLoad> {
         self.wanted.take()
     }
 
     /// Returns the search, if the load was one.
-    pub fn ended(&mut self, load: HistoryLoad) -> Option<ChangeSearch> {
+    pub fn ended(&mut self, load: EventLoad) -> Option<ChangeSearch> {
         self.is_waiting = false;
         match load.work {
             Work::Search(search) => return Some(search),

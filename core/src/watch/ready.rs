@@ -20,30 +20,30 @@ const PERIOD: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct ReadyStreams {
     first: VecDeque<WatchStreamId>,
-    history: VecDeque<WatchStreamId>,
-    /// Streams that were taken from `first` since the last one from `history`.
+    kept_states: VecDeque<WatchStreamId>,
+    /// Streams that were taken from `first` since the last one from `kept_states`.
     in_a_row: usize,
 }
 
 impl ReadyStreams {
-    pub fn push(&mut self, stream: WatchStreamId, reads_history: bool) {
-        match reads_history && (!self.history.is_empty() || self.first.len() >= MANY) {
-            true => self.history.push_back(stream),
+    pub fn push(&mut self, stream: WatchStreamId, reads_past_events: bool) {
+        match reads_past_events && (!self.kept_states.is_empty() || self.first.len() >= MANY) {
+            true => self.kept_states.push_back(stream),
             false => self.first.push_back(stream),
         }
     }
 
     pub fn pop(&mut self) -> Option<WatchStreamId> {
         self.in_a_row = self.in_a_row.saturating_add(1);
-        if self.history.is_empty() || (!self.first.is_empty() && self.in_a_row < PERIOD) {
+        if self.kept_states.is_empty() || (!self.first.is_empty() && self.in_a_row < PERIOD) {
             return self.first.pop_front();
         }
         self.in_a_row = 0;
-        self.history.pop_front()
+        self.kept_states.pop_front()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.first.is_empty() && self.history.is_empty()
+        self.first.is_empty() && self.kept_states.is_empty()
     }
 }
 

@@ -23,10 +23,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::history::History;
 use super::hub::{HubOptions, Target};
 use super::index::KeyIndex;
-use super::load::HistoryLoad;
+use super::kept_states::KeptStates;
+use super::load::EventLoad;
 use super::log::EventLog;
 use super::own_changes::ChangeRoom;
 use super::ready::ReadyStreams;
@@ -80,10 +80,10 @@ pub(super) struct PollContext<'a> {
     /// The first revision whose previous pairs are being loaded from the disk.
     pub loading: Option<Revision>,
     /// Whether history on the disk must be loaded before a poll reads it.
-    pub loads_history: bool,
+    pub loads_events: bool,
     pub log: &'a EventLog,
     /// States with compacted changes, for spared watchers.
-    pub history: &'a mut History,
+    pub kept_states: &'a mut KeptStates,
     pub change_room: &'a ChangeRoom,
     pub options: &'a HubOptions,
     /// The store, for history and previous pairs.
@@ -318,11 +318,11 @@ impl Stream {
     }
 
     /// The load that the last poll has asked for.
-    pub fn take_wanted_load(&mut self) -> Option<HistoryLoad> {
+    pub fn take_wanted_load(&mut self) -> Option<EventLoad> {
         self.unsynced.loads.take_wanted()
     }
 
-    pub fn load_ended(&mut self, load: HistoryLoad) {
+    pub fn load_ended(&mut self, load: EventLoad) {
         self.unsynced.load_ended(load);
     }
 
@@ -383,9 +383,9 @@ impl Stream {
             return Ok(());
         }
         // History that cannot be read does not delay the watchers that are up to date.
-        let history = self.unsynced.poll(&mut self.watchers, turn);
+        let kept_states = self.unsynced.poll(&mut self.watchers, turn);
         let queued = self.synced.poll(&mut self.watchers, &mut self.unsynced, turn);
-        history.and(queued)?;
+        kept_states.and(queued)?;
         let has_events = self.synced.has_listed() || self.unsynced.large.has_unsent();
         if !has_events && self.unsynced.is_empty() {
             self.progress.answer(&self.watchers, turn);

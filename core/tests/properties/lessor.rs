@@ -21,12 +21,12 @@ struct Simple {
 }
 
 #[derive(Default)]
-struct Twin {
+struct Model {
     primary: bool,
     leases: Vec<Simple>,
 }
 
-impl Twin {
+impl Model {
     fn add(&mut self, id: i64, ttl: i64, deadline: u64) {
         self.leases.retain(|lease| lease.id != id);
         self.leases.push(Simple { id, ttl, deadline, reported: false });
@@ -84,7 +84,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// Does one step on both and compares every answer.
 fn both(
     lessor: &mut Lessor,
-    twin: &mut Twin,
+    model: &mut Model,
     ms: &mut u64,
     step: Step,
 ) -> Result<(), TestCaseError> {
@@ -99,28 +99,28 @@ fn both(
                 left: None,
             });
             lessor.promote(now, Duration::from_millis(EXTEND_MS), given);
-            *twin = Twin { primary: true, leases: Vec::new() };
+            *model = Model { primary: true, leases: Vec::new() };
             for (id, ttl) in leases {
-                twin.add(id, ttl, *ms + ttl as u64 * 1000 + EXTEND_MS);
+                model.add(id, ttl, *ms + ttl as u64 * 1000 + EXTEND_MS);
             }
         }
         Step::Demote => {
             lessor.demote();
-            *twin = Twin::default();
+            *model = Model::default();
         }
         Step::Grant(id, ttl) => {
             lessor.granted(now, LeaseId(id), ttl, Index(1));
-            if twin.primary {
-                twin.add(id, ttl, *ms + ttl as u64 * 1000);
+            if model.primary {
+                model.add(id, ttl, *ms + ttl as u64 * 1000);
             }
         }
         Step::Revoke(id) => {
             lessor.revoked(LeaseId(id));
-            twin.leases.retain(|lease| lease.id != id);
+            model.leases.retain(|lease| lease.id != id);
         }
-        Step::Renew(id) => prop_assert_eq!(lessor.renew(now, LeaseId(id)), twin.renew(*ms, id)),
+        Step::Renew(id) => prop_assert_eq!(lessor.renew(now, LeaseId(id)), model.renew(*ms, id)),
         Step::Remaining(id) => {
-            let lease = twin.leases.iter().find(|lease| lease.id == id);
+            let lease = model.leases.iter().find(|lease| lease.id == id);
             let left = lease.map(|lease| TimeLeft {
                 seconds: (lease.deadline.saturating_sub(*ms) / 1000) as i64,
                 ttl: lease.ttl,
@@ -129,7 +129,7 @@ fn both(
         }
         Step::Expired(max) => {
             let expired = lessor.expired(now, max).into_iter().map(|lease| lease.id);
-            prop_assert_eq!(expired.collect::<Vec<_>>(), twin.expired(*ms, max));
+            prop_assert_eq!(expired.collect::<Vec<_>>(), model.expired(*ms, max));
         }
     }
     Ok(())
@@ -146,12 +146,12 @@ proptest! {
 
 fn live(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let mut lessor = Lessor::new();
-    let (mut twin, mut ms) = (Twin::default(), 1000);
+    let (mut model, mut ms) = (Model::default(), 1000);
     for step in steps {
-        both(&mut lessor, &mut twin, &mut ms, step)?;
-        prop_assert_eq!(lessor.is_primary(), twin.primary);
-        let open = twin.leases.iter().filter(|lease| !lease.reported);
-        let reported = twin.leases.iter().filter(|lease| lease.reported).count();
+        both(&mut lessor, &mut model, &mut ms, step)?;
+        prop_assert_eq!(lessor.is_primary(), model.primary);
+        let open = model.leases.iter().filter(|lease| !lease.reported);
+        let reported = model.leases.iter().filter(|lease| lease.reported).count();
         prop_assert_eq!(lessor.reported(), reported);
         let next = open.map(|lease| lease.deadline).min();
         let next = next.map_or(Instant::NEVER, |ms| Instant(ms * 1_000_000));

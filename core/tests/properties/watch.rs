@@ -20,7 +20,7 @@ use holdfast_core::mvcc::Budget;
 use holdfast_core::store::View;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{
-    HistoryLoad, Hub, HubOptions, WatchCreate, WatchRequest, WatchResponse, WatchStreamId,
+    EventLoad, Hub, HubOptions, WatchCreate, WatchRequest, WatchResponse, WatchStreamId,
 };
 use proptest::prelude::*;
 
@@ -48,7 +48,7 @@ enum Owed {
 }
 
 #[derive(Default)]
-struct Twin {
+struct Model {
     watchers: BTreeMap<i64, Client>,
     owed: VecDeque<Owed>,
     next_id: i64,
@@ -122,7 +122,7 @@ impl Client {
     }
 }
 
-impl Twin {
+impl Model {
     fn request(&mut self, request: &WatchRequest, (hub, told): (Revision, Revision), idle: bool) {
         // This request may change the watchers, so that the stream cannot answer progress any more.
         self.progress_due = false;
@@ -354,9 +354,9 @@ struct World {
     hub: Hub,
     /// Budget of each poll.
     budget: Budget,
-    twins: BTreeMap<u64, Twin>,
+    models: BTreeMap<u64, Model>,
     held: Vec<Event>,
-    loads: VecDeque<HistoryLoad>,
+    loads: VecDeque<EventLoad>,
     /// Streams that the hub has called ready, and that were not polled since.
     ready: BTreeSet<WatchStreamId>,
     now: Instant,
@@ -371,10 +371,10 @@ impl World {
     fn new((options, budget, has_loads): Setting) -> World {
         let store = NaiveStore::new();
         let hub = Hub::new(options, store.mark());
-        let hub = if has_loads { hub.with_history_loads() } else { hub };
+        let hub = if has_loads { hub.with_event_loads() } else { hub };
         let loads = VecDeque::new();
-        let (twins, held, ready) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
-        let mut world = World { store, hub, budget, twins, held, loads, ready, now: Instant(0) };
+        let (models, held, ready) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
+        let mut world = World { store, hub, budget, models, held, loads, ready, now: Instant(0) };
         (1..=STREAMS).for_each(|stream| world.reopen(stream));
         world
     }
@@ -387,7 +387,7 @@ impl World {
         }
         self.hub.open(WatchStreamId(stream), self.now);
         self.ready.remove(&WatchStreamId(stream));
-        self.twins.insert(stream, Twin::default());
+        self.models.insert(stream, Model::default());
     }
 
     fn step(&mut self, step: Step) {
@@ -444,7 +444,7 @@ impl World {
     fn load(&mut self) {
         let mut budget = self.budget;
         if let Some(load) = self.loads.pop_front_if(|load| load.step(&self.store, &mut budget)) {
-            self.hub.history_loaded(load);
+            self.hub.events_loaded(load);
         }
         self.ready_again();
     }
@@ -471,8 +471,8 @@ impl World {
     fn request(&mut self, stream: u64, request: WatchRequest) {
         let id = WatchStreamId(stream);
         let idle = !self.ready.contains(&id) && self.loads.is_empty();
-        let twin = self.twins.get_mut(&stream).expect("all streams are open");
-        twin.request(&request, (self.hub.revision(), self.hub.published_revision()), idle);
+        let model = self.models.get_mut(&stream).expect("all streams are open");
+        model.request(&request, (self.hub.revision(), self.hub.published_revision()), idle);
         self.hub.request(id, request, &self.store);
     }
 
@@ -484,12 +484,12 @@ impl World {
         let hub = self.hub.revision();
         let mut budget = self.budget;
         self.hub.poll(stream, &self.store, &mut budget, &mut out).expect("the store is healthy");
-        let twin = self.twins.get_mut(&stream.0).expect("all streams are open");
-        out.into_iter().for_each(|response| twin.receive(response, hub, &self.store));
+        let model = self.models.get_mut(&stream.0).expect("all streams are open");
+        out.into_iter().for_each(|response| model.receive(response, hub, &self.store));
         self.ready.extend(ready(&mut self.hub));
-        self.loads.extend(std::iter::from_fn(|| self.hub.next_history_load()));
+        self.loads.extend(std::iter::from_fn(|| self.hub.next_event_load()));
         if !self.ready.contains(&stream) && !self.hub.is_announcing() && self.loads.is_empty() {
-            twin.check_idle(hub, &self.store);
+            model.check_idle(hub, &self.store);
         }
     }
 
@@ -508,7 +508,7 @@ impl World {
             assert!(rounds < 100_000, "streams stay ready for ever");
         }
         let hub = self.hub.revision();
-        self.twins.values_mut().for_each(|twin| twin.check_idle(hub, &self.store));
+        self.models.values_mut().for_each(|model| model.check_idle(hub, &self.store));
         let counts = self.hub.counts();
         assert_eq!((counts.streams, counts.behind), (STREAMS as usize, 0));
         assert_eq!(counts.oldest, None, "everybody has everything");

@@ -25,7 +25,7 @@ use std::time::Duration;
 use holdfast_core::time::Instant;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::pages::Pages;
+use super::http_requests::HttpRequests;
 use super::streams::{Naming, SharedConnection, Streams};
 use super::{LoopTimer, ServeError, Services, Sleep, Timer};
 use crate::call::FromClient;
@@ -97,7 +97,7 @@ pub(super) struct Task<IO: AsyncRead + AsyncWrite + Unpin> {
     deadline: LoopTimer,
     pub(super) certified_user: Option<Arc<str>>,
     /// `None` if the connection serves only gRPC.
-    pub(super) pages: Option<Pages>,
+    pub(super) http_requests: Option<HttpRequests>,
     events: Vec<FromClient>,
     unflushed: bool,
     /// Bytes written in this wake-up, and the most that may be written.
@@ -126,7 +126,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
             timer,
             deadline: LoopTimer::default(),
             certified_user: None,
-            pages: None,
+            http_requests: None,
             events: Vec::new(),
             unflushed: false,
             written: 0,
@@ -199,15 +199,16 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         let more = shared.connection.borrow_mut().resume(&mut naming);
         self.keep_time(cx);
         self.tell_services();
-        if let Some(pages) = &mut self.pages {
-            pages.poll(cx, &shared, self.certified_user.as_ref());
+        if let Some(http_requests) = &mut self.http_requests {
+            http_requests.poll(cx, &shared, self.certified_user.as_ref());
         }
         let written = self.written;
         self.write(cx)?;
         self.streams.share_memory(&shared, &*self.timer);
         // A write may have made room for the next part of a page.
-        let has_pages = self.pages.as_ref().is_some_and(|pages| !pages.is_empty());
-        let more = more || has_pages && self.written > written;
+        let has_http =
+            self.http_requests.as_ref().is_some_and(|http_requests| !http_requests.is_empty());
+        let more = more || has_http && self.written > written;
         let connection = shared.connection.borrow();
         if let Some(end) = connection.end() {
             // A client that does not read delays the end by at most `LINGER`.

@@ -30,7 +30,7 @@
 mod answer;
 mod clock;
 mod control;
-mod page;
+mod http;
 mod pressure;
 mod request;
 mod sharing;
@@ -52,8 +52,8 @@ use crate::call::{Code, FromClient, GrpcStatus, StreamId};
 use crate::sniff::PREFACE;
 pub use answer::Taken;
 use clock::Clock;
-pub use page::FirstRequest;
-pub(crate) use page::{PageId, PagePart};
+pub use http::FirstRequest;
+pub(crate) use http::{HttpPart, HttpStreamId};
 pub(crate) use pressure::Pressure;
 use request::Block;
 use sharing::Sharing;
@@ -187,7 +187,7 @@ pub struct Connection {
     clock: Clock,
     events: Vec<FromClient>,
     /// Requests for pages that were not taken yet.
-    new_pages: VecDeque<PageId>,
+    new_http_requests: VecDeque<HttpStreamId>,
     sharing: Sharing,
     end: Option<End>,
 }
@@ -231,7 +231,7 @@ impl Connection {
             idle_frames: Bucket::new(options.idle_frames),
             clock: Clock::new(&options, now),
             events: Vec::new(),
-            new_pages: VecDeque::new(),
+            new_http_requests: VecDeque::new(),
             sharing: Sharing::default(),
             end: None,
             options,

@@ -19,7 +19,9 @@ use super::gzip;
 use super::piece::PREFIX;
 use super::slab::STREAM_BYTES;
 use super::tap::{Side, Tap};
-use super::{Connection, Http2Options, Names, PageId, PageMode, PagePart, Rate, Reason, Taken};
+use super::{
+    Connection, Http2Options, HttpMode, HttpPart, HttpStreamId, Names, Rate, Reason, Taken,
+};
 use crate::call::{Code, FromClient, GrpcStatus, Reply, StreamId};
 use crate::payload::PayloadBuilder;
 use crate::sniff::PREFACE;
@@ -59,7 +61,7 @@ struct Run {
     names: Counter,
     now: Instant,
     /// The pages whose head is sent.
-    pages: Vec<PageId>,
+    http_requests: Vec<HttpStreamId>,
     read_max: usize,
     told: Vec<String>,
     data_left: i64,
@@ -87,7 +89,7 @@ impl Run {
             connection: Connection::new(options, Instant(0)),
             names: Counter::default(),
             now: Instant(0),
-            pages: Vec::new(),
+            http_requests: Vec::new(),
             read_max,
             told: Vec::new(),
             data_left: 65_535,
@@ -97,7 +99,7 @@ impl Run {
 
     fn play(mut self, mut program: &[u8]) -> Vec<String> {
         if program.len().is_multiple_of(2) {
-            self.connection.serve_pages(PageMode::BesideGrpc);
+            self.connection.serve_http(HttpMode::BesideGrpc);
         }
         let mut hello = PREFACE.to_vec();
         frame::put_settings(&mut hello, &[]);
@@ -147,7 +149,7 @@ impl Run {
             4 | 5 => {
                 let (call, size) = (byte(), byte());
                 self.reply(usize::from(call), usize::from(size) * 128, op.is_multiple_of(2));
-                self.continue_page(
+                self.continue_http(
                     usize::from(call),
                     usize::from(size) * 128,
                     op.is_multiple_of(2),
@@ -220,15 +222,18 @@ impl Run {
     }
 
     /// Reads from one of the open pages, and sends its next part or resets it.
-    fn continue_page(&mut self, nth: usize, size: usize, last: bool) {
-        self.pages.retain(|page| self.connection.has_page(*page));
-        let Some(page) = self.pages.get(nth % self.pages.len().max(1)).copied() else { return };
-        self.told.push(format!("{:?}", self.connection.read_page(page)));
-        let part = if last { PagePart::End } else { PagePart::Data(vec![b'x'; size].into()) };
-        if self.connection.page_has_room(page) {
-            self.connection.answer_page(page, part);
+    fn continue_http(&mut self, nth: usize, size: usize, last: bool) {
+        self.http_requests.retain(|which| self.connection.has_http(*which));
+        let Some(which) = self.http_requests.get(nth % self.http_requests.len().max(1)).copied()
+        else {
+            return;
+        };
+        self.told.push(format!("{:?}", self.connection.read_http(which)));
+        let part = if last { HttpPart::End } else { HttpPart::Data(vec![b'x'; size].into()) };
+        if self.connection.http_has_room(which) {
+            self.connection.answer_http(which, part);
         } else if last {
-            self.connection.reset_page(page, Reason::Cancel);
+            self.connection.reset_http(which, Reason::Cancel);
         }
     }
 
@@ -239,10 +244,10 @@ impl Run {
             for event in &events {
                 self.hear(event);
             }
-            while let Some((page, head)) = self.connection.next_page() {
+            while let Some((which, head)) = self.connection.next_http_request() {
                 self.told.push(format!("{head:?}"));
-                self.connection.answer_page(page, PagePart::Head(200, head.fields));
-                self.pages.push(page);
+                self.connection.answer_http(which, HttpPart::Head(200, head.fields));
+                self.http_requests.push(which);
             }
             let output = self.connection.take_output();
             self.check_output(&output);

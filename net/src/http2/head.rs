@@ -52,21 +52,21 @@ impl Head {
 
 /// Which requests of a connection ask for pages. A page is any answer of HTTP that is not gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PageMode {
+pub enum HttpMode {
     /// Those whose content type is not gRPC's.
     BesideGrpc,
     /// All requests.
     Only,
 }
 
-pub type PageFields = Vec<(Vec<u8>, Vec<u8>)>;
+pub type HttpFields = Vec<(Vec<u8>, Vec<u8>)>;
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct PageHead {
+pub struct HttpHead {
     pub method: String,
     pub path: Vec<u8>,
     /// The fields without the pseudo-headers. Some may be missing if the path is a method of gRPC.
-    pub fields: PageFields,
+    pub fields: HttpFields,
     /// The number of bytes that the client will send, if it states one.
     pub content_length: Option<u64>,
 }
@@ -79,7 +79,7 @@ pub(super) enum Request {
     Refused(u16, GrpcStatus),
     /// A call with a compression that this server does not support.
     UnknownEncoding(GrpcStatus),
-    Page(Box<PageHead>),
+    Http(Box<HttpHead>),
     /// A valid HTTP/2 request that is not gRPC, and is not served.
     Foreign(NotGrpc),
     /// A header list that violates HTTP/2.
@@ -92,10 +92,10 @@ impl Request {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Request::Call(head) => head.heap_bytes(),
-            Request::Page(head) => {
+            Request::Http(head) => {
                 let fields = head.fields.iter().map(|(name, value)| name.len() + value.len());
                 let list = head.fields.capacity() * size_of::<[Vec<u8>; 2]>();
-                size_of::<PageHead>() + head.path.len() + list + fields.sum::<usize>()
+                size_of::<HttpHead>() + head.path.len() + list + fields.sum::<usize>()
             }
             Request::Foreign(foreign) => size_of::<NotGrpc>() + foreign.status.message.capacity(),
             Request::Refused(..)
@@ -135,7 +135,7 @@ pub(super) struct HeadReader {
     /// The API version that the client sent last. Clients send the same version with every call.
     version: Option<Arc<str>>,
     /// `None` if the connection serves only gRPC.
-    pub(super) pages: Option<PageMode>,
+    pub(super) http_requests: Option<HttpMode>,
 }
 
 /// The fields that were read of a request. The struct is moved and cleared for each request, so it
@@ -170,7 +170,7 @@ struct Rare {
     encoding: Option<String>,
     path: Vec<u8>,
     /// The fields after the first one that no valid call has.
-    fields: PageFields,
+    fields: HttpFields,
 }
 
 impl HeadReader {
@@ -218,7 +218,7 @@ impl HeadReader {
     /// Evaluates the complete list.
     pub(super) fn finish(&mut self, size_max: usize) -> Request {
         let fields = std::mem::take(&mut self.fields);
-        if fields.size > size_max { Request::TooLarge } else { fields.request(self.pages) }
+        if fields.size > size_max { Request::TooLarge } else { fields.request(self.http_requests) }
     }
 }
 
@@ -290,15 +290,15 @@ impl Fields {
     }
 
     #[cold]
-    fn page(self) -> Request {
+    fn into_http(self) -> Request {
         let Rare { method, path, fields, .. } = *self.rare.unwrap_or_default();
         let path = if let Path::Served(method) = self.path { method.path().into() } else { path };
         let method = method.unwrap_or_else(|| "POST".to_owned());
         let content_length = self.content_length;
-        Request::Page(Box::new(PageHead { method, path, fields, content_length }))
+        Request::Http(Box::new(HttpHead { method, path, fields, content_length }))
     }
 
-    fn request(self, pages: Option<PageMode>) -> Request {
+    fn request(self, http_requests: Option<HttpMode>) -> Request {
         let rare = self.rare.as_deref();
         let other_method = rare.and_then(|rare| rare.method.as_deref());
         let connect = other_method == Some("CONNECT");
@@ -306,8 +306,8 @@ impl Fields {
         if self.malformed || !self.has_method || connect == named {
             return Request::Malformed;
         }
-        if pages.is_some_and(|mode| !self.grpc || mode == PageMode::Only) && !connect {
-            return self.page();
+        if http_requests.is_some_and(|mode| !self.grpc || mode == HttpMode::Only) && !connect {
+            return self.into_http();
         }
         if !self.grpc {
             let shown = rare.and_then(|rare| rare.content_type.as_deref()).unwrap_or_default();

@@ -144,9 +144,9 @@ impl Outbox {
     }
 
     /// The head of a page, in as many frames as it needs.
-    pub(super) fn page_head(&mut self, stream: u32, http: u16, fields: &[(Vec<u8>, Vec<u8>)]) {
+    pub(super) fn http_head(&mut self, stream: u32, http: u16, fields: &[(Vec<u8>, Vec<u8>)]) {
         let mut block = Vec::new();
-        self.encoder.page_head(http, fields, &mut block);
+        self.encoder.http_head(http, fields, &mut block);
         let (mut parts, mut kind) = (block.chunks(PAYLOAD_MAX), Kind::Headers);
         while let Some(part) = parts.next() {
             let flags = if parts.len() == 0 { END_HEADERS } else { 0 };

@@ -18,7 +18,7 @@ use holdfast_core::time::Instant;
 
 use super::connection::{Grant, Parking};
 use super::gzip::Compressor;
-use super::head::{Head, NotGrpc, PageHead};
+use super::head::{Head, HttpHead, NotGrpc};
 use super::inbox::Inbox;
 use super::piece::Piece;
 use crate::call::{GrpcStatus, StreamId};
@@ -53,9 +53,9 @@ pub(super) struct Stream {
     pub(super) foreign: Option<Box<NotGrpc>>,
 
     /// Whether the request asks for a page. Its body waits in `held`.
-    pub(super) is_page: bool,
+    pub(super) is_http: bool,
     /// The head of that request, until it is taken.
-    pub(super) page: Option<Box<PageHead>>,
+    pub(super) http_head: Option<Box<HttpHead>>,
     /// Whether the client has ended its side.
     pub(super) recv_ended: bool,
     /// Bytes that the client may still send before its window is enlarged.
@@ -131,8 +131,8 @@ impl Stream {
         self.head = None;
         self.packer = None;
         self.foreign = None;
-        self.is_page = false;
-        self.page = None;
+        self.is_http = false;
+        self.http_head = None;
         self.recv_ended = false;
         self.recv_unreturned = 0;
         self.recv_promised = None;

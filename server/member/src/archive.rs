@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use holdfast_archive::archiver::{Archiver, Counts, Done, Fork, Gap, Order, Pace, Question, Seen};
-use holdfast_archive::history::Retention;
+use holdfast_archive::inventory::Retention;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::api::status::{Role, Status};

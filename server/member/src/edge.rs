@@ -234,7 +234,7 @@ impl Edge {
             {
                 self.calls.preload(preload, self.state.source());
             }
-            self.watches.keep_history(previous, &self.state);
+            self.watches.keep_state(previous, &self.state);
         }
         self.continuation().resume_ready();
     }
@@ -375,7 +375,7 @@ impl Edge {
         let (watches, state) = (&mut self.watches, &self.state);
         let poll = |budget: &mut Budget| watches.poll(stream, state, budget, out);
         let polled = self.calls.stream_budget().lend(share, poll);
-        self.calls.load_history(&mut self.watches.hub, self.state.source());
+        self.calls.load_events(&mut self.watches.hub, self.state.source());
         polled
     }
 

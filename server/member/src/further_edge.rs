@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 use holdfast_net::call::FromClient;
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::grpc::tally::CallStatistics;
 use holdfast_net::grpc::{GrpcOptions, LoopTimer, Services, Streams};
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
@@ -42,7 +42,7 @@ use crate::config::{MemberConfig, edge_config, services_config, streams};
 use crate::driver::DriverInput;
 use crate::edge::{Edge, EdgeConfig, EdgePast, Helpers, WriteMemory};
 use crate::reception;
-use crate::reception::{Accepted, PageRelay};
+use crate::reception::{Accepted, HttpRelay};
 use crate::router::{Mailbox, MailboxAccess, MailboxBounds, MailboxContent, SharedMailbox};
 use crate::services::{EdgeServices, Reports, ServiceCounts};
 use crate::telemetry::spans::{Spans, Traced};
@@ -174,7 +174,7 @@ pub struct EdgeSeed {
 struct EdgeSettings {
     config: MemberConfig,
     edge: EdgeConfig,
-    pages: UnboundedSender<PageRequest>,
+    http_requests: UnboundedSender<HttpRequest>,
     reports: Reports,
 }
 
@@ -186,7 +186,7 @@ impl EdgeSeed {
         reports: &Reports,
         snapshot: &Snapshot,
         driver: &Arc<Notify>,
-        pages: &PageRelay,
+        http_requests: &HttpRelay,
     ) -> Vec<EdgeSeed> {
         let seed = |number, edge| EdgeSeed {
             number,
@@ -194,7 +194,7 @@ impl EdgeSeed {
             settings: EdgeSettings {
                 config: config.clone(),
                 edge,
-                pages: pages.sender.clone(),
+                http_requests: http_requests.sender.clone(),
                 reports: reports.clone(),
             },
             snapshot: snapshot.clone(),
@@ -245,7 +245,7 @@ pub struct FurtherEdge<R: Runtime> {
     results: RefCell<MailboxContent>,
     options: GrpcOptions,
     /// Takes requests for pages to the driver's thread.
-    pages: UnboundedSender<PageRequest>,
+    http_requests: UnboundedSender<HttpRequest>,
     spans: Option<Rc<Spans>>,
     runtime: R,
     stopped: Cell<bool>,
@@ -258,7 +258,7 @@ impl<R: Runtime> FurtherEdge<R> {
     /// The edge of `seed`. `runtime` belongs to the edge's thread, and has the member's clock.
     pub fn new(seed: EdgeSeed, runtime: R, helpers: Helpers) -> Rc<FurtherEdge<R>> {
         let EdgeSeed { number, mailboxes, settings, snapshot, past } = seed;
-        let EdgeSettings { config, edge, pages, reports } = settings;
+        let EdgeSettings { config, edge, http_requests, reports } = settings;
         let thread = u8::try_from(number).expect("the configuration bounds the edges");
         let streams = Rc::new(streams(&config, thread).counting(mailboxes.tallies.clone()));
         let mut edge = Edge::new(edge, snapshot, helpers);
@@ -282,7 +282,7 @@ impl<R: Runtime> FurtherEdge<R> {
             mailboxes,
             results: RefCell::default(),
             options,
-            pages,
+            http_requests,
             spans,
             runtime,
             stopped: Cell::new(false),
@@ -297,12 +297,12 @@ impl<R: Runtime> FurtherEdge<R> {
     ) {
         let (streams, mut options) = (self.streams.clone(), self.options.clone());
         options.remote = self.runtime.remote(&accepted.io);
-        let (spans, relay) = (self.spans.clone(), self.pages.clone());
+        let (spans, relay) = (self.spans.clone(), self.http_requests.clone());
         // Sending fails if the member has ended. The stream is then reset.
-        let pages = move |request| drop(relay.send(request));
+        let http_requests = move |request| drop(relay.send(request));
         let services = Rc::new(RefCell::new(Listening(self)));
         let services = Traced::around(spans.as_ref(), &streams, services);
-        reception::serve(accepted, wrap(services), pages, streams, options).await;
+        reception::serve(accepted, wrap(services), http_requests, streams, options).await;
     }
 
     #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! Runs a member: its driver, gRPC services, peer connections and listeners. The same code serves
 //! a real process and a simulated network. They differ in the [`Runtime`], the disk and the
-//! [`Gate`].
+//! [`HttpHandler`].
 
 mod old_paths;
 
@@ -36,7 +36,7 @@ use crate::edge::{Edge, Helpers};
 use crate::further_edge::{EdgeMailboxes, EdgeSeed};
 use crate::peers::Peers;
 use crate::reception::{
-    ClientPort, ConnectionAcceptor, ConnectionLimit, Gate, PageRelay, Readiness, Spread,
+    ClientPort, ConnectionAcceptor, ConnectionLimit, HttpHandler, HttpRelay, Readiness, Spread,
 };
 use crate::services::{EdgeServices, Reports};
 use crate::telemetry::observer::Observer;
@@ -76,7 +76,7 @@ pub struct Member<R: Runtime> {
     pub places: Arc<Semaphore>,
     /// The parts of the further edges, until [`Member::take_further`] is called.
     seeds: Cell<Vec<EdgeSeed>>,
-    pages: PageRelay,
+    http_requests: HttpRelay,
     #[doc(hidden)]
     pub runtime: R,
     #[doc(hidden)]
@@ -143,8 +143,8 @@ impl<R: Runtime> Member<R> {
         let streams = Rc::new(streams(&config, 0));
         let (writes, reports) = (write_memory(&config), Reports::default());
         let edge = Edge::new(edge_config(&config, 0, &writes), booted.engine.snapshot(), helpers);
-        let pages = PageRelay::default();
-        let seeds = EdgeSeed::all(&config, &writes, &reports, &state, &disks.wake, &pages);
+        let http_requests = HttpRelay::default();
+        let seeds = EdgeSeed::all(&config, &writes, &reports, &state, &disks.wake, &http_requests);
         let further = seeds.iter().map(|seed| seed.mailboxes.clone()).collect();
         let sessions = Rc::new(RefCell::new(EdgeServices::new(
             edge,
@@ -163,7 +163,7 @@ impl<R: Runtime> Member<R> {
             closed: watch::Sender::new(false),
             places: Arc::new(Semaphore::new(config.connections_max)),
             seeds: Cell::new(seeds),
-            pages,
+            http_requests,
             runtime,
             config: Rc::new(config),
             observer,
@@ -249,7 +249,7 @@ impl<R: Runtime> Member<R> {
 
     /// Listens for clients, and serves gRPC when this member has applied a log entry with its own
     /// attributes. That needs a quorum. So even the first client sees everything that was committed
-    /// before the start. `gate` serves connections that are not gRPC from the beginning, so that
+    /// before the start. `handler` serves connections that are not gRPC from the beginning, so that
     /// probes get an answer. `spread` gives some of the gRPC connections to further edges.
     ///
     /// # Errors
@@ -257,7 +257,7 @@ impl<R: Runtime> Member<R> {
     /// peers'.
     pub async fn serve_clients(
         &self,
-        gate: Rc<dyn Gate<R::Stream>>,
+        handler: Rc<dyn HttpHandler<R::Stream>>,
         spread: Rc<dyn Spread<R::Stream>>,
     ) -> Result<(), Fault> {
         let mut listeners = Vec::new();
@@ -266,13 +266,13 @@ impl<R: Runtime> Member<R> {
         }
         let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(self.runtime.clone())));
         *options = self.config.connections.clone();
-        self.pages.start(&self.runtime, gate.clone());
+        self.http_requests.start(&self.runtime, handler.clone());
         let reception = Rc::new(ConnectionAcceptor {
             runtime: self.runtime.clone(),
             services: self.services.clone(),
             streams: self.streams.clone(),
             options,
-            gate,
+            handler,
             spread,
             credentials: self.config.tls.clients.clone(),
             ready: self.readiness(),

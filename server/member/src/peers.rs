@@ -17,16 +17,16 @@
 //! The limits in this file are constants, so the simulator does not vary them.
 
 mod callers;
+mod clones;
 mod dialler;
+mod http_requests;
 mod log;
-mod pages;
 mod pulse;
 mod registry;
 mod secure;
 mod strangers;
 mod talk;
 mod tally;
-mod twins;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -56,15 +56,15 @@ use crate::takeover::EtcdLinks;
 use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
 use callers::{Call, Caller};
+use clones::Clones;
+#[doc(hidden)]
+pub use http_requests::{Duplex, PeerHttpHandler};
 #[doc(hidden)]
 pub use log::log_activity;
-#[doc(hidden)]
-pub use pages::{Duplex, PeerPages};
 use pulse::Pulse;
 use secure::Security;
 use strangers::Strangers;
 pub use tally::{PeerTally, Shipments};
-use twins::Twins;
 
 /// Maximum number of bytes in the queue for one peer. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -108,7 +108,7 @@ struct Queue {
     next_unhealthy: Cell<Option<Instant>>,
     ring: Notify,
     places: RefCell<Places>,
-    twins: RefCell<Twins>,
+    clones: RefCell<Clones>,
     /// Whether the peer was removed.
     gone: Cell<bool>,
     /// The open connections that the peer has dialled, the oldest first.
@@ -163,7 +163,7 @@ pub struct Peers {
     accepted: Cell<usize>,
     strangers: Strangers,
     /// Answers HTTP requests.
-    pages: OnceCell<Box<dyn PeerPages>>,
+    http_requests: OnceCell<Box<dyn PeerHttpHandler>>,
     etcd: OnceCell<Rc<dyn EtcdLinks>>,
     wake: Rc<dyn Fn()>,
     /// For URLs with `https`.
@@ -195,7 +195,7 @@ impl Peers {
             claims: RefCell::default(),
             accepted: Cell::new(0),
             strangers: Strangers::new(STRANGERS_MAX),
-            pages: OnceCell::new(),
+            http_requests: OnceCell::new(),
             etcd: OnceCell::new(),
             wake,
             credentials: OnceCell::new(),
@@ -368,8 +368,8 @@ impl Peers {
                 }
             };
             let Ok(read @ 1..) = read else { return };
-            if std::mem::take(&mut is_first) && self.is_page(&buffer[..read]) {
-                return self.serve_page(runtime, &mut stream, &buffer[..read], &stranger).await;
+            if std::mem::take(&mut is_first) && self.is_http(&buffer[..read]) {
+                return self.serve_http(runtime, &mut stream, &buffer[..read], &stranger).await;
             }
             heard = true;
             link.receive(&buffer[..read], &mut events);
@@ -425,7 +425,7 @@ impl Peers {
             match event {
                 LinkEvent::Opened { peer, hello, urls } => {
                     let objection = self.objection(link, peer, hello.birth);
-                    let objection = self.remember_twins(objection, link, &urls);
+                    let objection = self.remember_clones(objection, link, &urls);
                     if let Some(why) = objection.or_else(|| self.welcome(runtime, peer, &urls)) {
                         if why == (Refusal::Twin { is_proven: true }) {
                             self.complain(peer, &format!("refused a process: {why}"));
@@ -443,7 +443,7 @@ impl Peers {
                     link.refuse(Refusal::Removed);
                     closed = true;
                 }
-                LinkEvent::Alive | LinkEvent::Message(_) if self.is_twin(link) => {
+                LinkEvent::Alive | LinkEvent::Message(_) if self.is_clone(link) => {
                     link.refuse(Refusal::Twin { is_proven: false });
                     closed = true;
                 }

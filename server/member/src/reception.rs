@@ -29,9 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::grpc::{self, GrpcOptions, Services, Sleep, Streams};
-use holdfast_net::http2::{FirstRequest, PageMode};
+use holdfast_net::http2::{FirstRequest, HttpMode};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::sniff::{Sniffed, sniff};
@@ -41,16 +41,18 @@ use holdfast_tls::accept::{Session, Speaks, accept};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::OwnedSemaphorePermit;
 
+mod http_requests;
 mod limit;
-mod pages;
 mod readiness;
 
 #[doc(hidden)]
-pub use limit::ConnectionLimit;
-pub(crate) use pages::PageRelay;
-use pages::WhenReady;
+pub use HttpHandler as Gate;
+pub(crate) use http_requests::HttpRelay;
+use http_requests::WhenReady;
 #[doc(hidden)]
-pub use pages::serve_only_pages;
+pub use http_requests::serve_only_http;
+#[doc(hidden)]
+pub use limit::ConnectionLimit;
 #[doc(hidden)]
 pub use readiness::Readiness;
 
@@ -74,14 +76,14 @@ pub trait Spread<IO> {
 }
 
 /// Serves everything on a client port that is not gRPC.
-pub trait Gate<IO> {
+pub trait HttpHandler<IO> {
     /// Serves one connection. `first` has the bytes that were already read.
     fn serve(&self, io: MaybeTls<IO>, first: Bytes) -> Sleep;
 
     /// Answers one request of an HTTP/2 connection with TLS. The default refuses it.
     #[doc(hidden)]
-    fn answer(&self, request: PageRequest) -> Sleep {
-        Box::pin(pages::refuse(request))
+    fn answer(&self, request: HttpRequest) -> Sleep {
+        Box::pin(http_requests::refuse(request))
     }
 }
 
@@ -136,7 +138,7 @@ pub struct ConnectionAcceptor<R: Runtime> {
     pub services: Rc<RefCell<dyn Services>>,
     pub streams: Rc<Streams>,
     pub options: GrpcOptions,
-    pub gate: Rc<dyn Gate<R::Stream>>,
+    pub handler: Rc<dyn HttpHandler<R::Stream>>,
     pub spread: Rc<dyn Spread<R::Stream>>,
     pub credentials: Option<Arc<Credentials>>,
     /// Whether gRPC may be served.
@@ -167,7 +169,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
                 self.hand_over(Accepted { io, tls: None, first, place }).await;
             }
             _ => {
-                self.gate.serve(MaybeTls::Plain(io), first).await;
+                self.handler.serve(MaybeTls::Plain(io), first).await;
                 drop(place);
             }
         }
@@ -209,7 +211,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
             }
             Sniffed::Garbage => {}
             _ => {
-                self.gate.serve(MaybeTls::Tls(stream), first).await;
+                self.handler.serve(MaybeTls::Tls(stream), first).await;
                 drop(place);
             }
         }
@@ -222,7 +224,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         &self,
         io: &mut (impl AsyncRead + Unpin),
         first: Bytes,
-        has_pages: bool,
+        has_http: bool,
     ) -> Option<Bytes> {
         if self.ready.greets() {
             return Some(first);
@@ -230,8 +232,8 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         let (mut bytes, mut seen) = (BytesMut::from(first), 0);
         let mut request = Box::<FirstRequest>::default();
         while !self.ready.greets() {
-            let is_page = request.is_page(&bytes[seen..]) && has_pages;
-            if is_page || request.has_call() && self.ready.answers() {
+            let is_http = request.is_http(&bytes[seen..]) && has_http;
+            if is_http || request.has_call() && self.ready.answers() {
                 break;
             }
             seen = bytes.len();
@@ -258,18 +260,18 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         };
         let mut options = self.options.clone();
         options.remote = self.runtime.remote(&own.io);
-        let (runtime, gate) = (self.runtime.clone(), self.gate.clone());
-        let pages = move |request| runtime.spawn(gate.answer(request));
-        serve(own, services, pages, streams, options).await;
+        let (runtime, handler) = (self.runtime.clone(), self.handler.clone());
+        let http_requests = move |request| runtime.spawn(handler.answer(request));
+        serve(own, services, http_requests, streams, options).await;
     }
 }
 
-/// Serves HTTP/2 on a connection until its end. With TLS, `pages` takes the requests that are not
+/// Serves HTTP/2 on a connection until its end. With TLS, `http_requests` takes the requests that are not
 /// gRPC.
 pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     accepted: Accepted<IO>,
     services: Rc<RefCell<dyn Services>>,
-    pages: impl Fn(PageRequest) + 'static,
+    http_requests: impl Fn(HttpRequest) + 'static,
     streams: Rc<Streams>,
     mut options: GrpcOptions,
 ) {
@@ -279,7 +281,7 @@ pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
         None => drop(grpc::serve(io, first, services, streams, options).await),
         Some(session) => {
             options.certified_user.clone_from(&session.user);
-            options.serve_pages(PageMode::BesideGrpc, pages);
+            options.serve_http(HttpMode::BesideGrpc, http_requests);
             drop(Box::pin(grpc::serve(session.on(io), first, services, streams, options)).await);
         }
     }

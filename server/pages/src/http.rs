@@ -37,7 +37,7 @@ use holdfast_http::access::{self, Access, Transport, is_call};
 use holdfast_http::activity::{Activity, Busy};
 use holdfast_http::body::Body;
 use holdfast_http::reply::{PLAIN, Reply, error, plain, typed};
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::runtime::aside::aside;
 use holdfast_net::wire::SERVER_VERSION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -155,7 +155,7 @@ impl From<Bytes> for AcceptedConnection {
 enum Relaying {
     #[default]
     No,
-    BesidePages,
+    BesideHttp,
     /// The first request is known to be of `ctl console`, and the connection ends after it.
     Once,
 }
@@ -285,23 +285,23 @@ async fn serve_visitor<T, P>(
 }
 
 /// Serves one request of an HTTP/2 connection with TLS.
-async fn serve_page(
-    page: PageRequest,
+async fn serve_http2_request(
+    incoming: HttpRequest,
     transport: Transport,
     probe: Rc<impl Probe>,
     options: Rc<HttpOptions>,
 ) {
-    let certified_user = page.certified_user.clone().filter(|name| !name.is_empty());
+    let certified_user = incoming.certified_user.clone().filter(|name| !name.is_empty());
     let is_named = certified_user.is_some();
     let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
     let visitor =
-        Visitor { remote: page.remote, transport, certified_user, relaying: Relaying::No };
+        Visitor { remote: incoming.remote, transport, certified_user, relaying: Relaying::No };
     let handler = async |mut request: Request<RequestBody>, line| {
         request.extensions_mut().insert(visitor);
         // HTTP/2 forbids the fields that ask for a WebSocket.
         handle(request, &*probe, &options, (true, is_named), line, &Cell::default()).await
     };
-    http2::serve(page, patience, handler).await;
+    http2::serve(incoming, patience, handler).await;
 }
 
 /// Checks a request, and answers it. `client` tells whether the client uses TLS, and whether its

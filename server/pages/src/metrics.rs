@@ -92,7 +92,7 @@ mod work;
 use holdfast_member::telemetry::delays::Delays;
 use holdfast_member::telemetry::prefix_usage;
 pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
-use holdfast_member::telemetry::series::{Counter, Gauge, Histogram, Page};
+use holdfast_member::telemetry::series::{Counter, Exposition, Gauge, Histogram};
 
 use ages::Ages;
 use damage::Damage;
@@ -124,11 +124,11 @@ pub struct Rest {
 
 impl Rest {
     pub fn render(&self, out: &mut String) {
-        let mut page = Page::new(out);
+        let mut exposition = Exposition::new(out);
         if !self.calls.is_empty() {
-            calls::render(&mut page, &self.calls, self.extensive);
+            calls::render(&mut exposition, &self.calls, self.extensive);
         }
-        process::render(&mut page);
+        process::render(&mut exposition);
     }
 }
 
@@ -448,34 +448,34 @@ impl Metrics {
 
     /// Appends the text exposition, without its [`Metrics::rest`] and [`Metrics::render_usage`].
     pub fn render(&self, out: &mut String) {
-        let mut page = Page::new(out);
-        self.render_server(&mut page);
-        process::render_driver(&mut page);
-        self.render_store(&mut page);
-        self.delays.borrow().render(&mut page);
+        let mut exposition = Exposition::new(out);
+        self.render_server(&mut exposition);
+        process::render_driver(&mut exposition);
+        self.render_store(&mut exposition);
+        self.delays.borrow().render(&mut exposition);
         if let Some(sources) = &self.memory {
-            memory::render(&mut page, sources, &self.store.get());
+            memory::render(&mut exposition, sources, &self.store.get());
         }
-        self.render_watches(&mut page);
-        self.render_archive(&mut page);
-        self.render_checks(&mut page);
-        self.work.render(&mut page);
-        self.phases.render(&mut page);
-        self.leadership.render(&mut page);
-        self.damage.render(&mut page);
-        self.replacements.render(&mut page);
+        self.render_watches(&mut exposition);
+        self.render_archive(&mut exposition);
+        self.render_checks(&mut exposition);
+        self.work.render(&mut exposition);
+        self.phases.render(&mut exposition);
+        self.leadership.render(&mut exposition);
+        self.damage.render(&mut exposition);
+        self.replacements.render(&mut exposition);
         if let Some(peers) = self.peers() {
-            peers::render(&mut page, self.member, &peers);
+            peers::render(&mut exposition, self.member, &peers);
         }
-        tls::render(&mut page, &self.tls);
+        tls::render(&mut exposition, &self.tls);
     }
 
     /// Appends the largest prefixes and their users, with names of keys and of users.
     pub fn render_usage(&self, out: &mut String) {
-        let mut page = Page::new(out);
-        prefixes::render(&mut page, &self.parts.borrow());
-        prefix_usage::render(&mut page, &self.prefix_usage.borrow());
-        self.delays.borrow().render_flows(&mut page);
+        let mut exposition = Exposition::new(out);
+        prefixes::render(&mut exposition, &self.parts.borrow());
+        prefix_usage::render(&mut exposition, &self.prefix_usage.borrow());
+        self.delays.borrow().render_flows(&mut exposition);
     }
 
     /// The rest of the page, which takes longer and can be written on any thread.
@@ -483,64 +483,83 @@ impl Metrics {
         Rest { calls: self.calls().to_vec(), extensive: self.extensive }
     }
 
-    fn render_server(&self, page: &mut Page<'_>) {
+    fn render_server(&self, exposition: &mut Exposition<'_>) {
         let info = |label: &str, value: &str| format!("{{{label}=\"{value}\"}}");
         let id = info("server_id", &Hex::from(self.member).to_string());
-        page.gauge("etcd_server_id", "This member's id, as a label.").labelled(&id, 1);
-        page.gauge("etcd_server_version", "The version served, as a label.")
+        exposition.gauge("etcd_server_id", "This member's id, as a label.").labelled(&id, 1);
+        exposition
+            .gauge("etcd_server_version", "The version served, as a label.")
             .labelled(&info("server_version", SERVER_VERSION), 1);
         if let Some(version) = &*self.cluster_version.borrow() {
-            page.gauge("etcd_cluster_version", "The cluster's version, as a label.")
+            exposition
+                .gauge("etcd_cluster_version", "The cluster's version, as a label.")
                 .labelled(&info("cluster_version", version), 1);
         }
         if let Some(FeatureGates(gates)) = &self.gates {
             let mut family =
-                page.gauge("etcd_server_feature_enabled", "Feature gates that are on.");
+                exposition.gauge("etcd_server_feature_enabled", "Feature gates that are on.");
             for (gate, is_on) in GATES.iter().zip(gates) {
                 let labels = format!("{{name=\"{}\",stage=\"{}\"}}", gate.name, gate.stage);
                 family.labelled(&labels, u64::from(*is_on));
             }
         }
-        page.gauge("etcd_server_has_leader", "Whether a leader is known.")
+        exposition
+            .gauge("etcd_server_has_leader", "Whether a leader is known.")
             .value(self.has_leader.get());
-        page.gauge("etcd_server_is_leader", "Whether this member leads.")
+        exposition
+            .gauge("etcd_server_is_leader", "Whether this member leads.")
             .value(self.is_leader.get());
-        page.gauge("etcd_server_is_learner", "Whether this member has no vote.")
+        exposition
+            .gauge("etcd_server_is_learner", "Whether this member has no vote.")
             .value(self.is_learner.get());
-        page.counter("etcd_server_leader_changes_seen_total", "Leaders seen, the first included.")
+        exposition
+            .counter("etcd_server_leader_changes_seen_total", "Leaders seen, the first included.")
             .value(self.leader_changes.get());
-        page.gauge("etcd_server_proposals_committed_total", "Highest committed log index.")
+        exposition
+            .gauge("etcd_server_proposals_committed_total", "Highest committed log index.")
             .value(self.committed.get());
-        page.gauge("etcd_server_proposals_applied_total", "Highest applied log index.")
+        exposition
+            .gauge("etcd_server_proposals_applied_total", "Highest applied log index.")
             .value(self.applied.get());
-        page.gauge("etcd_server_proposals_pending", "Proposals not yet answered.")
+        exposition
+            .gauge("etcd_server_proposals_pending", "Proposals not yet answered.")
             .value(self.pending.get());
-        page.counter("etcd_server_proposals_failed_total", "Proposals that failed.")
+        exposition
+            .counter("etcd_server_proposals_failed_total", "Proposals that failed.")
             .value(self.failed.get());
-        page.counter("etcd_debugging_server_lease_expired_total", "Leases found expired.")
+        exposition
+            .counter("etcd_debugging_server_lease_expired_total", "Leases found expired.")
             .value(self.lease_expired.get());
-        page.counter("etcd_debugging_lease_renewed_total", "Leases renewed by this leader.")
+        exposition
+            .counter("etcd_debugging_lease_renewed_total", "Leases renewed by this leader.")
             .value(self.lease_renewed.get());
     }
 
-    fn render_store(&self, page: &mut Page<'_>) {
+    fn render_store(&self, exposition: &mut Exposition<'_>) {
         let store = self.store.get();
-        page.gauge("etcd_debugging_mvcc_current_revision", "The newest revision.")
+        exposition
+            .gauge("etcd_debugging_mvcc_current_revision", "The newest revision.")
             .value(store.revision.0);
-        page.gauge("etcd_debugging_mvcc_compact_revision", "Where history begins.")
+        exposition
+            .gauge("etcd_debugging_mvcc_compact_revision", "Where history begins.")
             .value(store.compacted.0);
-        page.gauge("etcd_debugging_mvcc_keys_total", "Live keys.").value(store.keys);
-        page.gauge("etcd_debugging_auth_revision", "How often users and roles have changed.")
+        exposition.gauge("etcd_debugging_mvcc_keys_total", "Live keys.").value(store.keys);
+        exposition
+            .gauge("etcd_debugging_auth_revision", "How often users and roles have changed.")
             .value(store.auth_revision);
-        page.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of data and history.")
+        exposition
+            .gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of data and history.")
             .value(reported_size(store.size_bytes));
-        page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Of these, bytes not garbage.")
+        exposition
+            .gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Of these, bytes not garbage.")
             .value(reported_size(store.size_in_use_bytes));
-        page.gauge("etcd_server_quota_backend_bytes", "Bytes beyond which writes are refused.")
+        exposition
+            .gauge("etcd_server_quota_backend_bytes", "Bytes beyond which writes are refused.")
             .value(store.quota_bytes);
         let alarms = self.alarms.borrow();
         if !alarms.is_empty() {
-            let mut family = page.gauge("etcd_debugging_server_alarms", "Alarms that are up.");
+            let mut family =
+                exposition.gauge("etcd_debugging_server_alarms", "Alarms that are up.");
             for Alarm { member, kind } in &*alarms {
                 let (id, kind) = (Hex::from(*member), kind.name());
                 family.labelled(&format!("{{server_id=\"{id}\",alarm_type=\"{kind}\"}}"), 1);
@@ -549,81 +568,93 @@ impl Metrics {
         let help = "Write and sync of a batch of the log, which are one order to the disk.";
         for name in ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_wal_write_duration_seconds"]
         {
-            page.histogram(name, help).buckets(&self.wal_fsync);
+            exposition.histogram(name, help).buckets(&self.wal_fsync);
         }
-        page.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.")
+        exposition
+            .gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.")
             .value(self.wal_bytes.get());
     }
 
-    fn render_watches(&self, page: &mut Page<'_>) {
+    fn render_watches(&self, exposition: &mut Exposition<'_>) {
         let EdgeCounts { watched, indexes } = self.edges.get();
-        page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.")
+        exposition
+            .gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.")
             .value(watched.streams);
-        page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers of all streams.")
+        exposition
+            .gauge("etcd_debugging_mvcc_watcher_total", "Watchers of all streams.")
             .value(watched.watchers);
-        page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that read history.")
+        exposition
+            .gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that read history.")
             .value(watched.behind);
         let (newest, now) = (self.store.get().revision, self.now.get());
         let lag = watched.oldest.map_or(0, |oldest| (newest.0 - oldest.0 + 1).max(0));
         let help = "Revisions that the slowest watcher has still to be given or to look at.";
-        page.gauge("holdfast_watch_lag_revisions", help).value(lag);
+        exposition.gauge("holdfast_watch_lag_revisions", help).value(lag);
         let age = watched.oldest.map_or(Duration::ZERO, |oldest| self.ages.of(now, oldest));
         let help = "Time since the first of them was written.";
-        page.gauge("holdfast_watch_lag_seconds", help).value(age.as_secs_f64());
+        exposition.gauge("holdfast_watch_lag_seconds", help).value(age.as_secs_f64());
         let help = "Read indexes that did not come in time, or were refused.";
-        page.counter("etcd_server_read_indexes_failed_total", help).value(indexes.failed);
-        page.counter("etcd_server_slow_read_indexes_total", "Read indexes that took over 500 ms.")
+        exposition.counter("etcd_server_read_indexes_failed_total", help).value(indexes.failed);
+        exposition
+            .counter("etcd_server_slow_read_indexes_total", "Read indexes that took over 500 ms.")
             .value(indexes.slow + indexes.failed);
         let help = "How long reads waited for the leader to be confirmed; those that came together wait as one.";
-        let mut family = page.family("holdfast_read_index_seconds", help, "summary");
+        let mut family = exposition.family("holdfast_read_index_seconds", help, "summary");
         family.total(indexes.took.as_secs_f64(), indexes.good);
     }
 
-    fn render_archive(&self, page: &mut Page<'_>) {
+    fn render_archive(&self, exposition: &mut Exposition<'_>) {
         let Some(archive) = self.sources.get().and_then(|sources| sources.archive.as_ref()) else {
             return;
         };
         let archive = archive.borrow();
         let counts = archive.counts();
         let help = "How long the archive has lacked a change that this member is to write.";
-        page.gauge("holdfast_archive_lag_seconds", help)
+        exposition
+            .gauge("holdfast_archive_lag_seconds", help)
             .value(archive.lag(self.now.get()).as_secs_f64());
         let help =
             "Times that this member has found a gap in the archive, or has found it emptied.";
-        page.counter("holdfast_archive_gaps_total", help).value(counts.gaps);
-        page.counter(
-            "holdfast_archive_failures_total",
-            "Requests to the archive that have failed.",
-        )
-        .value(counts.failures);
+        exposition.counter("holdfast_archive_gaps_total", help).value(counts.gaps);
+        exposition
+            .counter("holdfast_archive_failures_total", "Requests to the archive that have failed.")
+            .value(counts.failures);
         let help = "Requests to delete objects of the archive that have failed.";
-        page.counter("holdfast_archive_failed_deletes_total", help).value(counts.failed_deletes);
-        page.counter("holdfast_archive_objects_total", "Objects written to the archive.")
+        exposition
+            .counter("holdfast_archive_failed_deletes_total", help)
+            .value(counts.failed_deletes);
+        exposition
+            .counter("holdfast_archive_objects_total", "Objects written to the archive.")
             .value(counts.objects);
-        page.counter("holdfast_archive_bytes_total", "Their bytes.").value(counts.bytes);
+        exposition.counter("holdfast_archive_bytes_total", "Their bytes.").value(counts.bytes);
     }
 
-    fn render_checks(&self, page: &mut Page<'_>) {
+    fn render_checks(&self, exposition: &mut Exposition<'_>) {
         // The current request is in flight, and counts as answered only on the next page.
         let scrapes = self.scrapes.get();
         self.scrapes.add(1);
-        page.counter("promhttp_metric_handler_requests_total", "Scrapes, by HTTP status.")
+        exposition
+            .counter("promhttp_metric_handler_requests_total", "Scrapes, by HTTP status.")
             .labelled("{code=\"200\"}", scrapes);
-        page.gauge("promhttp_metric_handler_requests_in_flight", "Scrapes that are served now.")
+        exposition
+            .gauge("promhttp_metric_handler_requests_in_flight", "Scrapes that are served now.")
             .value(1);
-        page.counter("etcd_server_health_success", "Times /health was true.")
+        exposition
+            .counter("etcd_server_health_success", "Times /health was true.")
             .value(self.health[0].get());
-        page.counter("etcd_server_health_failures", "Times /health was false.")
+        exposition
+            .counter("etcd_server_health_failures", "Times /health was false.")
             .value(self.health[1].get());
         let checks = self.checks.borrow();
         if checks.is_empty() {
             return;
         }
-        let mut family = page.gauge("etcd_server_healthcheck", "Whether the check last passed.");
+        let mut family =
+            exposition.gauge("etcd_server_healthcheck", "Whether the check last passed.");
         for (check, counts) in &*checks {
             family.labelled(&format!("{{{}}}", check.labels()), u64::from(counts.last_passed));
         }
-        let mut family = page.counter("etcd_server_healthchecks_total", "Checks by outcome.");
+        let mut family = exposition.counter("etcd_server_healthchecks_total", "Checks by outcome.");
         for (check, counts) in &*checks {
             for (status, count) in [("error", counts.failed), ("success", counts.passed)] {
                 family.labelled(&format!("{{{},status=\"{status}\"}}", check.labels()), count);

@@ -21,14 +21,16 @@ use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 
 use crate::edge_reports::EdgeReports;
 use crate::metrics::Metrics;
-pub use history::History;
 use report::Reporter;
+pub use samples::Samples;
+#[doc(hidden)]
+pub use samples::Samples as History;
 
-mod history;
 pub(crate) mod key_text;
 mod leader_contact;
 pub(crate) mod leases;
 mod report;
+mod samples;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
@@ -42,13 +44,13 @@ pub struct Monitor {
 
 impl Monitor {
     /// Starts the monitor's task, and returns the history that it fills.
-    pub fn start(self) -> Rc<RefCell<History>> {
-        let history = Rc::<RefCell<History>>::default();
-        tokio::task::spawn_local(self.run(history.clone()));
-        history
+    pub fn start(self) -> Rc<RefCell<Samples>> {
+        let samples = Rc::<RefCell<Samples>>::default();
+        tokio::task::spawn_local(self.run(samples.clone()));
+        samples
     }
 
-    async fn run(self, history: Rc<RefCell<History>>) {
+    async fn run(self, samples: Rc<RefCell<Samples>>) {
         let (reporter, mut began) = (Arc::<Mutex<Reporter>>::default(), self.runtime.now());
         let source = reporter.clone();
         self.services.borrow().load_report().set_source(Box::new(move |state| {
@@ -61,9 +63,9 @@ impl Monitor {
             loads.push(own);
             let now = self.runtime.now();
             let length = now.since(std::mem::replace(&mut began, now));
-            history.borrow_mut().add(self.metrics.calls(), length);
+            samples.borrow_mut().add(self.metrics.calls(), length);
             let has_leader = self.services.borrow().view().status().leader.is_some();
-            history.borrow_mut().leader.observe(wall_clock().0, has_leader);
+            samples.borrow_mut().leader.observe(wall_clock().0, has_leader);
             let mut reporter = reporter.lock().expect("nothing panics with the lock");
             reporter.add(loads, now, length, &self.metrics);
         }

@@ -1,7 +1,7 @@
 //! Earlier names of public methods, so that programs that use these names keep compiling.
 
-use holdfast_archive::history::{Object, Plan};
-use holdfast_archive::piece::Piece;
+use holdfast_archive::inventory::{Object, Plan};
+use holdfast_archive::log_object::LogObject;
 use holdfast_core::id::Position;
 use holdfast_core::limits::Limits;
 use holdfast_member::restore::Progress;
@@ -9,10 +9,14 @@ use holdfast_member::restore::replay::Until;
 
 use crate::restore::archived::{Archived, RestoredState};
 
+#[doc(hidden)]
 impl Archived {
-    #[doc(hidden)]
-    pub fn segment(&self, log: &Object) -> Result<Piece, String> {
-        self.piece(log)
+    pub fn piece(&self, log: &Object) -> Result<LogObject, String> {
+        self.log_object(log)
+    }
+
+    pub fn segment(&self, log: &Object) -> Result<LogObject, String> {
+        self.log_object(log)
     }
 }
 

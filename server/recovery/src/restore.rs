@@ -27,7 +27,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_archive::history::Target;
+use holdfast_archive::inventory::Target;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::api::response::Member;

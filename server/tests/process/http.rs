@@ -4,7 +4,7 @@ mod apisix;
 mod console;
 mod ctl_console;
 mod gateway;
-mod gateway_twin;
+mod gateway_and_grpc;
 mod http2;
 mod origins;
 mod peer_port;

@@ -208,8 +208,8 @@ impl SimDisk {
             Ok(()) => op,
             Err(error) => DiskOp::Finished(Err(error)),
         };
-        let twin = state.pending.insert(token, Pending { op, begun });
-        assert!(twin.is_none(), "{token:?} names two operations that are under way");
+        let repeated = state.pending.insert(token, Pending { op, begun });
+        assert!(repeated.is_none(), "{token:?} names two operations that are under way");
         state.draw_latency()
     }
 

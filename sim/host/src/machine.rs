@@ -13,7 +13,7 @@ use holdfast_host::start::machine::{Directory, Machine};
 use holdfast_host::start::serving::serve_until_stopped;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::member::Disks;
-use holdfast_member::reception::Gate;
+use holdfast_member::reception::HttpHandler;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::tls::MaybeTls;
@@ -144,7 +144,7 @@ impl<H: SimHost> DiskQueue for SimQueue<H> {
 /// Closes the connections that are not gRPC.
 struct GrpcOnly;
 
-impl<S> Gate<S> for GrpcOnly {
+impl<S> HttpHandler<S> for GrpcOnly {
     fn serve(&self, _: MaybeTls<S>, _: Bytes) -> Sleep {
         Box::pin(async {})
     }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use holdfast_core::api::query::Answered;
 use holdfast_core::time::Instant;
 use holdfast_member::reception::{
-    Accepted, ClientPort, ConnectionAcceptor, Gate, Readiness, Spread,
+    Accepted, ClientPort, ConnectionAcceptor, HttpHandler, Readiness, Spread,
 };
 use holdfast_net::grpc::{Sleep, Timer};
 use holdfast_net::runtime::Runtime;
@@ -56,7 +56,7 @@ impl Reception {
             services,
             streams,
             options,
-            gate: Rc::new(NoPages),
+            handler: Rc::new(NoHttp),
             spread: self.passed_on.clone(),
             credentials: None,
             ready: self.ready.clone(),
@@ -112,9 +112,9 @@ impl Spread<Socket> for PassedOn {
 }
 
 /// Closes each connection that does not speak gRPC.
-struct NoPages;
+struct NoHttp;
 
-impl Gate<Socket> for NoPages {
+impl HttpHandler<Socket> for NoHttp {
     fn serve(&self, _: MaybeTls<Socket>, _: Bytes) -> Sleep {
         Box::pin(async {})
     }

@@ -7,7 +7,7 @@
 //!
 //! Leaves out encryption, and real directories and buckets.
 //!
-//! Worked example: revision 812 is restored from a snapshot at revision 640 and two pieces of the
+//! Worked example: revision 812 is restored from a snapshot at revision 640 and two log objects of the
 //! log. A second model applies the commands up to revision 812. Both must have the same keys,
 //! history, leases and hash.
 
@@ -19,9 +19,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_archive::archiver::Pace;
 use holdfast_archive::catalog::{Catalog, Listing};
-use holdfast_archive::history::{Object, Retention};
+use holdfast_archive::inventory::{Object, Retention};
+use holdfast_archive::log_object::LogObject;
 use holdfast_archive::name::{Content, Timeline};
-use holdfast_archive::piece::Piece;
 use holdfast_archive::time::Time;
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::command::Command;
@@ -125,13 +125,14 @@ impl SimArchive {
         self.origin.is_some()
     }
 
-    /// Whether the last second has brought more pieces of the log than one writer makes with pauses.
+    /// Whether the last second has brought more log objects than one writer makes with pauses.
     pub(super) fn is_written_without_pauses(&self, now: Moment) -> bool {
         let (store, now) = (self.store.borrow(), self.clocks.at(now));
         let objects = store.objects.values().map(|(object, _)| object);
         let objects = objects.chain(&store.expired);
-        let pieces = objects.filter(|object| matches!(object.name.content, Content::Log { .. }));
-        let recent = pieces.filter(|piece| now.since(piece.written) < 1_000).count();
+        let log_objects =
+            objects.filter(|object| matches!(object.name.content, Content::Log { .. }));
+        let recent = log_objects.filter(|log_object| now.since(log_object.written) < 1_000).count();
         PACE.pause * recent as u32 > Duration::from_secs(2)
     }
 
@@ -225,7 +226,7 @@ impl SimArchive {
         let objects = self.store.borrow().objects.clone();
         let mut rng = self.store.borrow().rng.fork(7);
         let catalog = catalog(&objects);
-        let Some((timeline, history)) = catalog.timelines().next_back() else {
+        let Some((timeline, inventory)) = catalog.timelines().next_back() else {
             return cx.broke("B3", "there is nothing in the archive");
         };
         // If all members are replaced while the archive is away, the new ones do not know whose it
@@ -236,7 +237,7 @@ impl SimArchive {
             return cx.broke("B3", format!("the cluster has begun the timeline {}", needless.0));
         }
         self.timeline = timeline;
-        let Some(end) = history.end() else {
+        let Some(end) = inventory.end() else {
             return cx.broke("B3", "there is no snapshot in the archive");
         };
         let missing = cx.log().len() as u64 - end.at.index.0;
@@ -246,10 +247,10 @@ impl SimArchive {
         if let Err(why) = self.check_copies(&mut rng, cx) {
             return cx.broke("B1", why);
         }
-        if let Err((law, why)) = self.check_owed(&objects, history, &mut rng, cluster, cx) {
+        if let Err((law, why)) = self.check_owed(&objects, inventory, &mut rng, cluster, cx) {
             cx.broke(law, why);
         }
-        self.restore_moments(&objects, history, &mut rng, cx);
+        self.restore_moments(&objects, inventory, &mut rng, cx);
     }
 }
 
@@ -258,9 +259,9 @@ fn catalog(objects: &Objects) -> Catalog {
     Catalog::new(Listing { objects, owners: Vec::new() })
 }
 
-fn piece(objects: &Objects, log: &Object) -> Result<Piece, String> {
-    let piece = Piece::decode(&objects[&log.name.to_string()].1)?;
-    piece.is(&log.name).then_some(piece).ok_or("it has another name".to_owned())
+fn log_object(objects: &Objects, log: &Object) -> Result<LogObject, String> {
+    let log_object = LogObject::decode(&objects[&log.name.to_string()].1)?;
+    log_object.is(&log.name).then_some(log_object).ok_or("it has another name".to_owned())
 }
 
 type Objects = BTreeMap<String, (Object, Bytes)>;

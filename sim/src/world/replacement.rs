@@ -111,7 +111,7 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
         0 | 1 => run.disks_are_lost(1),
         2 | 3 => run.disks_are_lost(2),
         4 => run.disk_is_lost_twice(),
-        5 => run.twin_starts(),
+        5 => run.clone_starts(),
         6 => run.silent_member_is_removed_by_operator(),
         _ => run.majority_is_lost(),
     });
@@ -164,7 +164,7 @@ impl Run {
 
     /// A second process has the name of m1. First its claims reach the leader while m1 runs, as if
     /// the peer URL had moved. Then m1 is down, and the URL leads to the machine of m1.
-    fn twin_starts(&mut self) -> Outcome {
+    fn clone_starts(&mut self) -> Outcome {
         let end = self.now().after(LONG);
         while self.now() < end {
             (0..self.machines).for_each(|member| self.send_claim(member, member_id(1)));

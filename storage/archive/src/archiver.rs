@@ -7,7 +7,7 @@
 //! the same on all members, so it does no harm if two members write the same ones.
 //!
 //! So the writers need no lock, and each object says which entries it has. The archiver keeps only
-//! the terms and revisions of the waiting entries, and has them read from the log one piece at a
+//! the terms and revisions of the waiting entries, and has them read from the log one log object at a
 //! time.
 //!
 //! One order is under way at a time. Beside it, one snapshot may be written, and one order may look
@@ -40,9 +40,9 @@ use holdfast_core::time::Instant;
 
 use crate::backlog::{Backlog, Note};
 use crate::catalog::Catalog;
-use crate::history::{History, Retention};
+use crate::inventory::{Inventory, Retention};
+use crate::log_object::{Anchor, Dated, ENTRY_HEAD};
 use crate::name::{Content, Moment, Name, Owner, Timeline};
-use crate::piece::{Anchor, Dated, ENTRY_HEAD};
 use crate::time::Time;
 
 mod anchors;
@@ -50,7 +50,7 @@ mod cleaning;
 mod completion;
 mod copies;
 mod interface;
-mod pieces;
+mod log_objects;
 mod surveys;
 mod timelines;
 
@@ -58,7 +58,7 @@ use cleaning::Cleaning;
 use completion::Completion;
 use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
-use pieces::OpenPiece;
+use log_objects::OpenLogObject;
 #[doc(hidden)]
 pub use timelines::Fork;
 use timelines::Timelines;
@@ -74,9 +74,9 @@ struct Charge {
     /// Bytes of the log after that snapshot.
     log_bytes: u64,
     /// The last object of the log, while it can still grow.
-    piece: Option<OpenPiece>,
+    log_object: Option<OpenLogObject>,
     /// The archive's objects, if some of them lie beyond entries that it lacks.
-    ahead: Option<History>,
+    ahead: Option<Inventory>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -332,8 +332,8 @@ impl Archiver {
     }
 
     /// Records the id that the last `--force-new-cluster` has given the history, if there was one.
-    pub fn forced(&mut self, history: Option<u64>) {
-        if self.timelines.set_forced(history) {
+    pub fn forced(&mut self, inventory: Option<u64>) {
+        if self.timelines.set_forced(inventory) {
             self.oldest_base = None;
             self.forget_archive();
         }
@@ -341,8 +341,8 @@ impl Archiver {
 
     /// Records the id that a restore has given the history, if the cluster began with one.
     #[doc(hidden)]
-    pub fn restored(&mut self, history: Option<u64>) {
-        self.timelines.set_restored(history);
+    pub fn restored(&mut self, inventory: Option<u64>) {
+        self.timelines.set_restored(inventory);
     }
 
     /// The time at which [`Archiver::next`] may have an order even if no turn happens.
@@ -580,8 +580,8 @@ impl Archiver {
         }
         let since = self.backlog.since(self.archived()).unwrap_or(now);
         self.backlog.forget(upto);
-        let piece = self.charge.as_ref().and_then(|charge| charge.piece.as_ref());
-        if piece.map_or(self.archived(), OpenPiece::last) >= self.backlog.before().index {
+        let log_object = self.charge.as_ref().and_then(|charge| charge.log_object.as_ref());
+        if log_object.map_or(self.archived(), OpenLogObject::last) >= self.backlog.before().index {
             return;
         }
         if self.leads && self.has_base() {

@@ -1,6 +1,6 @@
 //! Describes the applied entries that the member's log still has. The entries stay on the disk.
 //!
-//! The name of a piece needs the revision after its last entry, which the log does not record. So
+//! The name of a log object needs the revision after its last entry, which the log does not record. So
 //! the backlog keeps a note for each entry that was applied in this run.
 //!
 //! Laws:
@@ -17,9 +17,9 @@ use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, Revision};
 use holdfast_core::time::Instant;
 
-use crate::history::History;
+use crate::inventory::Inventory;
+use crate::log_object::Anchor;
 use crate::name::Moment;
-use crate::piece::Anchor;
 use crate::time::Time;
 
 /// With more notes, every second one is dropped. They take 5 MiB.
@@ -184,20 +184,20 @@ impl Backlog {
 
     /// Whether a timeline has another history than this member, from its newest snapshot on. Of the
     /// objects before the last one, only those with a note are compared.
-    pub(crate) fn contradicts(&self, history: &History) -> bool {
-        let newest = history.bases().last().map(|base| base.name.end().at);
+    pub(crate) fn contradicts(&self, inventory: &Inventory) -> bool {
+        let newest = inventory.bases().last().map(|base| base.name.end().at);
         let is_other = |end: Moment| {
             let note = self.note_at(end.at.index).filter(|_| Some(end.at) >= newest);
             note.is_some_and(|note| note.has_own_time && note.time != Some(end.time))
         };
-        history.last().is_some_and(|end| self.differs(&end))
-            || history.objects().any(|one| is_other(one.name.end()))
+        inventory.last().is_some_and(|end| self.differs(&end))
+            || inventory.objects().any(|one| is_other(one.name.end()))
     }
 
     /// Whether this member's log has the entry that leads to `moment`, and all entries after it.
     pub(crate) fn follows(&self, moment: &Moment) -> bool {
         let agrees = |note: &Note| {
-            // A member without a note has named the piece by an earlier revision.
+            // A member without a note has named the log object by an earlier revision.
             let is_same_time = !note.has_own_time || note.time == Some(moment.time);
             moment.revision == note.revision || (moment.revision < note.revision && is_same_time)
         };

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_core::fencing::marker::Marker;
 use holdfast_core::id::{Index, Revision};
 
-use crate::history::dates::FAR_MS;
-use crate::history::{History, Object, Plan, Retention, Target};
+use crate::inventory::dates::FAR_MS;
+use crate::inventory::{Inventory, Object, Plan, Retention, Target};
 use crate::name::{Content, Moment, Owner, Timeline};
 use crate::time::Time;
 
@@ -27,7 +27,7 @@ const RAISED_MIN: i64 = 100_000_000;
 /// The archive's objects in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// Snapshots and pieces of the log.
+    /// Snapshots and log objects.
     pub objects: Vec<Object>,
     /// The members of the clusters that write the timelines.
     pub owners: Vec<Owner>,
@@ -35,8 +35,8 @@ pub struct Listing {
 
 impl Listing {
     /// The part of a whole listing that a member needs to continue the archive: all objects except
-    /// the older pieces of the log. `None` selects all timelines, each with the pieces that end
-    /// after its newest snapshot. Otherwise one timeline is selected, with the pieces that end after
+    /// the older log objects. `None` selects all timelines, each with the log objects that end
+    /// after its newest snapshot. Otherwise one timeline is selected, with the log objects that end after
     /// the given entry.
     pub fn surveyed(mut self, scope: Option<(Timeline, Index)>) -> Listing {
         let is_selected = |timeline| scope.is_none_or(|(selected, _)| selected == timeline);
@@ -61,7 +61,7 @@ impl Listing {
 /// All timelines of an archive.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
-    histories: BTreeMap<Timeline, History>,
+    inventories: BTreeMap<Timeline, Inventory>,
     owners: BTreeSet<Owner>,
 }
 
@@ -75,17 +75,18 @@ impl Catalog {
         for object in listing.objects {
             timelines.entry(object.name.timeline).or_default().push(object);
         }
-        let histories = timelines.into_iter().map(|(one, objects)| (one, History::new(objects)));
-        Catalog { histories: histories.collect(), owners: listing.owners.into_iter().collect() }
+        let inventories =
+            timelines.into_iter().map(|(one, objects)| (one, Inventory::new(objects)));
+        Catalog { inventories: inventories.collect(), owners: listing.owners.into_iter().collect() }
     }
 
     /// The timelines, the oldest first.
-    pub fn timelines(&self) -> impl DoubleEndedIterator<Item = (Timeline, &History)> + Clone {
-        self.histories.iter().map(|(timeline, history)| (*timeline, history))
+    pub fn timelines(&self) -> impl DoubleEndedIterator<Item = (Timeline, &Inventory)> + Clone {
+        self.inventories.iter().map(|(timeline, inventory)| (*timeline, inventory))
     }
 
-    pub fn history(&self, timeline: Timeline) -> Option<&History> {
-        self.histories.get(&timeline)
+    pub fn inventory(&self, timeline: Timeline) -> Option<&Inventory> {
+        self.inventories.get(&timeline)
     }
 
     /// The owners of all timelines.
@@ -106,19 +107,20 @@ impl Catalog {
     /// The archive cannot restore the moment. The text says why.
     pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
         if let Some(timeline) = timeline {
-            let history = self.histories.get(&timeline);
-            let history = history.ok_or_else(|| format!("there is no timeline {}", timeline.0))?;
-            return history.plan(target);
+            let inventory = self.inventories.get(&timeline);
+            let inventory =
+                inventory.ok_or_else(|| format!("there is no timeline {}", timeline.0))?;
+            return inventory.plan(target);
         }
-        let Some((_, newest)) = self.newest() else { return History::default().plan(target) };
-        let find = |has_it: &dyn Fn(&History) -> bool| {
-            self.histories.values().rev().find(|history| has_it(history))
+        let Some((_, newest)) = self.newest() else { return Inventory::default().plan(target) };
+        let find = |has_it: &dyn Fn(&Inventory) -> bool| {
+            self.inventories.values().rev().find(|inventory| has_it(inventory))
         };
         let found = match target {
             Target::Newest => None,
-            Target::Revision(_) => find(&|history| history.spans(target)),
+            Target::Revision(_) => find(&|inventory| inventory.spans(target)),
             // The timeline that ended last before that time tells how far it is complete.
-            Target::Time(_) => find(&|history| history.spans(target)).or_else(|| {
+            Target::Time(_) => find(&|inventory| inventory.spans(target)).or_else(|| {
                 last_written(self.timelines().filter(|(_, one)| one.has_begun(target)))
                     .map(|(_, one)| one)
             }),
@@ -141,31 +143,31 @@ impl Catalog {
     /// An earlier timeline that has the moment, too, and whose data `timeline` has begun without.
     #[doc(hidden)]
     pub fn hidden_by(&self, timeline: Timeline, target: Target) -> Option<Timeline> {
-        let first = self.history(timeline)?.bases().first()?.name.end();
+        let first = self.inventory(timeline)?.bases().first()?.name.end();
         let is_lost = |end: Moment| {
             // Members may have been replaced one by one. Earlier releases do not sign a restore.
             let rise = first.revision.0.saturating_sub(end.revision.0);
             let goes_on = rise >= RAISED_MIN || (rise >= 0 && first.at.term > end.at.term);
             end.revision > Revision(1) && !goes_on
         };
-        let hidden = self.timelines().filter(|(earlier, history)| {
+        let hidden = self.timelines().filter(|(earlier, inventory)| {
             self.is_stranger(timeline, *earlier)
-                && history.spans(target)
-                && history.last().is_some_and(is_lost)
+                && inventory.spans(target)
+                && inventory.last().is_some_and(is_lost)
         });
         hidden.map(|(earlier, _)| earlier).next_back()
     }
 
     /// The timeline that was written last.
-    pub fn newest(&self) -> Option<(Timeline, &History)> {
+    pub fn newest(&self) -> Option<(Timeline, &Inventory)> {
         last_written(self.timelines())
     }
 
     /// The timeline with the newest state. `now` is the clock of the machine that restores. A
     /// timeline that has ended while its clock was far ahead must not hide the later ones.
     pub fn newest_at(&self, now: Time) -> Option<Timeline> {
-        let (newest, history) = self.newest()?;
-        if history.last()?.time.since(now) <= FAR_MS {
+        let (newest, inventory) = self.newest()?;
+        if inventory.last()?.time.since(now) <= FAR_MS {
             return Some(newest);
         }
         self.timelines().rfind(|(_, one)| one.last().is_some()).map(|(timeline, _)| timeline)
@@ -179,39 +181,40 @@ impl Catalog {
     /// writes it. A cluster that was founded by mistake must not push out the data that is needed.
     /// So it removes no earlier timeline, and the size limit applies to each timeline separately.
     pub fn expired(&self, own: Timeline, retention: Retention, time: Time) -> Vec<Object> {
-        let Some(history) = self.histories.get(&own) else { return Vec::new() };
-        let last_write = |history: &History| history.objects().map(|object| object.written).max();
+        let Some(inventory) = self.inventories.get(&own) else { return Vec::new() };
+        let last_write =
+            |inventory: &Inventory| inventory.objects().map(|object| object.written).max();
         // The object store's clock has dated the objects, so the newest date serves as the current
         // time. The member's clock limits it, because one wrong date must not remove everything.
         let now =
-            self.histories.values().filter_map(last_write).max().unwrap_or_default().min(time);
-        let covered = history.bases().first().map_or(0, |first| now.since(first.written));
+            self.inventories.values().filter_map(last_write).max().unwrap_or_default().min(time);
+        let covered = inventory.bases().first().map_or(0, |first| now.since(first.written));
         let is_old =
             |last: Time| retention.age.is_some_and(|age| covered.min(now.since(last)) >= age);
         let others =
             self.timelines().filter(|(one, _)| *one != own && !self.is_stranger(own, *one));
         let old = others.filter(|(_, other)| last_write(other).is_some_and(is_old));
         let old = old.flat_map(|(_, other)| other.objects().chain(other.completions()).copied());
-        history.expired(retention, now).into_iter().chain(old).collect()
+        inventory.expired(retention, now).into_iter().chain(old).collect()
     }
 
     pub fn bytes(&self) -> u64 {
-        self.histories.values().map(History::bytes).sum()
+        self.inventories.values().map(Inventory::bytes).sum()
     }
 
     /// The highest revision that any object has.
     pub fn newest_revision(&self) -> Revision {
-        let ends = self.histories.values().filter_map(History::last);
+        let ends = self.inventories.values().filter_map(Inventory::last);
         ends.map(|end| end.revision).max().unwrap_or_default()
     }
 }
 
 /// The timeline with the latest entry.
 fn last_written<'h>(
-    timelines: impl Iterator<Item = (Timeline, &'h History)>,
-) -> Option<(Timeline, &'h History)> {
-    let written = timelines.filter(|(_, history)| history.last().is_some());
-    written.max_by_key(|(_, history)| history.last().map(|end| end.time))
+    timelines: impl Iterator<Item = (Timeline, &'h Inventory)>,
+) -> Option<(Timeline, &'h Inventory)> {
+    let written = timelines.filter(|(_, inventory)| inventory.last().is_some());
+    written.max_by_key(|(_, inventory)| inventory.last().map(|end| end.time))
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@
 //! history only. The *anchor* of a state is its last entry with commands.
 //!
 //! Laws:
-//!  1. A piece continues a state only if both have the same anchor. A piece tells the anchor by its
+//!  1. A log object continues a state only if both have the same anchor. A log object tells the anchor by its
 //!     link, or by the entries that the state already has.
 //!  2. The name of a snapshot has the time of its anchor.
-//!  3. A piece of format 1 has no link. But each process publishes its attributes before it serves
+//!  3. A log object of format 1 has no link. But each process publishes its attributes before it serves
 //!     clients. So a write by a new process without that entry shows that entries are missing.
 //!
 //! Worked example: entry 9 has the time 10:00. After a rollback, another entry 9 of the same term
-//! has 10:05. The piece from entry 10 on links to 10:05, and does not continue the first entry 9.
+//! has 10:05. The log object from entry 10 on links to 10:05, and does not continue the first entry 9.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, Index, MemberId};
 use holdfast_core::takeover::Release;
 
+use crate::log_object::{Anchor, Link, LogObject};
 use crate::name::Moment;
-use crate::piece::{Anchor, Link, Piece};
 
 /// A run of Holdfast. The commands of etcd name only its release.
 type Process = (Incarnation, Option<Release>);
@@ -33,7 +33,7 @@ type Process = (Incarnation, Option<Release>);
 pub struct Chain {
     base: Moment,
     anchor: Option<Anchor>,
-    /// The number of pieces that were joined without a proof (law 3).
+    /// The number of log objects that were joined without a proof (law 3).
     doubts: u64,
     /// For each member, its known processes, and the value of `doubts` at its last command.
     processes: BTreeMap<MemberId, (BTreeSet<Process>, u64)>,
@@ -45,18 +45,18 @@ impl Chain {
         Chain { base, anchor: None, doubts: 0, processes: BTreeMap::new() }
     }
 
-    /// Takes a piece whose entries after `last` come next. Returns whether it may continue the
+    /// Takes a log object whose entries after `last` come next. Returns whether it may continue the
     /// chain.
-    pub fn joins(&mut self, piece: &Piece, last: Index) -> bool {
-        let known = piece.entries.iter().rev().filter(|dated| dated.entry.at.index <= last);
-        let linked = if let Link::To(anchor) = piece.link { Some(anchor) } else { None };
+    pub fn joins(&mut self, log_object: &LogObject, last: Index) -> bool {
+        let known = log_object.entries.iter().rev().filter(|dated| dated.entry.at.index <= last);
+        let linked = if let Link::To(anchor) = log_object.link { Some(anchor) } else { None };
         let theirs = known.filter_map(|dated| Anchor::of(&dated.entry)).next().or(linked);
         let ours = self.anchor;
         self.anchor = theirs.or(ours);
         match (ours, theirs) {
             (Some(ours), Some(theirs)) => ours == theirs,
             // Some writers of format 1 have named a snapshot by their own clock.
-            _ if piece.link == Link::Absent => {
+            _ if log_object.link == Link::Absent => {
                 self.doubts += 1;
                 true
             }
@@ -92,7 +92,7 @@ mod tests {
     use holdfast_core::id::{ClusterId, Position};
 
     use super::*;
-    use crate::piece::Dated;
+    use crate::log_object::Dated;
     use crate::time::Time;
 
     fn entry(index: u64, time: u64) -> Entry {
@@ -100,14 +100,19 @@ mod tests {
         Entry { at: Position::new(index, 1), kind: EntryKind::Normal, data }
     }
 
-    fn piece(link: Link, entries: &[Entry]) -> Piece {
+    fn log_object(link: Link, entries: &[Entry]) -> LogObject {
         let before = Position::new(entries[0].at.index.0 - 1, 1);
         let dated = |entry: &Entry| Dated::new(entry.clone(), None, Time(0));
-        Piece { cluster: ClusterId(1), before, link, entries: entries.iter().map(dated).collect() }
+        LogObject {
+            cluster: ClusterId(1),
+            before,
+            link,
+            entries: entries.iter().map(dated).collect(),
+        }
     }
 
     #[test]
-    fn a_piece_continues_only_the_entry_and_the_snapshot_of_its_history() {
+    fn a_log_object_continues_only_the_entry_and_the_snapshot_of_its_history() {
         let after_snapshot = |index, time| {
             Chain::new(Moment {
                 at: Position::new(index, 1),
@@ -117,9 +122,9 @@ mod tests {
         };
         for (time, is_same) in [(1000, true), (1005, false)] {
             let link = Link::To(Anchor::of(&entry(9, time)).expect("it has commands"));
-            let linked = piece(link, &[entry(10, 1010)]);
+            let linked = log_object(link, &[entry(10, 1010)]);
             assert_eq!(after_snapshot(9, 1000).joins(&linked, Index(9)), is_same);
-            for next in [linked, piece(Link::Absent, &[entry(9, time), entry(10, 1010)])] {
+            for next in [linked, log_object(Link::Absent, &[entry(9, time), entry(10, 1010)])] {
                 let mut chain = after_snapshot(8, 900);
                 chain.push(&entry(9, 1000));
                 assert_eq!(chain.joins(&next, Index(9)), is_same, "{next:?}");

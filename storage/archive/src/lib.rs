@@ -3,9 +3,9 @@
 //! | module | content |
 //! |---|---|
 //! | [`name`] | the names of the objects |
-//! | [`piece`] | the format of a piece of the log |
+//! | [`log_object`] | the format of a log object |
 //! | `chain` | whether objects continue each other |
-//! | [`history`] | which objects of a timeline restore a moment, and which are no longer needed |
+//! | [`inventory`] | which objects of a timeline restore a moment, and which are no longer needed |
 //! | [`catalog`] | all timelines, and which one has a moment |
 //! | [`archiver`] | when a member writes which object |
 //!
@@ -17,9 +17,9 @@ mod backlog;
 pub mod catalog;
 #[doc(hidden)]
 pub mod chain;
-pub mod history;
+pub mod inventory;
+pub mod log_object;
 pub mod name;
-pub mod piece;
 pub mod time;
 
 mod old_paths;

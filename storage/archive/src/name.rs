@@ -115,7 +115,7 @@ impl Name {
     }
 
     /// Whether a listing contains this name. `None` lists everything. Otherwise the listing has
-    /// only the pieces of a timeline's log that end after the given entry.
+    /// only the log objects of a timeline's log that end after the given entry.
     pub fn is_in(&self, listing: Option<(Timeline, Index)>) -> bool {
         listing.is_none_or(|(timeline, after)| {
             let is_log = matches!(self.content, Content::Log { .. });
@@ -123,7 +123,7 @@ impl Name {
         })
     }
 
-    /// Parses an object's name. `None` if it names no snapshot, piece or completion record.
+    /// Parses an object's name. `None` if it names no snapshot, log object or completion record.
     pub fn parse(text: &str) -> Option<Name> {
         let (folder, file) = text.rsplit_once('/')?;
         let (timeline, folder) = match folder.split_once('/') {
@@ -143,7 +143,7 @@ impl Name {
         (name.to_string() == text && timeline >= Timeline::FIRST).then_some(name)
     }
 
-    /// The place in a sorted listing after which the pieces of the timeline's log end after
+    /// The place in a sorted listing after which the log objects of the timeline's log end after
     /// `index`.
     pub fn after(timeline: Timeline, index: Index) -> String {
         // A dot sorts after the dash that follows the index, and no store encodes it.

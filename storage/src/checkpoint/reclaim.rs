@@ -214,7 +214,7 @@ impl ReclaimSearch {
             if record.at >= self.bound {
                 return ControlFlow::Break(());
             }
-            record.prev.into_iter().for_each(|prev| source.cache.replaced(source.history, prev));
+            record.prev.into_iter().for_each(|prev| source.cache.replaced(source.generation, prev));
             ControlFlow::Continue(())
         });
     }

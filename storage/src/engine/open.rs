@@ -303,9 +303,16 @@ pub(super) fn output_of(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Resu
 }
 
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
-    let (cache, history) = (options.cache.clone(), options.cache.new_history());
+    let (cache, generation) = (options.cache.clone(), options.cache.new_history());
     let (piece_bytes, findings) = (options.sizes.piece_bytes, Arc::new(Findings::new()));
-    Source { disk: disk.clone(), cache, history, piece_bytes, findings, floor: RevSub::new(-1, 0) }
+    Source {
+        disk: disk.clone(),
+        cache,
+        generation,
+        piece_bytes,
+        findings,
+        floor: RevSub::new(-1, 0),
+    }
 }
 
 /// The random generator for file names, transfer numbers and the birth. It depends on the seed, the

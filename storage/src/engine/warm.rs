@@ -159,7 +159,12 @@ fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     let newest = newest_records(state, blocks.iter());
     let is_newest = |record: &RawRecord<'_>| newest.binary_search(&record.at).is_ok();
     for (number, block) in (first..).zip(&blocks) {
-        source.cache.insert_ahead(source.history, value_file.block_id(number), block, &is_newest);
+        source.cache.insert_ahead(
+            source.generation,
+            value_file.block_id(number),
+            block,
+            &is_newest,
+        );
     }
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);

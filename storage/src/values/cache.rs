@@ -18,7 +18,7 @@
 //!     take about a fifth of the cached bytes at most.
 //!  2. A written item may push others out if at most a quarter of the limit was written since somebody
 //!     read a value, in memory or from a file.
-//!  3. Each state that was opened or installed has a [`History`] of its own, and finds no item of
+//!  3. Each state that was opened or installed has a [`Generation`] of its own, and finds no item of
 //!     another one. A snapshot may repair this member, and then has other values at the same
 //!     revisions.
 //!  4. Most replaced values soon become unreadable. So an item stays unused for two calls of
@@ -60,9 +60,9 @@ pub(crate) struct BlockId {
 
 /// Identifies the states that follow each other by applied entries (law 3).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct History(u32);
+pub(crate) struct Generation(u32);
 
-impl History {
+impl Generation {
     fn has(self, key: Key) -> bool {
         key.2 >> 1 == self.0
     }
@@ -163,8 +163,8 @@ impl ValueCache {
     }
 
     /// A history without items.
-    pub(crate) fn new_history(&self) -> History {
-        History(self.histories.fetch_add(1, Relaxed))
+    pub(crate) fn new_history(&self) -> Generation {
+        Generation(self.histories.fetch_add(1, Relaxed))
     }
 
     /// Call this when a value is read (law 2).
@@ -173,8 +173,8 @@ impl ValueCache {
     }
 
     /// The record at a revision, if the cache has an entry for this record apart from its block.
-    pub(crate) fn record(&self, history: History, at: RevSub) -> Option<Item> {
-        self.has_records.load(Relaxed).then(|| self.get(history.record(at)))?
+    pub(crate) fn record(&self, generation: Generation, at: RevSub) -> Option<Item> {
+        self.has_records.load(Relaxed).then(|| self.get(generation.record(at)))?
     }
 
     /// The same for up to [`TOGETHER`] revisions, of which those from `end` on are not looked up.
@@ -183,7 +183,7 @@ impl ValueCache {
     /// the misses before it. So all shards are locked first, and each stage is done for all records.
     pub(crate) fn records(
         &self,
-        history: History,
+        generation: Generation,
         group: &[RevSub],
         end: RevSub,
     ) -> [Option<Item>; TOGETHER] {
@@ -193,7 +193,7 @@ impl ValueCache {
         }
         let wanted = group.iter().enumerate().filter(|(_, at)| **at < end);
         let mut order: Vec<_> =
-            wanted.map(|(nth, at)| (self.shard_of(history.record(*at)), nth)).collect();
+            wanted.map(|(nth, at)| (self.shard_of(generation.record(*at)), nth)).collect();
         // All threads lock shards in ascending order.
         order.sort_unstable();
         let mut shards = Vec::with_capacity(order.len());
@@ -202,7 +202,7 @@ impl ValueCache {
             same.iter_mut().for_each(|(shard, _)| *shard = shards.len() - 1);
         }
         let found = order.iter().filter_map(|&(shard, nth)| {
-            shards[shard].place(history.record(group[nth])).map(|place| (nth, shard, place))
+            shards[shard].place(generation.record(group[nth])).map(|place| (nth, shard, place))
         });
         let found: Vec<_> = found.collect();
         for &(_, shard, place) in &found {
@@ -220,8 +220,8 @@ impl ValueCache {
     }
 
     /// A block, if it is cached as a whole.
-    pub(crate) fn block(&self, history: History, id: BlockId) -> Option<Block> {
-        match self.get(history.block(id))? {
+    pub(crate) fn block(&self, generation: Generation, id: BlockId) -> Option<Block> {
+        match self.get(generation.block(id))? {
             Item::Block(block) => Some(block),
             Item::Record(_) => None,
         }
@@ -231,7 +231,7 @@ impl ValueCache {
     /// that one are left out, because they may have been replaced long ago. Returns that record if it is large and wanted.
     pub(crate) fn insert_read(
         &self,
-        history: History,
+        generation: Generation,
         id: BlockId,
         block: &Block,
         at: RevSub,
@@ -240,11 +240,11 @@ impl ValueCache {
         self.disk_reads.fetch_add(1, Relaxed);
         if !block.has_large_records() {
             let make = || Item::Block(block.clone());
-            self.insert(history.block(id), block.len(), Admission::Missed, make);
+            self.insert(generation.block(id), block.len(), Admission::Missed, make);
         }
         match how {
-            Use::Wanted => self.insert_large(history, block, at, Admission::Missed),
-            Use::Listed => self.insert_large(history, block, at, Admission::Listed),
+            Use::Wanted => self.insert_large(generation, block, at, Admission::Missed),
+            Use::Listed => self.insert_large(generation, block, at, Admission::Listed),
             Use::Passed => None,
         }
     }
@@ -252,21 +252,21 @@ impl ValueCache {
     /// Caches and returns one more large record of a block that was just read, because it is wanted, too.
     pub(crate) fn insert_neighbour(
         &self,
-        history: History,
+        generation: Generation,
         block: &Block,
         at: RevSub,
         how: Use,
     ) -> Option<Record> {
         let admission =
             if how == Use::Listed { Admission::ListedNeighbour } else { Admission::Likely };
-        self.insert_large(history, block, at, admission)
+        self.insert_large(generation, block, at, admission)
     }
 
     /// The cache and the reader share one copy of the record. So the reader does not keep the block,
     /// whose memory serves the next read while the processor still has it in its cache.
     fn insert_large(
         &self,
-        history: History,
+        generation: Generation,
         block: &Block,
         at: RevSub,
         admission: Admission,
@@ -274,14 +274,14 @@ impl ValueCache {
         let raw = block.has_large_records().then(|| block.look(at))??;
         // The reader of a damaged record gets the block, and reports the damage.
         let record = raw.verify().ok().map(|()| raw.copy())?;
-        self.insert_record(history.record(at), record.kv.len(), admission, || record.clone());
+        self.insert_record(generation.record(at), record.kv.len(), admission, || record.clone());
         Some(record)
     }
 
     /// Caches the wanted records of a block that nobody has asked for yet, as far as there is room.
     pub(crate) fn insert_ahead(
         &self,
-        history: History,
+        generation: Generation,
         id: BlockId,
         block: &Block,
         is_wanted: &dyn Fn(&RawRecord<'_>) -> bool,
@@ -289,12 +289,15 @@ impl ValueCache {
         let mut wanted = block.raw_records().filter(is_wanted);
         if block.has_large_records() {
             for raw in wanted {
-                self.insert_record(history.record(raw.at), raw.kv.len(), Admission::IfRoom, || {
-                    raw.copy()
-                });
+                self.insert_record(
+                    generation.record(raw.at),
+                    raw.kv.len(),
+                    Admission::IfRoom,
+                    || raw.copy(),
+                );
             }
         } else if wanted.next().is_some() {
-            self.insert(history.block(id), block.len(), Admission::IfRoom, || {
+            self.insert(generation.block(id), block.len(), Admission::IfRoom, || {
                 Item::Block(block.clone())
             });
         }
@@ -304,7 +307,7 @@ impl ValueCache {
     /// they are new. Those that were moved from another file are cached already if they are read.
     pub(crate) fn insert_written(
         &self,
-        history: History,
+        generation: Generation,
         id: BlockId,
         block: &Block,
         is_new: bool,
@@ -312,29 +315,29 @@ impl ValueCache {
         if block.has_large_records() && !is_new {
             return;
         }
-        self.admit_written(history, id, block);
+        self.admit_written(generation, id, block);
         // Blocks of small records count, too: a tombstone is small, and may delete a large cached value.
         if is_new && self.has_records.load(Relaxed) {
             block
                 .raw_records()
                 .filter_map(|raw| raw.prev)
-                .for_each(|prev| self.replaced(history, prev));
+                .for_each(|prev| self.replaced(generation, prev));
         }
     }
 
     /// The key of the record at this revision has changed.
-    pub(crate) fn replaced(&self, history: History, at: RevSub) {
-        let key = history.record(at);
+    pub(crate) fn replaced(&self, generation: Generation, at: RevSub) {
+        let key = generation.record(at);
         self.shard(key).replaced(key, self.shard_limit());
     }
 
-    fn admit_written(&self, history: History, id: BlockId, block: &Block) {
+    fn admit_written(&self, generation: Generation, id: BlockId, block: &Block) {
         let wanted = self.wanted.load(Relaxed).checked_sub(block.len());
         let is_wanted = wanted.inspect(|wanted| self.wanted.store(*wanted, Relaxed)).is_some();
         if !block.has_large_records() {
             if is_wanted {
                 let make = || Item::Block(block.clone());
-                self.insert(history.block(id), block.len(), Admission::Spare, make);
+                self.insert(generation.block(id), block.len(), Admission::Spare, make);
             }
             return;
         }
@@ -345,7 +348,7 @@ impl ValueCache {
                 (false, false) if raw.kv.len() < BLOCK_BYTES_MAX => Admission::IfRoom,
                 (false, _) => continue,
             };
-            self.insert_record(history.record(raw.at), raw.kv.len(), admission, || raw.copy());
+            self.insert_record(generation.record(raw.at), raw.kv.len(), admission, || raw.copy());
         }
     }
 
@@ -407,34 +410,45 @@ mod tests {
         BlockId { file_id: 1, number: number as u32 }
     }
 
-    pub(super) fn has(cache: &ValueCache, history: History, main: i64) -> bool {
-        cache.record(history, RevSub::new(main, 0)).is_some()
+    pub(super) fn has(cache: &ValueCache, generation: Generation, main: i64) -> bool {
+        cache.record(generation, RevSub::new(main, 0)).is_some()
     }
 
     #[test]
     fn huge_written_values_are_cached_only_while_somebody_reads() {
         let cache = ValueCache::new(1 << 20);
-        let history = cache.new_history();
-        let write =
-            |main| cache.insert_written(history, id(main), &block(&[(main, None)], 20_000), true);
+        let generation = cache.new_history();
+        let write = |main| {
+            cache.insert_written(generation, id(main), &block(&[(main, None)], 20_000), true)
+        };
         write(1);
         assert_eq!(cache.counts().bytes, 0);
         cache.note_reader();
         (2..200).for_each(write);
-        assert!(has(&cache, history, 12) && !has(&cache, history, 16), "a quarter of the limit");
+        assert!(
+            has(&cache, generation, 12) && !has(&cache, generation, 16),
+            "a quarter of the limit"
+        );
         assert!(!has(&cache, cache.new_history(), 12), "law 3");
     }
 
     #[test]
     fn written_objects_fill_the_free_room_without_a_reader() {
         let cache = ValueCache::new(1 << 20);
-        let history = cache.new_history();
+        let generation = cache.new_history();
         for main in 0..500 {
-            cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+            cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }
-        assert!((0..240).all(|main| has(&cache, history, main)) && !has(&cache, history, 499));
+        assert!(
+            (0..240).all(|main| has(&cache, generation, main)) && !has(&cache, generation, 499)
+        );
         for main in 500..1000 {
-            cache.insert_written(history, id(main), &block(&[(main, Some(main - 500))], 9), true);
+            cache.insert_written(
+                generation,
+                id(main),
+                &block(&[(main, Some(main - 500))], 9),
+                true,
+            );
         }
         assert!(cache.counts().bytes < 5000, "small records have replaced them");
     }
@@ -442,33 +456,37 @@ mod tests {
     #[test]
     fn replaced_values_take_a_fifth_and_present_ones_stay() {
         let cache = ValueCache::new(16 << 20);
-        let history = cache.new_history();
+        let generation = cache.new_history();
         for main in 0..5000 {
             cache.note_reader();
             let changed = block(&[(main, (main >= 100).then_some(main - 100))], 4000);
-            cache.insert_written(history, id(main), &changed, true);
+            cache.insert_written(generation, id(main), &changed, true);
         }
         assert!(cache.counts().bytes < 125 * 4200);
-        assert!((4900..5000).all(|main| has(&cache, history, main)));
+        assert!((4900..5000).all(|main| has(&cache, generation, main)));
     }
 
     #[test]
     fn a_large_record_is_cached_alone_and_small_records_as_a_block() {
         let cache = ValueCache::new(10_000);
-        let history = cache.new_history();
+        let generation = cache.new_history();
         let large = |main| block(&[(main, None), (main + 1, None)], 4000);
-        cache.insert_read(history, id(0), &large(10), RevSub::new(10, 0), Use::Wanted);
-        assert!(!has(&cache, history, 11));
-        cache.insert_read(history, id(1), &large(20), RevSub::new(21, 0), Use::Wanted);
-        assert!(has(&cache, history, 21) && has(&cache, history, 10) && !has(&cache, history, 20));
+        cache.insert_read(generation, id(0), &large(10), RevSub::new(10, 0), Use::Wanted);
+        assert!(!has(&cache, generation, 11));
+        cache.insert_read(generation, id(1), &large(20), RevSub::new(21, 0), Use::Wanted);
+        assert!(
+            has(&cache, generation, 21)
+                && has(&cache, generation, 10)
+                && !has(&cache, generation, 20)
+        );
         cache.insert_read(
-            history,
+            generation,
             id(2),
             &block(&[(30, None)], 100),
             RevSub::new(30, 0),
             Use::Wanted,
         );
-        assert!(cache.block(history, id(2)).is_some() && !has(&cache, history, 30));
+        assert!(cache.block(generation, id(2)).is_some() && !has(&cache, generation, 30));
         assert_eq!(cache.counts().disk_reads, 3);
         cache.set_limit(0);
         assert_eq!(cache.counts().bytes, 0);
@@ -478,10 +496,10 @@ mod tests {
     fn reads_that_a_larger_cache_avoids_are_counted() {
         let avoidable = |records: i64| {
             let cache = ValueCache::new(1 << 20);
-            let history = cache.new_history();
+            let generation = cache.new_history();
             for main in (0..20_000).map(|nth| nth % records) {
                 let block = block(&[(main, None)], 1000);
-                cache.insert_read(history, id(main), &block, RevSub::new(main, 0), Use::Wanted);
+                cache.insert_read(generation, id(main), &block, RevSub::new(main, 0), Use::Wanted);
             }
             cache.counts().avoidable_reads
         };
@@ -492,11 +510,11 @@ mod tests {
     #[test]
     fn the_reader_of_a_large_record_shares_it_with_the_cache_and_keeps_no_block() {
         let cache = ValueCache::new(1 << 20);
-        let (history, at) = (cache.new_history(), RevSub::new(2, 0));
+        let (generation, at) = (cache.new_history(), RevSub::new(2, 0));
         let read = block(&[(2, None), (3, None), (4, None)], 5_000);
         let record =
-            cache.insert_read(history, id(0), &read, at, Use::Wanted).expect("it is large");
-        let Some(Item::Record(cached)) = cache.record(history, at) else { panic!("not cached") };
+            cache.insert_read(generation, id(0), &read, at, Use::Wanted).expect("it is large");
+        let Some(Item::Record(cached)) = cache.record(generation, at) else { panic!("not cached") };
         assert_eq!(record.kv.as_ptr(), cached.kv.as_ptr());
         assert!(read.bytes().is_unique());
     }
@@ -505,12 +523,12 @@ mod tests {
     fn a_repeated_list_of_twice_the_cache_finds_a_third_of_its_records() {
         for records in [100, 1_000] {
             let cache = ValueCache::new(records * (1_000 + ITEM_OVERHEAD));
-            let history = cache.new_history();
+            let generation = cache.new_history();
             let misses = |main: &i64| {
                 let at = RevSub::new(*main, 0);
                 let read = block(&[(*main, None)], 1_000);
-                cache.record(history, at).is_none()
-                    && cache.insert_read(history, id(*main), &read, at, Use::Listed).is_some()
+                cache.record(generation, at).is_none()
+                    && cache.insert_read(generation, id(*main), &read, at, Use::Listed).is_some()
             };
             let [.., last] = [(); 4].map(|()| (0..2 * records as i64).filter(misses).count());
             assert!(last < 2 * records * 2 / 3, "{last} misses with room for {records}");

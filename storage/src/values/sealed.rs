@@ -15,7 +15,7 @@ use holdfast_core::id::RevSub;
 use holdfast_core::store::{Cause, Fault, FaultKind, Record};
 
 use super::block::{BLOCK_BYTES_MAX, Block, BlockAddress};
-use super::cache::{BlockId, History, ValueCache};
+use super::cache::{BlockId, Generation, ValueCache};
 use super::footer::{BlockRef, Footer, TRAILER, Trailer};
 use super::gaps::{Findings, Gap, Gaps};
 use super::{Use, kept_bytes};
@@ -27,7 +27,7 @@ use crate::disk::{Disk, FileName, unreadable};
 pub(crate) struct Source {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) cache: Arc<ValueCache>,
-    pub(crate) history: History,
+    pub(crate) generation: Generation,
     /// The most bytes that a scan reads at a time.
     pub(crate) piece_bytes: usize,
     pub(crate) findings: Arc<Findings<Weak<Sealed>>>,
@@ -38,12 +38,12 @@ pub(crate) struct Source {
 impl Source {
     /// The source for a state that does not follow from this one by applied entries.
     pub(crate) fn anew(&self) -> Source {
-        Source { history: self.cache.new_history(), ..self.clone() }
+        Source { generation: self.cache.new_history(), ..self.clone() }
     }
 
     /// Offers a written block to the cache. `is_new` is false if its records come from other files.
     pub(crate) fn written(&self, (id, block): (BlockId, Block), is_new: bool) {
-        self.cache.insert_written(self.history, id, &block, is_new);
+        self.cache.insert_written(self.generation, id, &block, is_new);
     }
 }
 
@@ -112,7 +112,7 @@ impl Sealed {
         let read = read.map_err(|error| self.unread_block(number, &error));
         let block = read.and_then(|()| self.verify(number, bytes.into()));
         let block = block.map_err(|fault| self.note_gap(source, number, fault))?;
-        let record = source.cache.insert_read(source.history, id, &block, at, how);
+        let record = source.cache.insert_read(source.generation, id, &block, at, how);
         Ok((block, record))
     }
 
@@ -176,7 +176,7 @@ impl Sealed {
         first: usize,
         bytes: usize,
     ) -> Result<Vec<Block>, Fault> {
-        if let Some(block) = source.cache.block(source.history, self.block_id(first)) {
+        if let Some(block) = source.cache.block(source.generation, self.block_id(first)) {
             return Ok(vec![block]);
         }
         let (start, all) = (self.footer.blocks[first].offset, &self.footer.blocks[first..]);
@@ -262,9 +262,12 @@ mod tests {
         writer.pause(&mut out);
         let (name, cache) = (Kind::Values.file(1), Arc::new(ValueCache::new(100_000)));
         let disk = Arc::new(MemoryDisk::from_image([(name.clone(), out.to_vec())].into()));
-        let (history, findings, floor) =
+        let (generation, findings, floor) =
             (cache.new_history(), Arc::new(Findings::new()), RevSub::default());
-        (writer.finish(name), Source { disk, cache, history, piece_bytes: BLOCK, findings, floor })
+        (
+            writer.finish(name),
+            Source { disk, cache, generation, piece_bytes: BLOCK, findings, floor },
+        )
     }
 
     /// The expanded size of a block is known only when it is read. So the last one may exceed the bytes.

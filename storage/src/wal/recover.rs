@@ -153,7 +153,7 @@ struct LogRange {
 }
 
 /// The log as its batches describe it.
-struct History {
+struct Replayed {
     replay: Replay,
     newest: Header,
     /// The commit index of the newest batch that is not a restart without effect.
@@ -179,13 +179,13 @@ impl<'a> Recovery<'a> {
 
     /// Continues the log. Changes no batch before the log is known to be good.
     fn resume(mut self, judgement: &LogRange) -> Result<(Wal, RecoveredLog), Fault> {
-        let history = self.replay(judgement)?;
-        self.check(&history.replay)?;
+        let replayed = self.replay(judgement)?;
+        self.check(&replayed.replay)?;
         self.check_unwitnessed()?;
-        self.restore_witness(&history.newest)?;
+        self.restore_witness(&replayed.newest)?;
         self.clean(judgement)?;
         self.notes.extend(self.witnessed.is_none().then_some(RecoveryNote::Unwitnessed));
-        self.hand_out(history)
+        self.hand_out(replayed)
     }
 
     fn read(
@@ -547,8 +547,8 @@ impl<'a> Recovery<'a> {
         Ok((wal, RecoveredLog { hard_state, entries, last_seq, notes }))
     }
 
-    fn hand_out(mut self, history: History) -> Result<(Wal, RecoveredLog), Fault> {
-        let History { replay, newest, commit, voided } = history;
+    fn hand_out(mut self, replayed: Replayed) -> Result<(Wal, RecoveredLog), Fault> {
+        let Replayed { replay, newest, commit, voided } = replayed;
         let mut hard_state = newest.hard_state;
         hard_state.commit = commit.min(replay.terms.last().index).max(self.after.index);
         let entries = replay.entries.into_values().collect();
@@ -574,7 +574,7 @@ impl<'a> Recovery<'a> {
         Ok((wal, log))
     }
 
-    fn replay(&mut self, judgement: &LogRange) -> Result<History, Fault> {
+    fn replay(&mut self, judgement: &LogRange) -> Result<Replayed, Fault> {
         let range = judgement.start..judgement.end;
         let found = self.live.iter().flat_map(|scan| scan.found.range(range.clone()));
         let headers: Vec<Header> = found.map(|(_, found)| found.header.clone()).collect();
@@ -615,7 +615,7 @@ impl<'a> Recovery<'a> {
         if voided {
             self.notes.push(RecoveryNote::RestartVoid { at: restart_place(&newest) });
         }
-        Ok(History { replay, newest, commit, voided })
+        Ok(Replayed { replay, newest, commit, voided })
     }
 
     /// Whether the first of these batches is a restart whose snapshot was never used. Then the next

@@ -10,8 +10,8 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::{Engine, EngineEvent};
 
 use super::faulty_disk::FaultyDisk;
+use super::model::records;
 use super::rig::{Rig, counts_for, identity, meta, options};
-use super::twin::records;
 
 #[test]
 fn any_run_shows_what_its_twin_shows_and_a_crash_leaves_a_checkpoint() {
@@ -41,7 +41,7 @@ fn any_run_shows_what_its_twin_shows_and_a_crash_leaves_a_checkpoint() {
                 97 => rig.assert_equal(),
                 _ => {
                     crashes += 1;
-                    readers.iter().for_each(|(view, twin)| twin.assert_equal(view));
+                    readers.iter().for_each(|(view, model)| model.assert_equal(view));
                     readers.clear();
                     if rng.chance(50) {
                         rig.kill(rng);
@@ -51,7 +51,7 @@ fn any_run_shows_what_its_twin_shows_and_a_crash_leaves_a_checkpoint() {
             }
         }
         rig.assert_equal();
-        readers.iter().for_each(|(view, twin)| twin.assert_equal(view));
+        readers.iter().for_each(|(view, model)| model.assert_equal(view));
     }
     assert!(crashes > 200, "the runs crashed {crashes} times");
 }
@@ -61,7 +61,7 @@ fn everything_is_read_back_from_a_checkpoint_alone() {
     let rng = &mut Rng::new(4);
     let mut rig = Rig::lived(200, 5, rng);
     rig.reopen(9);
-    assert!(rig.twin.records.len() > 500);
+    assert!(rig.model.records.len() > 500);
 }
 
 #[test]
@@ -145,11 +145,11 @@ fn large_keys_and_values_come_back() {
     for main in 2..6 {
         let mut key = vec![b'x'; 1 << 20];
         key.push(main as u8);
-        batch.push(rig.twin.write(key, RevSub::new(main, 0), rng));
-        rig.twin.mark.revision.0 = main;
+        batch.push(rig.model.write(key, RevSub::new(main, 0), rng));
+        rig.model.mark.revision.0 = main;
     }
-    rig.twin.mark.applied.index.0 = 9;
-    batch.set_mark(rig.twin.mark);
+    rig.model.mark.applied.index.0 = 9;
+    batch.set_mark(rig.model.mark);
     rig.engine.absorb(&mut batch);
     rig.assert_engine_equal();
     rig.checkpoint();
@@ -167,10 +167,10 @@ fn an_index_that_ends_with_a_piece_survives_a_power_cut() {
     for pages in (250..258).chain(506..514) {
         let mut rig = Rig::empty(1, 3);
         let mut batch = Batch::new(Mark::EMPTY);
-        batch.push(rig.twin.write(vec![b'x'; pages * 4096], RevSub::new(2, 0), rng));
-        rig.twin.mark.revision.0 = 2;
-        rig.twin.mark.applied.index.0 = 9;
-        batch.set_mark(rig.twin.mark);
+        batch.push(rig.model.write(vec![b'x'; pages * 4096], RevSub::new(2, 0), rng));
+        rig.model.mark.revision.0 = 2;
+        rig.model.mark.applied.index.0 = 9;
+        batch.set_mark(rig.model.mark);
         rig.engine.absorb(&mut batch);
         rig.checkpoint();
         full_pieces += usize::from(rig.disk.len(&rig.disk.find(".pages")).is_multiple_of(PIECE));
@@ -197,13 +197,13 @@ fn a_folder_is_used_by_its_own_member_only() {
         meta(Mark::EMPTY.applied),
     );
     assert!(again.err().expect("refused").cause.contains("already"));
-    rig.twin.assert_equal(&Engine::open(rig.disk, identity(1), options(1)).unwrap());
+    rig.model.assert_equal(&Engine::open(rig.disk, identity(1), options(1)).unwrap());
 }
 
 #[test]
 fn a_crash_while_the_first_state_is_made_leaves_none_or_all_of_it() {
     let create = |disk: Arc<FaultyDisk>| {
-        let genesis = super::twin::Twin::new().batch(&mut Rng::new(3));
+        let genesis = super::model::Model::new().batch(&mut Rng::new(3));
         let meta = meta(genesis.mark().applied);
         Engine::create(disk, identity(1), options(1), genesis, meta)
     };
@@ -227,13 +227,13 @@ fn publishing_gives_each_reader_its_own_state() {
     let rng = &mut Rng::new(10);
     let mut rig = Rig::new(1, rng);
     let before = rig.engine.snapshot();
-    let twin = rig.published.clone();
+    let model = rig.published.clone();
     rig.absorb(rng);
-    twin.assert_equal(&rig.engine.snapshot());
+    model.assert_equal(&rig.engine.snapshot());
     rig.publish();
     rig.published.assert_equal(&rig.engine.snapshot());
-    twin.assert_equal(&before);
-    let elsewhere = std::thread::spawn(move || twin.assert_equal(&before));
+    model.assert_equal(&before);
+    let elsewhere = std::thread::spawn(move || model.assert_equal(&before));
     elsewhere.join().expect("a snapshot can be read on another thread");
     assert_eq!(rig.engine.checkpoint().0.voters, [MemberId(1), MemberId(2)]);
     assert!(rig.engine.mark().applied > rig.durable.mark.applied);
@@ -247,12 +247,12 @@ fn what_nobody_can_read_is_given_back() {
         (0..30).for_each(|_| rig.absorb(rng));
         rig.save(Reclaim::Nothing);
     }
-    let mut batch = Batch::new(rig.twin.mark);
-    rig.twin.compact(rig.twin.mark.revision, &mut batch);
-    batch.set_mark(rig.twin.mark);
+    let mut batch = Batch::new(rig.model.mark);
+    rig.model.compact(rig.model.mark.revision, &mut batch);
+    batch.set_mark(rig.model.mark);
     rig.engine.absorb(&mut batch);
     let mut before = rig.engine.kept_bytes();
-    let needed: u64 = rig.twin.readable().values().map(counts_for).sum();
+    let needed: u64 = rig.model.readable().values().map(counts_for).sum();
     assert!(before > needed * 5, "{before} bytes for {needed}");
     loop {
         rig.save(Reclaim::SparseFiles);

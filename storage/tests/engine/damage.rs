@@ -65,7 +65,7 @@ fn a_damaged_block_harms_only_its_own_records() {
     let disk = rig.disk.copy();
     disk.damage(&file, |bytes| bytes[41] ^= 1);
     let engine = open(disk).expect("blocks are verified when they are read");
-    let readable = rig.twin.readable();
+    let readable = rig.model.readable();
     let outcomes: Vec<_> =
         readable.iter().map(|(at, record)| (record, engine.record(*at))).collect();
     let (bad, good): (Vec<_>, Vec<_>) = outcomes.into_iter().partition(|(_, found)| found.is_err());
@@ -124,7 +124,7 @@ fn a_scan_ends_where_the_damage_begins() {
     });
     let (one, other) = (open(disk.copy()), open(disk));
     let (one, other) = (one.expect("it opens"), other.expect("it opens"));
-    let readable = rig.twin.readable();
+    let readable = rig.model.readable();
     let good = readable.keys().take_while(|at| one.record(**at).is_ok()).count();
     let mut seen = 0;
     let scanned = other.records(RevSub::default(), &mut |record| {
@@ -179,7 +179,7 @@ fn one_good_copy_of_the_superblock_is_enough_and_none_is_told() {
     // There were five checkpoints, including the first state. So the last one is in the copies 0
     // and 1.
     for copies in [&[0][..], &[1], &[2], &[3], &[0, 2, 3], &[1, 2, 3]] {
-        rig.twin.assert_equal(&open(damaged(copies)).expect("a good copy is left"));
+        rig.model.assert_equal(&open(damaged(copies)).expect("a good copy is left"));
     }
     let fault = open(damaged(&[0, 1])).err().expect("the older state is gone");
     assert!(fault.place.ends_with(".manifest"), "{fault}");
@@ -205,7 +205,7 @@ fn a_manifest_is_synced_before_it_replaces_a_damaged_superblock() {
     Engine::rescue(disk.clone(), identity(1), options(1), &|_| true).expect("it opens");
     for seed in 0..8 {
         let after = open(disk.crash(Vec::new(), &mut Rng::new(seed)));
-        rig.twin.assert_equal(&after.expect("the state is durable"));
+        rig.model.assert_equal(&after.expect("the state is durable"));
     }
 }
 
@@ -213,7 +213,7 @@ fn a_manifest_is_synced_before_it_replaces_a_damaged_superblock() {
 fn hot_blocks_are_read_once() {
     let mut rig = checkpointed(7);
     rig.reopen(1);
-    let at = *rig.twin.readable().keys().next().expect("there are records");
+    let at = *rig.model.readable().keys().next().expect("there are records");
     rig.engine.record(at).expect("it can be read");
     let reads = rig.disk.reads();
     for _ in 0..100 {
@@ -230,11 +230,11 @@ fn who_wants_one_of_many_large_values_does_not_wait_for_all() {
     let at: Vec<RevSub> = (2..22).map(|main| RevSub::new(main, 0)).collect();
     for at in &at {
         let key = vec![at.main.0 as u8; 200 << 10];
-        batch.push(rig.twin.write(key, *at, rng));
-        rig.twin.mark.revision = at.main;
+        batch.push(rig.model.write(key, *at, rng));
+        rig.model.mark.revision = at.main;
     }
-    rig.twin.mark.applied.index.0 = 9;
-    batch.set_mark(rig.twin.mark);
+    rig.model.mark.applied.index.0 = 9;
+    batch.set_mark(rig.model.mark);
     rig.engine.absorb(&mut batch);
     rig.checkpoint();
     let mut reads = |wanted: usize| {
@@ -269,7 +269,7 @@ fn a_put_may_name_a_deletion_that_this_member_has_reclaimed() {
     batch.push(Change::Write { key: "a".into(), row, record: record.clone() });
     batch.push(Change::Set { table: Table::Meta, key: "compaction".into(), value: progress });
     rig.engine.absorb(&mut batch);
-    rig.twin.mark = mark;
+    rig.model.mark = mark;
     rig.save(Reclaim::SparseFiles);
     assert_eq!(rig.open(1).record(at), Ok(record));
 }

@@ -12,8 +12,8 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineOptions, Formats};
 
+use super::model::scan;
 use super::rig::Rig;
-use super::twin::scan;
 
 /// A data folder in the oldest formats of the state: superblock 2, manifest 1, value file 1.
 /// `gone` was put and deleted, then `key-N` was put for N from 1 on, with `value N ` 3N times.
@@ -47,12 +47,12 @@ fn data_of_the_first_release_opens_unchanged() {
 
 /// Puts or deletes the keys with these numbers, and makes a checkpoint.
 fn change(rig: &mut Rig, numbers: impl Iterator<Item = u64>, reclaim: Reclaim, rng: &mut Rng) {
-    rig.twin.mark.revision.0 += 1;
-    rig.twin.mark.applied.index.0 += 1;
-    let mut batch = Batch::new(rig.twin.mark);
+    rig.model.mark.revision.0 += 1;
+    rig.model.mark.applied.index.0 += 1;
+    let mut batch = Batch::new(rig.model.mark);
     for (sub, number) in (0..).zip(numbers) {
-        let at = RevSub { main: rig.twin.mark.revision, sub };
-        batch.push(rig.twin.write(format!("key {number:08}").into(), at, rng));
+        let at = RevSub { main: rig.model.mark.revision, sub };
+        batch.push(rig.model.write(format!("key {number:08}").into(), at, rng));
     }
     rig.engine.absorb(&mut batch);
     rig.save(reclaim);

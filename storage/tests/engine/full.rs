@@ -63,10 +63,10 @@ fn an_engine_opens_on_a_full_disk_and_keeps_both_states_until_there_is_room() {
         assert!(rig.tend(&mut Vec::new()).is_empty());
         assert!(rig.settle().is_empty());
         rig.assert_no_leftovers();
-        (rig.twin, rig.published, rig.durable) = (newer.clone(), newer.clone(), newer);
+        (rig.model, rig.published, rig.durable) = (newer.clone(), newer.clone(), newer);
         rig.begun.clear();
         rig.crash(rng);
-        assert_eq!(rig.durable.mark, rig.twin.mark, "the newer one is durable now");
+        assert_eq!(rig.durable.mark, rig.model.mark, "the newer one is durable now");
         rig.checkpoint();
     }
 }

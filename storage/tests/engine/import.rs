@@ -10,21 +10,21 @@ use holdfast_storage::engine::{Engine, Import};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 
 use super::faulty_disk::FaultyDisk;
+use super::model::Model;
 use super::rig::{identity, meta, options};
-use super::twin::Twin;
 
-fn import(disk: &Arc<FaultyDisk>, batches: u64, rng: &mut Rng) -> (Import, Twin) {
+fn import(disk: &Arc<FaultyDisk>, batches: u64, rng: &mut Rng) -> (Import, Model) {
     let import = Import::new(disk.clone(), identity(1), options(rng.next()));
     let mut import = import.expect("there is no state").with_files_of(5_000 + rng.below(50_000));
     if rng.chance(50) {
         import = import.with_threads();
     }
-    let mut twin = Twin::new();
+    let mut model = Model::new();
     for _ in 0..batches {
-        import.absorb(&mut twin.batch(rng));
+        import.absorb(&mut model.batch(rng));
     }
     assert_eq!(import.fault(), None);
-    (import, twin)
+    (import, model)
 }
 
 #[test]
@@ -38,14 +38,14 @@ fn an_imported_state_is_opened_like_any_other() {
         let disk = Arc::new(disk.crash(Vec::new(), rng));
         assert_eq!(Engine::exists(&*disk), Ok(false));
 
-        let (import, twin) = import(&disk, rng.below(300), rng);
-        twin.assert_equal(&import);
-        import.finish(meta(twin.mark.applied)).expect("the disk works");
+        let (import, model) = import(&disk, rng.below(300), rng);
+        model.assert_equal(&import);
+        import.finish(meta(model.mark.applied)).expect("the disk works");
         let disk = Arc::new(disk.crash(Vec::new(), rng));
         let engine = Engine::open(disk.clone(), identity(1), options(rng.next()));
         let engine = engine.expect("it is whole");
-        twin.assert_equal(&engine.snapshot());
-        assert_eq!(engine.log_restart(), twin.mark.applied);
+        model.assert_equal(&engine.snapshot());
+        assert_eq!(engine.log_restart(), model.mark.applied);
         let count = |suffix| disk.names().iter().filter(|name| name.ends_with(suffix)).count();
         assert_eq!((count(".pages"), count(".manifest")), (1, 1), "the first import left files");
         let again = Import::new(disk, identity(1), options(0));
@@ -56,14 +56,14 @@ fn an_imported_state_is_opened_like_any_other() {
 #[test]
 fn a_full_disk_ends_an_import() {
     let disk = Arc::new(FaultyDisk::default());
-    let (import, mut twin) = import(&disk, 10, &mut Rng::new(1));
+    let (import, mut model) = import(&disk, 10, &mut Rng::new(1));
     let mut import = import.with_threads();
     disk.set_full(true);
     let rng = &mut Rng::new(2);
     while import.fault().is_none() {
-        import.absorb(&mut twin.batch(rng));
+        import.absorb(&mut model.batch(rng));
     }
-    let fault = import.finish(meta(twin.mark.applied)).expect_err("a write has failed");
+    let fault = import.finish(meta(model.mark.applied)).expect_err("a write has failed");
     assert_eq!(fault.what, "cannot create the data of this member");
 }
 

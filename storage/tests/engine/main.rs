@@ -8,6 +8,7 @@ mod faulty_disk;
 mod formats;
 mod full;
 mod import;
+mod model;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod real;
@@ -15,4 +16,3 @@ mod repair;
 mod rig;
 mod transfer;
 mod tree;
-mod twin;

@@ -15,7 +15,7 @@ fn m28_reports_a_checkpoint_before_it_is_durable() {
     rig.publish();
     mutant::activate(28);
     let mut ops = Vec::new();
-    let at = rig.twin.mark.applied;
+    let at = rig.model.mark.applied;
     assert!(rig.engine.begin_checkpoint(super::rig::meta(at), Reclaim::Nothing, &mut ops));
     let error = std::io::ErrorKind::StorageFull.into();
     let events = rig.engine.completed(ops[0].0.number, Err(error), &mut Vec::new());

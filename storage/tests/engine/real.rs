@@ -9,8 +9,8 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, FileDisk};
 use holdfast_storage::engine::{Engine, EngineEvent};
 
+use super::model::Model;
 use super::rig::{identity, meta, options};
-use super::twin::Twin;
 
 fn checkpoint(engine: &mut Engine, disk: &dyn Disk, meta: SnapshotMeta) {
     let (mut ops, mut events) = (Vec::new(), Vec::new());
@@ -27,26 +27,26 @@ fn a_real_directory_keeps_the_state() {
     let scratch = tempfile::tempdir().expect("a folder");
     let dir = scratch.path().join("member");
     let rng = &mut Rng::new(1);
-    let mut twin = Twin::new();
+    let mut model = Model::new();
     {
         let disk = Arc::new(
             FileDisk::open_with(&dir, Default::default())
                 .expect("the temporary directory can be written"),
         );
-        let genesis = twin.batch(rng);
-        let at = meta(twin.mark.applied);
+        let genesis = model.batch(rng);
+        let at = meta(model.mark.applied);
         let mut engine = Engine::create(disk.clone(), identity(1), options(1), genesis, at)
             .expect("an empty directory takes a new engine");
         for _ in 0..3 {
-            (0..20).for_each(|_| engine.absorb(&mut twin.batch(rng)));
-            checkpoint(&mut engine, &*disk, meta(twin.mark.applied));
-            twin.assert_equal(&engine);
+            (0..20).for_each(|_| engine.absorb(&mut model.batch(rng)));
+            checkpoint(&mut engine, &*disk, meta(model.mark.applied));
+            model.assert_equal(&engine);
         }
     }
     let disk = Arc::new(
         FileDisk::open_with(&dir, Default::default()).expect("the directory is free again"),
     );
-    twin.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
+    model.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
     let files = disk.list("data").expect("the folder is there");
     assert_eq!(files.len(), 3 + 4, "superblock, manifest, pages and four value files: {files:?}");
 }

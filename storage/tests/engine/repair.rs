@@ -31,8 +31,8 @@ fn record(main: i64, bytes: usize) -> Record {
 /// A member with one plain value file, from revision 2 up to `last`.
 fn holding(last: i64, bytes: usize) -> Rig {
     let mut rig = Rig::empty(1, 3);
-    rig.twin.mark = Mark { applied: Position::new(9, 1), revision: Revision(last), ..Mark::EMPTY };
-    let mut batch = Batch::new(rig.twin.mark);
+    rig.model.mark = Mark { applied: Position::new(9, 1), revision: Revision(last), ..Mark::EMPTY };
+    let mut batch = Batch::new(rig.model.mark);
     for main in 2..=last {
         let (modified, created) = (at(main), Revision(main));
         let row = Row { modified, created, version: 1, lease: LeaseId::NONE, value_len: 0 };

@@ -15,18 +15,18 @@ use holdfast_storage::engine::{
 };
 
 use super::faulty_disk::FaultyDisk;
-use super::twin::{Twin, records};
+use super::model::{Model, records};
 
 pub struct Rig {
     pub disk: Arc<FaultyDisk>,
     pub engine: Engine,
-    pub twin: Twin,
+    pub model: Model,
     /// The last published state.
-    pub published: Twin,
+    pub published: Model,
     /// The states of all checkpoints begun since the last durable one. The last of them is being
     /// written. The others have failed, but their superblocks may have reached the disk.
-    pub begun: Vec<Twin>,
-    pub durable: Twin,
+    pub begun: Vec<Model>,
+    pub durable: Model,
     pub ops: VecDeque<(Token, DiskOp)>,
     /// The formats that checkpoints may write.
     pub formats: Formats,
@@ -72,13 +72,13 @@ pub fn counts_for(record: &Record) -> u64 {
 impl Rig {
     pub fn new(member: u64, rng: &mut Rng) -> Rig {
         let disk = Arc::new(FaultyDisk::default());
-        let mut twin = Twin::new();
-        let genesis = twin.batch(rng);
-        let meta = meta(twin.mark.applied);
+        let mut model = Model::new();
+        let genesis = model.batch(rng);
+        let meta = meta(model.mark.applied);
         let engine =
             Engine::create(disk.clone(), identity(member), options(rng.next()), genesis, meta)
                 .expect("an empty disk takes a new engine");
-        Rig::around(disk, engine, twin)
+        Rig::around(disk, engine, model)
     }
 
     /// Member 1 after this many batches. Each batch is followed by a checkpoint with this
@@ -101,15 +101,15 @@ impl Rig {
         let meta = meta(Position::default());
         let engine = Engine::create(disk.clone(), identity(member), options(seed), genesis, meta)
             .expect("an empty disk takes a new engine");
-        Rig::around(disk, engine, Twin::new())
+        Rig::around(disk, engine, Model::new())
     }
 
-    fn around(disk: Arc<FaultyDisk>, engine: Engine, twin: Twin) -> Rig {
-        let (published, durable) = (twin.clone(), twin.clone());
+    fn around(disk: Arc<FaultyDisk>, engine: Engine, model: Model) -> Rig {
+        let (published, durable) = (model.clone(), model.clone());
         Rig {
             disk,
             engine,
-            twin,
+            model,
             published,
             begun: Vec::new(),
             durable,
@@ -119,13 +119,13 @@ impl Rig {
     }
 
     pub fn absorb(&mut self, rng: &mut Rng) {
-        let mut batch = self.twin.batch(rng);
+        let mut batch = self.model.batch(rng);
         self.engine.absorb(&mut batch);
     }
 
     pub fn publish(&mut self) {
         drop(self.engine.publish());
-        self.published = self.twin.clone();
+        self.published = self.model.clone();
     }
 
     /// Begins a checkpoint, which reclaims space at every other revision.
@@ -205,7 +205,7 @@ impl Rig {
     /// Makes a complete checkpoint of the current state, which reclaims space at every other
     /// revision.
     pub fn checkpoint(&mut self) {
-        self.save(by_turns(self.twin.mark));
+        self.save(by_turns(self.model.mark));
     }
 
     /// The same, with this kind of reclaiming.
@@ -213,7 +213,7 @@ impl Rig {
         self.publish();
         assert!(self.begin(reclaim));
         let events = self.settle();
-        assert_eq!(events, [EngineEvent::Checkpointed { at: self.twin.mark.applied }]);
+        assert_eq!(events, [EngineEvent::Checkpointed { at: self.model.mark.applied }]);
     }
 
     /// Cuts the power, and opens the engine again. Everything that was not in a durable checkpoint
@@ -246,7 +246,7 @@ impl Rig {
             self.durable = begun.expect("neither the old nor the new state").clone();
         }
         self.begun.clear();
-        self.twin = self.durable.clone();
+        self.model = self.durable.clone();
         self.published = self.durable.clone();
         self.assert_equal();
         assert_eq!(self.engine.checkpoint().1, self.durable.mark);
@@ -254,7 +254,7 @@ impl Rig {
     }
 
     pub fn assert_engine_equal(&self) {
-        self.twin.assert_equal(&self.engine);
+        self.model.assert_equal(&self.engine);
     }
 
     pub fn assert_equal(&self) {

@@ -8,8 +8,8 @@ use holdfast_core::store::{Store, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::EngineEvent;
 
+use super::model::Model;
 use super::rig::{Rig, meta};
-use super::twin::Twin;
 
 mod discarding;
 mod restarts;
@@ -165,11 +165,11 @@ impl Pair {
         self.receiver_is(self.rigs[0].durable.clone());
     }
 
-    fn receiver_is(&mut self, twin: Twin) {
+    fn receiver_is(&mut self, model: Model) {
         let receiver = &mut self.rigs[1];
-        receiver.twin = twin.clone();
-        receiver.published = twin.clone();
-        receiver.durable = twin;
+        receiver.model = model.clone();
+        receiver.published = model.clone();
+        receiver.durable = model;
         receiver.assert_equal();
         receiver.assert_no_leftovers();
         assert_eq!(receiver.engine.log_restart(), receiver.durable.mark.applied);
@@ -343,7 +343,7 @@ fn a_transfer_that_the_log_has_overtaken_leaves_nothing() {
     }
     // The sender is gone, and another leader has sent the missing entries.
     let (at, receiver) = (pair.meta().at, &mut pair.rigs[1]);
-    while receiver.twin.mark.applied.index <= at.index {
+    while receiver.model.mark.applied.index <= at.index {
         receiver.absorb(rng);
     }
     receiver.checkpoint();
@@ -414,7 +414,7 @@ fn a_discarded_snapshot_leaves_nothing() {
     receiver.ops.extend(ops);
     receiver.settle();
     receiver.assert_no_leftovers();
-    receiver.twin.assert_equal(&receiver.engine);
+    receiver.model.assert_equal(&receiver.engine);
 }
 
 #[test]

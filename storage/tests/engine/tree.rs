@@ -11,7 +11,7 @@ use proptest::prelude::*;
 mod pages;
 mod pins;
 
-type Twin = BTreeMap<Vec<u8>, (Vec<u8>, bool)>;
+type Model = BTreeMap<Vec<u8>, (Vec<u8>, bool)>;
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -84,23 +84,24 @@ macro_rules! read {
 read!(Tree);
 read!(Root);
 
-fn between(twin: &Twin, from: &[u8], below: Option<&[u8]>) -> Twin {
+fn between(model: &Model, from: &[u8], below: Option<&[u8]>) -> Model {
     let end = below.map_or(Bound::Unbounded, Bound::Excluded);
     if below.is_some_and(|below| below <= from) {
-        return Twin::new();
+        return Model::new();
     }
-    twin.range::<[u8], _>((Bound::Included(from), end))
+    model
+        .range::<[u8], _>((Bound::Included(from), end))
         .map(|(key, row)| (key.clone(), row.clone()))
         .collect()
 }
 
-fn assert_same(read: &impl Read, twin: &Twin, probes: &[Vec<u8>]) {
-    let all: Vec<_> = twin.iter().map(|(key, (value, _))| (key.clone(), value.clone())).collect();
+fn assert_same(read: &impl Read, model: &Model, probes: &[Vec<u8>]) {
+    let all: Vec<_> = model.iter().map(|(key, (value, _))| (key.clone(), value.clone())).collect();
     assert_eq!(read.rows(b"", None), all);
     for (index, from) in probes.iter().enumerate() {
-        assert_eq!(read.get(from), twin.get(from).map(|(value, _)| value.clone()));
+        assert_eq!(read.get(from), model.get(from).map(|(value, _)| value.clone()));
         let below = probes.get(index + 1).map(|below| &below[..]);
-        let part = between(twin, from, below);
+        let part = between(model, from, below);
         let live = part.values().filter(|(_, live)| *live).count() as u64;
         assert_eq!(read.count(from, below), live);
         let rows: Vec<_> = part.into_iter().map(|(key, (value, _))| (key, value)).collect();
@@ -108,9 +109,9 @@ fn assert_same(read: &impl Read, twin: &Twin, probes: &[Vec<u8>]) {
     }
 }
 
-fn assert_same_places(root: &Root, twin: &Twin, probes: &[Vec<u8>]) {
+fn assert_same_places(root: &Root, model: &Model, probes: &[Vec<u8>]) {
     for (from, below) in probes.iter().zip(probes.iter().skip(1)) {
-        let live = between(twin, from, Some(below)).into_iter().filter(|(_, (_, live))| *live);
+        let live = between(model, from, Some(below)).into_iter().filter(|(_, (_, live))| *live);
         let expected: Vec<_> = live.map(|(key, _)| Some(key)).chain([None]).collect();
         let found = (0..expected.len() as u64).map(|place| root.nth_live(from, below, place));
         assert_eq!(found.collect::<Vec<_>>(), expected);
@@ -120,9 +121,9 @@ fn assert_same_places(root: &Root, twin: &Twin, probes: &[Vec<u8>]) {
 
 /// Reads the key that is about to change, a key beside it, or none, because the tree remembers the
 /// last path.
-fn look(tree: &mut Tree, twin: &Twin, key: &[u8], how: usize) {
+fn look(tree: &mut Tree, model: &Model, key: &[u8], how: usize) {
     let seen = |tree: &Tree, key: &[u8]| tree.get(key).map(|value| value.into_vec());
-    let there = |key: &[u8]| twin.get(key).map(|(value, _)| value.clone());
+    let there = |key: &[u8]| model.get(key).map(|(value, _)| value.clone());
     if how.is_multiple_of(2) {
         assert_eq!(seen(tree, key), there(key));
     }
@@ -136,25 +137,25 @@ fn look(tree: &mut Tree, twin: &Twin, key: &[u8], how: usize) {
 }
 
 /// Applies an operation to both. An operation that is no change does nothing.
-fn apply(op: Op, tree: &mut Tree, twin: &mut Twin) {
+fn apply(op: Op, tree: &mut Tree, model: &mut Model) {
     match op {
         Op::Insert(key, value, live) => {
-            look(tree, twin, &key, value.len());
+            look(tree, model, &key, value.len());
             tree.insert(&key, &value, live);
-            twin.insert(key, (value, live));
+            model.insert(key, (value, live));
         }
-        Op::Remove(at) if !twin.is_empty() => {
-            let key = twin.keys().nth(at % twin.len()).expect("in range").clone();
-            look(tree, twin, &key, at);
+        Op::Remove(at) if !model.is_empty() => {
+            let key = model.keys().nth(at % model.len()).expect("in range").clone();
+            look(tree, model, &key, at);
             assert!(tree.remove(&key));
             assert!(!tree.remove(&key));
-            twin.remove(&key);
+            model.remove(&key);
         }
         Op::RemoveRange(from, n) => {
-            let keys: Vec<_> = twin.range(from..).take(n).map(|(key, _)| key.clone()).collect();
+            let keys: Vec<_> = model.range(from..).take(n).map(|(key, _)| key.clone()).collect();
             for key in keys {
                 assert!(tree.remove(&key));
-                twin.remove(&key);
+                model.remove(&key);
             }
         }
         Op::Remove(_) | Op::Publish | Op::Drop(_) => {}
@@ -164,35 +165,35 @@ fn apply(op: Op, tree: &mut Tree, twin: &mut Twin) {
 /// Runs `ops` on both, compares every root that is dropped or still held at the end, and empties
 /// the tree.
 fn run(ops: Vec<Op>, probes: &[Vec<u8>]) {
-    let (mut tree, mut twin) = (Tree::new(), Twin::new());
-    let mut roots: Vec<(Root, Twin)> = Vec::new();
+    let (mut tree, mut model) = (Tree::new(), Model::new());
+    let mut roots: Vec<(Root, Model)> = Vec::new();
     for (index, op) in ops.into_iter().enumerate() {
         match op {
-            Op::Publish => roots.push((tree.publish(), twin.clone())),
+            Op::Publish => roots.push((tree.publish(), model.clone())),
             Op::Drop(at) if !roots.is_empty() => {
-                let (root, twin) = roots.swap_remove(at % roots.len());
-                assert_same(&root, &twin, probes);
+                let (root, model) = roots.swap_remove(at % roots.len());
+                assert_same(&root, &model, probes);
             }
             Op::Drop(_) => {}
-            change => apply(change, &mut tree, &mut twin),
+            change => apply(change, &mut tree, &mut model),
         }
         if index % 64 == 0 {
             tree.check().expect("invariants hold");
         }
     }
     tree.check().expect("invariants hold");
-    assert_same(&tree, &twin, probes);
-    assert_same_places(&tree.publish(), &twin, probes);
-    for (root, twin) in &roots {
-        assert_same(root, twin, probes);
+    assert_same(&tree, &model, probes);
+    assert_same_places(&tree.publish(), &model, probes);
+    for (root, model) in &roots {
+        assert_same(root, model, probes);
     }
     let stats = tree.stats();
     assert_eq!(
         (stats.keys, stats.live),
-        (twin.len() as u64, twin.values().filter(|(_, live)| *live).count() as u64)
+        (model.len() as u64, model.values().filter(|(_, live)| *live).count() as u64)
     );
     drop(roots);
-    for key in twin.keys() {
+    for key in model.keys() {
         assert!(tree.remove(key));
     }
     assert_empty(tree);
@@ -241,25 +242,25 @@ proptest! {
             let group = u16::try_from(n / 8).expect("small").to_be_bytes();
             [&group[..], &vec![b'x'; filler], &[n as u8 % 8]].concat()
         };
-        let (mut tree, mut twin) = (Tree::new(), Twin::new());
+        let (mut tree, mut model) = (Tree::new(), Model::new());
         for n in 0..600 {
             tree.insert(&key(n), &[1; 400], true);
-            twin.insert(key(n), (vec![1; 400], true));
+            model.insert(key(n), (vec![1; 400], true));
         }
         for (start, len, insert) in ranges {
             for n in (start..start + len).step_by(spacing) {
                 if insert {
                     tree.insert(&key(n), &[2; 400], n % 2 == 0);
-                    twin.insert(key(n), (vec![2; 400], n % 2 == 0));
+                    model.insert(key(n), (vec![2; 400], n % 2 == 0));
                 } else {
-                    assert_eq!(tree.remove(&key(n)), twin.remove(&key(n)).is_some());
+                    assert_eq!(tree.remove(&key(n)), model.remove(&key(n)).is_some());
                 }
             }
             tree.check().expect("invariants hold");
         }
         let probes: Vec<_> = (0..900).step_by(7).map(key).collect();
-        assert_same(&tree, &twin, &probes);
-        for key in twin.keys() {
+        assert_same(&tree, &model, &probes);
+        for key in model.keys() {
             assert!(tree.remove(key));
         }
         assert_empty(tree);

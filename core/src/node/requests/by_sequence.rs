@@ -79,7 +79,7 @@ mod tests {
         fn edges_do_not_disturb_each_other(
             steps in vec((0..4u64, 0..4u64, 0..40usize), 0..300),
         ) {
-            let (mut requests, mut twin) = (BySequence::default(), BTreeMap::new());
+            let (mut requests, mut model) = (BySequence::default(), BTreeMap::new());
             let (mut asked, mut now) = ([0; 4], 0);
             for (kind, edge, pick) in steps {
                 let count = &mut asked[edge as usize];
@@ -89,25 +89,25 @@ mod tests {
                         let sequence = RequestId::first_of(edge as usize) + *count;
                         let deadline = Instant(now + 20);
                         requests.push(sequence, OpenRequest { deadline, is_proposal: kind == 0 });
-                        twin.insert(sequence, deadline);
+                        model.insert(sequence, deadline);
                     }
                     2 => {
-                        let known: Vec<u64> = twin.keys().copied().collect();
+                        let known: Vec<u64> = model.keys().copied().collect();
                         let sequence = *known.get(pick).unwrap_or(&(edge << 60));
-                        prop_assert_eq!(requests.contains(sequence), twin.contains_key(&sequence));
+                        prop_assert_eq!(requests.contains(sequence), model.contains_key(&sequence));
                         let removed = requests.remove(sequence).map(|waiting| waiting.deadline);
-                        prop_assert_eq!(removed, twin.remove(&sequence));
+                        prop_assert_eq!(removed, model.remove(&sequence));
                     }
                     _ => now += pick as u64,
                 }
                 while let Some((sequence, waiting)) = requests.first_late(Instant(now)) {
-                    let earliest = twin.values().min().copied();
+                    let earliest = model.values().min().copied();
                     prop_assert_eq!(Some(waiting.deadline), earliest);
                     requests.remove(sequence);
-                    prop_assert_eq!(twin.remove(&sequence), earliest);
+                    prop_assert_eq!(model.remove(&sequence), earliest);
                 }
-                let late = twin.values().filter(|deadline| **deadline <= Instant(now)).count();
-                prop_assert_eq!((requests.len(), late), (twin.len(), 0));
+                let late = model.values().filter(|deadline| **deadline <= Instant(now)).count();
+                prop_assert_eq!((requests.len(), late), (model.len(), 0));
             }
         }
     }

@@ -69,10 +69,10 @@ impl Approach {
             }
         };
         let all = Budget::unbounded();
-        let share = if turn.loads_history { all.without_waiting() } else { all };
+        let share = if turn.loads_events { all.without_waiting() } else { all };
         if turn.budget.lend(share, |budget| search.step(turn.view, budget)) {
             *self = Approach::after(*search);
-        } else if turn.loads_history {
+        } else if turn.loads_events {
             return Some(*search);
         } else {
             *self = Approach::Searching(search);

@@ -18,7 +18,7 @@ use super::PollContext;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::store::Fault;
-use crate::watch::catchup::HistoryPage;
+use crate::watch::catchup::EventBatch;
 use crate::watch::watchers::Watchers;
 use crate::watch::{WatchEvent, WatchResponse, send};
 
@@ -90,7 +90,7 @@ impl LargeRevisions {
     /// the revision for sending (law 1).
     pub fn collect(
         &mut self,
-        page: &HistoryPage,
+        page: &EventBatch,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {

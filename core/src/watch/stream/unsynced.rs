@@ -6,7 +6,7 @@
 //!  2. A poll reads one page of history. It may use half of the remaining room and budget, so that
 //!     it does not delay the synced watchers.
 //!  3. A watcher that needs a compacted revision is cancelled, unless it is *spared* and a kept
-//!     state has that revision ([`crate::watch::history`]). A watcher is spared from the time when
+//!     state has that revision ([`crate::watch::kept_states`]). A watcher is spared from the time when
 //!     it falls behind because events were left out of a publication, until it is synced again.
 //!
 //! Leaves out how a page is read ([`catchup`]), and from which changes ([`Approach`]).
@@ -21,10 +21,10 @@ use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::store::{Fault, View};
 use crate::support::rng::Rng;
-use crate::watch::catchup::{self, Bounds, HistoryPage, OwnSource, Wanted};
+use crate::watch::catchup::{self, Bounds, EventBatch, OwnSource, Wanted};
 use crate::watch::hub::Target;
 use crate::watch::index::KeyIndex;
-use crate::watch::load::{HistoryLoad, Loads};
+use crate::watch::load::{EventLoad, Loads};
 use crate::watch::own_changes::{ChangeSearch, WatchedKeys};
 use crate::watch::watcher::{Phase, Queue, Watcher};
 use crate::watch::watchers::Watchers;
@@ -123,7 +123,7 @@ impl Unsynced {
         self.spared.iter().copied()
     }
 
-    pub fn load_ended(&mut self, load: HistoryLoad) {
+    pub fn load_ended(&mut self, load: EventLoad) {
         if let Some(search) = self.loads.ended(load) {
             self.approach = Approach::after(search);
         }
@@ -154,8 +154,9 @@ impl Unsynced {
     /// turn's bounds have sufficed for all of them.
     fn cancel_compacted(&mut self, watchers: &mut Watchers, turn: &mut PollContext<'_>) -> bool {
         let (compacted, room) = (turn.mark.compacted, turn.room());
-        let is_lost =
-            |(next, id): &&(Revision, i64)| !(self.spared.contains(id) && turn.history.has(*next));
+        let is_lost = |(next, id): &&(Revision, i64)| {
+            !(self.spared.contains(id) && turn.kept_states.has(*next))
+        };
         let mut lost: Vec<(Revision, i64)> = Vec::new();
         for behind in [&self.reading, &self.waiting] {
             lost.extend(behind.range(..(compacted, i64::MIN)).filter(is_lost).take(room + 1));
@@ -180,7 +181,7 @@ impl Unsynced {
         watchers: &Watchers,
         are_all_cancelled: bool,
         turn: &mut PollContext<'_>,
-    ) -> Result<Option<HistoryPage>, Fault> {
+    ) -> Result<Option<EventBatch>, Fault> {
         let needed = self.reading.first().map(|(next, _)| *next);
         self.large.drop_unneeded(needed);
         self.approach.review(needed, turn.mark);
@@ -211,7 +212,7 @@ impl Unsynced {
             Some(next) => (next, next.main),
             None => (RevSub { main: from, sub: 0 }, last),
         };
-        let (log, may_wait) = (turn.log, !turn.loads_history);
+        let (log, may_wait) = (turn.log, !turn.loads_events);
         let Some((view, to)) = source(from, to, turn) else { return Ok(None) };
         let wanted: &Wanted<'_> = &|key, at, delete, ids| {
             let mut asked = 0;
@@ -268,7 +269,7 @@ impl Unsynced {
     ) -> Option<Revision> {
         let (first, newest) = (RevSub { main: from, sub: 0 }, turn.mark.revision);
         // Loads read the newest state, which may lack compacted history.
-        if !turn.loads_history || from < turn.mark.compacted {
+        if !turn.loads_events || from < turn.mark.compacted {
             return Some(newest);
         }
         if self.loads.is_waiting() {
@@ -306,7 +307,7 @@ impl Unsynced {
     /// Takes a page of a large revision. After the last page its watchers move past the revision.
     fn collect_large(
         &mut self,
-        page: &HistoryPage,
+        page: &EventBatch,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
@@ -324,14 +325,14 @@ impl Unsynced {
     /// reads the rest again.
     fn send_page(
         &mut self,
-        mut page: HistoryPage,
+        mut page: EventBatch,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
         while let Some(&(before, id)) = self.reading.first().filter(|(next, _)| *next <= page.upto)
         {
             let (watcher, found) = (&mut watchers[id], page.found.remove(&id).unwrap_or_default());
-            let unsent = send_history(id, watcher, &found, turn)?;
+            let unsent = send_past_events(id, watcher, &found, turn)?;
             self.advance(before, id, watcher, unsent.or(next_after(&page, turn)), turn.routes);
             turn.budget.spend(1, 0);
             // The page no longer has this watcher's unsent events.
@@ -365,7 +366,7 @@ impl Unsynced {
 }
 
 /// The revision that a watcher needs after a whole page. `None` if it is up to date then.
-fn next_after(page: &HistoryPage, turn: &PollContext<'_>) -> Option<Revision> {
+fn next_after(page: &EventBatch, turn: &PollContext<'_>) -> Option<Revision> {
     (page.upto != turn.mark.revision || turn.announcing).then(|| page.upto.next())
 }
 
@@ -379,14 +380,14 @@ fn source<'a>(
     if from.main >= turn.mark.compacted {
         return Some((turn.view, to));
     }
-    let kept = turn.history.read(from.main)?;
+    let kept = turn.kept_states.read(from.main)?;
     // The log also has the revisions after the kept state.
     Some((kept, if turn.log.has_all_from(from) { to } else { to.min(kept.mark().revision) }))
 }
 
 /// Sends a watcher its events of a page. After a long revision, or if reading previous pairs has spent
 /// the budget, returns the first revision that was not sent.
-fn send_history(
+fn send_past_events(
     id: i64,
     watcher: &mut Watcher,
     found: &[Event],

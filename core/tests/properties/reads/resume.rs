@@ -21,7 +21,7 @@ const STREAM: WatchStreamId = WatchStreamId(1);
 /// A hub with one watcher of `keys`.
 fn resuming(world: &World, keys: KeyRange, start: i64, has_loads: bool) -> Hub {
     let hub = Hub::new(HubOptions::default(), world.store.mark());
-    let mut hub = if has_loads { hub.with_history_loads() } else { hub };
+    let mut hub = if has_loads { hub.with_event_loads() } else { hub };
     hub.open(STREAM, Instant(0));
     hub.request(STREAM, watch(keys, start), &world.store);
     hub
@@ -35,9 +35,9 @@ fn poll(hub: &mut Hub, store: &Watched) -> usize {
 }
 
 fn run_loads(hub: &mut Hub, store: &Watched) {
-    while let Some(mut load) = hub.next_history_load() {
+    while let Some(mut load) = hub.next_event_load() {
         while !load.step(store, &mut Budget::new(256, 1 << 20)) {}
-        hub.history_loaded(load);
+        hub.events_loaded(load);
     }
 }
 
@@ -81,7 +81,7 @@ fn a_watcher_gets_synced_although_writes_arrive_during_each_load() {
     let (mut out, mut loads) = (Vec::new(), 0);
     while let Some(stream) = hub.next_ready() {
         hub.poll(stream, &world.store, &mut Budget::new(256, 1 << 20), &mut out).expect("readable");
-        while let Some(mut load) = hub.next_history_load() {
+        while let Some(mut load) = hub.next_event_load() {
             loads += 1;
             assert!(loads < 5, "the watcher stays behind");
             for _ in 0..30 {
@@ -89,7 +89,7 @@ fn a_watcher_gets_synced_although_writes_arrive_during_each_load() {
                 hub.published(applied.events, world.store.mark());
             }
             while !load.step(&world.store, &mut Budget::unbounded()) {}
-            hub.history_loaded(load);
+            hub.events_loaded(load);
         }
     }
     assert_eq!((hub.counts().behind, loads > 0), (0, true));

@@ -383,7 +383,7 @@ impl Connection {
     /// Ends a call with an error of the transport. Waiting messages are dropped.
     pub(super) fn fail(&mut self, slot: u32, status: GrpcStatus) {
         let Some(stream) = self.slab.get(slot) else { return };
-        if stream.is_page || stream.is_cut() {
+        if stream.is_http || stream.is_cut() {
             if let Some(reason) = reset_for(status.code) {
                 frame::put_reset(&mut self.out.bytes, stream.id, reason);
             }

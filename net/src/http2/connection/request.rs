@@ -157,7 +157,7 @@ impl Connection {
                 self.answered_at_once(block)
             }
             // Only a client of gRPC would read a status in the trailers.
-            Request::Page(_) | Request::Foreign(_) if !self.has_room_for(kept) => {
+            Request::Http(_) | Request::Foreign(_) if !self.has_room_for(kept) => {
                 self.refuse(block.stream, Reason::RefusedStream)
             }
             _ if self.is_unread() => {
@@ -181,9 +181,9 @@ impl Connection {
                 stream.foreign = Some(Box::new(foreign));
                 if block.end_stream { self.end_of_stream(slot, names) } else { Ok(()) }
             }
-            Request::Page(head) => {
+            Request::Http(head) => {
                 let slot = self.open(block.stream, kept);
-                self.begin_page(slot, head);
+                self.begin_http(slot, head);
                 if block.end_stream { self.end_of_stream(slot, names) } else { Ok(()) }
             }
             Request::Call(head) => {
@@ -412,7 +412,7 @@ impl Connection {
         if stream.foreign.is_some() || stream.answered {
             return self.return_window(slot, length);
         }
-        if stream.full || stream.is_page || !stream.held.is_empty() {
+        if stream.full || stream.is_http || !stream.held.is_empty() {
             stream.held.extend_from_slice(data);
             self.recv_unreturned -= data.len() as u32;
             return self.return_window(slot, length - data.len() as u32);
@@ -507,7 +507,7 @@ impl Connection {
         if stream.recv_promised.is_some_and(|left| left > 0) {
             return self.reset(slot, Reason::Protocol);
         }
-        if stream.is_page {
+        if stream.is_http {
             return Ok(());
         }
         if let Some(foreign) = stream.foreign.take() {
@@ -573,7 +573,7 @@ impl Connection {
         for slot in std::mem::take(&mut self.resumable) {
             let Some(stream) = self.slab.get(slot) else { continue };
             // A page may have taken the slot of a stream that was reset.
-            if stream.full || stream.held.is_empty() || stream.is_page {
+            if stream.full || stream.held.is_empty() || stream.is_http {
                 continue;
             }
             let most = if stream.packer.is_some() { RESUMED_PACKED_BYTES } else { RESUMED_BYTES };

@@ -116,12 +116,12 @@ fn one_long_answer_is_compressed_at_a_time() {
 #[test]
 fn a_long_head_of_a_page_takes_several_frames() {
     let mut connection = connection();
-    connection.serve_pages(super::super::PageMode::Only);
+    connection.serve_http(super::super::HttpMode::Only);
     connection.receive(Instant(0), &head(1, "/a", &[]), &mut Slots);
-    let (page, _) = connection.next_page().expect("every request asks for a page");
+    let (http, _) = connection.next_http_request().expect("every request asks for a page");
     connection.take_output();
     let fields = vec![(b"location".to_vec(), vec![b'Z'; 2 * PAYLOAD_MAX])];
-    connection.answer_page(page, PagePart::Head(307, fields));
+    connection.answer_http(http, HttpPart::Head(307, fields));
     let (output, mut frames) = (connection.take_output(), Vec::new());
     let mut rest = &output[..];
     while let Some(head) = rest.first_chunk::<HEAD>().map(Head::read) {

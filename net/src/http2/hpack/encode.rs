@@ -98,7 +98,7 @@ impl Encoder {
         string(b"text/plain; charset=utf-8", out);
     }
 
-    pub(in crate::http2) fn page_head(
+    pub(in crate::http2) fn http_head(
         &mut self,
         http: u16,
         fields: &[(Vec<u8>, Vec<u8>)],

@@ -213,7 +213,7 @@ mod tests {
     }
 
     /// A simple decoder that reads one bit at a time.
-    fn twin(coded: &[u8]) -> Option<Vec<u8>> {
+    fn model(coded: &[u8]) -> Option<Vec<u8>> {
         let (mut out, mut code, mut length) = (Vec::new(), 0_u32, 0_u8);
         for at in 0..coded.len() * 8 {
             code = code << 1 | u32::from(coded[at / 8] >> (7 - at % 8) & 1);
@@ -235,13 +235,13 @@ mod tests {
 
         #[test]
         fn any_bits_decode_as_the_twin_says(coded in proptest::collection::vec(any::<u8>(), 0..24)) {
-            prop_assert_eq!(decoded(&coded).ok(), twin(&coded));
+            prop_assert_eq!(decoded(&coded).ok(), model(&coded));
         }
 
         #[test]
         fn long_codes_decode_as_the_twin_says(tail in any::<[u8; 4]>(), ones in 0_usize..4) {
             let coded = [&[0xff; 4][..ones], &tail].concat();
-            prop_assert_eq!(decoded(&coded).ok(), twin(&coded));
+            prop_assert_eq!(decoded(&coded).ok(), model(&coded));
         }
     }
 }

@@ -179,12 +179,12 @@ mod tests {
     use proptest::prelude::*;
 
     /// A simple version of RFC 7541's table, with its limit.
-    struct Twin(Vec<(Vec<u8>, Vec<u8>)>, usize);
+    struct Model(Vec<(Vec<u8>, Vec<u8>)>, usize);
 
-    impl Twin {
+    impl Model {
         fn shrink(&mut self) {
-            let size = |twin: &Twin| -> usize {
-                twin.0.iter().map(|(name, value)| name.len() + value.len() + 32).sum()
+            let size = |model: &Model| -> usize {
+                model.0.iter().map(|(name, value)| name.len() + value.len() + 32).sum()
             };
             while size(self) > self.1 {
                 self.0.pop();
@@ -199,23 +199,23 @@ mod tests {
                 (proptest::option::weighted(0.1, 0_usize..300), 0_usize..40, 0_usize..90), 0..80),
         ) {
             let mut table = Table::new(200);
-            let mut twin = Twin(Vec::new(), 200);
+            let mut model = Model(Vec::new(), 200);
             for (number, (limit, name, value)) in steps.into_iter().enumerate() {
                 if let Some(limit) = limit {
                     table.set_limit(limit);
-                    twin.1 = limit;
+                    model.1 = limit;
                 } else {
                     let (name, value) = (vec![number as u8; name], vec![!number as u8; value]);
                     let verdict = Verdict { tag: Tag::Ordinary, name_good: true };
                     table.insert(&name, &value, verdict);
-                    twin.0.insert(0, (name, value));
+                    model.0.insert(0, (name, value));
                 }
-                twin.shrink();
-                for (index, (name, value)) in twin.0.iter().enumerate() {
+                model.shrink();
+                for (index, (name, value)) in model.0.iter().enumerate() {
                     let found = table.get(index).map(|(name, value, _)| (name, value));
                     prop_assert_eq!(found, Some((&name[..], &value[..])));
                 }
-                prop_assert!(table.get(twin.0.len()).is_none());
+                prop_assert!(table.get(model.0.len()).is_none());
                 prop_assert!(table.bytes.len() <= 2 * 300 + OVERHEAD);
             }
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_archive::catalog::Catalog;
-use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
+use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
 use holdfast_archive::name::Timeline;
 use holdfast_core::id::Position;
 use holdfast_core::limits::Limits;
@@ -31,19 +31,19 @@ use super::restore::Bar;
 pub fn list(flags: &Archive) -> Result<String, Failure> {
     let archived = Archived::open(&flags.from, flags.archive_keys.as_deref())?;
     let catalog = &archived.catalog;
-    let snapshots: usize = catalog.timelines().map(|(_, history)| history.bases().len()).sum();
+    let snapshots: usize = catalog.timelines().map(|(_, inventory)| inventory.bases().len()).sum();
     if snapshots == 0 {
         let why = "there is no snapshot in the archive yet, so nothing can be restored";
         return Err(format!("{}: {why}", flags.from).into());
     }
     let (cluster, size) = (archived.cluster.0, go_notation::size(catalog.bytes()));
     let mut text = format!("cluster {cluster:x}: snapshots: {snapshots}, {size}\n");
-    for (timeline, history) in catalog.timelines().filter(|(_, one)| one.last().is_some()) {
+    for (timeline, inventory) in catalog.timelines().filter(|(_, one)| one.last().is_some()) {
         text += &head(catalog, timeline);
-        if history.is_empty() {
+        if inventory.is_empty() {
             text += "no snapshot yet\n";
         }
-        for Stretch { first, last } in history.stretches() {
+        for Stretch { first, last } in inventory.stretches() {
             let (from, to) = (first.revision.0, last.revision.0);
             text += &format!("revisions {from} to {to}, from {} to {}\n", first.time, last.time);
         }
@@ -60,8 +60,9 @@ fn head(catalog: &Catalog, timeline: Timeline) -> String {
 /// Restores the archive into a directory that is removed afterwards.
 pub fn verify(flags: &Verify) -> Result<String, Failure> {
     let archived = Archived::open(&flags.archive.from, flags.archive.archive_keys.as_deref())?;
-    let timelines = archived.catalog.timelines().filter(|(_, history)| !history.is_empty());
-    let newest = timelines.clone().max_by_key(|(_, history)| history.last().map(|end| end.time));
+    let timelines = archived.catalog.timelines().filter(|(_, inventory)| !inventory.is_empty());
+    let newest =
+        timelines.clone().max_by_key(|(_, inventory)| inventory.last().map(|end| end.time));
     // A restore takes this timeline. Until it has a snapshot, the one before is checked.
     let restored = archived.catalog.newest_at(holdfast_member::archive::wall_clock());
     let restored = timelines.clone().find(|(timeline, _)| Some(*timeline) == restored);
@@ -73,10 +74,10 @@ pub fn verify(flags: &Verify) -> Result<String, Failure> {
     let work = WorkDir::new(flags.work_dir.clone().unwrap_or_else(std::env::temp_dir))?;
     let mut bar = Bar::new();
     let (mut text, mut gaps) = (String::new(), 0);
-    for (timeline, history) in timelines {
+    for (timeline, inventory) in timelines {
         text += &head(&archived.catalog, timeline);
-        let first = if flags.all { 0 } else { history.bases().len().saturating_sub(2) };
-        let verified = work.verify(&archived, history, first, &mut text, &mut bar);
+        let first = if flags.all { 0 } else { inventory.bases().len().saturating_sub(2) };
+        let verified = work.verify(&archived, inventory, first, &mut text, &mut bar);
         if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {
             // The check has failed because its files are being removed. The other thread ends the
             // process.
@@ -114,21 +115,21 @@ impl WorkDir {
     fn verify(
         &self,
         archived: &Archived,
-        history: &History,
+        inventory: &Inventory,
         first: usize,
         text: &mut String,
         bar: &mut Bar,
     ) -> Result<u32, String> {
-        let bases = &history.bases()[first..];
+        let bases = &inventory.bases()[first..];
         let mut restored = self.restore(archived, &bases[0], bar)?;
         let mut gaps = 0;
         for (place, base) in bases.iter().enumerate() {
             *text += &format!("{}: whole\n", base.name);
             let next = bases.get(place + 1);
-            let last = restored.apply_log(archived, history.between(base, next), next, bar)?;
+            let last = restored.apply_log(archived, inventory.between(base, next), next, bar)?;
             let Some(next) = next else {
                 // This fails if entries are missing after the last one that was applied.
-                history.plan(Target::Newest)?;
+                inventory.plan(Target::Newest)?;
                 let revision = restored.state.store.mark().revision.0;
                 *text += &format!("the log behind it: whole, up to revision {revision}\n");
                 break;

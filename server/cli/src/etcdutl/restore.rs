@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
-use holdfast_archive::history::Target;
+use holdfast_archive::inventory::Target;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::id::Revision;

@@ -183,7 +183,7 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
         services: Rc::new(std::cell::RefCell::new(ProxyServices(proxy.clone()))),
         streams,
         options: grpc,
-        gate: pages(options.profiles),
+        handler: pages(options.profiles),
         spread: Rc::new(ThisThread),
         credentials,
         ready: Readiness::at_once(),

@@ -12,7 +12,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::store::Fault;
 use holdfast_member::driver_loop::LogEnd;
 use holdfast_member::member::Member;
-use holdfast_member::reception::{Gate, Spread};
+use holdfast_member::reception::{HttpHandler, Spread};
 use holdfast_net::grpc::{self, GrpcOptions};
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
 
@@ -49,7 +49,7 @@ pub trait FurtherEdges {
 /// The member cannot serve, or a fault has halted it.
 pub async fn serve_until_stopped<R: Runtime, E: FurtherEdges + Spread<R::Stream> + 'static>(
     member: &Member<R>,
-    gate: Rc<dyn Gate<R::Stream>>,
+    handler: Rc<dyn HttpHandler<R::Stream>>,
     edges: Rc<E>,
     control: &Arc<Control>,
     on_ready: impl FnOnce(),
@@ -58,7 +58,7 @@ pub async fn serve_until_stopped<R: Runtime, E: FurtherEdges + Spread<R::Stream>
         biased;
         () = control.stopping() => return Ok(()),
         fault = halted(member, &*edges) => return Err(Failure::Halted(fault)),
-        served = member.serve_clients(gate, edges.clone()) => served?,
+        served = member.serve_clients(handler, edges.clone()) => served?,
     }
     on_ready();
     serve_owner(member, control.clone());

@@ -17,7 +17,7 @@ use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_pages::http::client_ports::ClientHttp;
 use holdfast_pages::http::console::{ArchiveTimes, Console, Overview};
-use holdfast_pages::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
+use holdfast_pages::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
 use holdfast_pages::http::peer_pages::PeerPort;
 use holdfast_pages::metrics::{Metrics, Sources};
 use holdfast_pages::monitor::Monitor;
@@ -155,9 +155,9 @@ pub(super) async fn run_until_stopped(
     let probe = Rc::new(probe.with_readiness(member.readiness()).with_console(console.clone()));
 
     let pages = PeerPort { probe: probe.clone(), cluster, takeover, overview };
-    member.peers.set_pages(Box::new(pages));
+    member.peers.set_http(Box::new(pages));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
-    let scraped = Rc::new(HttpGate::for_metrics(probe.clone()).behind(tls.as_deref()));
+    let scraped = Rc::new(MemberHttpHandler::for_metrics(probe.clone()).behind(tls.as_deref()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
     for place in &config.listen_metrics {
         let listener = bind(runtime, address_of(place), "--listen-metrics-urls").await?;
@@ -166,12 +166,12 @@ pub(super) async fn run_until_stopped(
     }
     let mut web = ClientHttp::open(&member, probe, config.http).await?;
     web.accept();
-    let gate = web.beside_grpc();
+    let handler = web.beside_grpc();
     let on_ready = || {
         web.start();
         console.inspect(|console| console.log_addresses());
     };
-    serve_until_stopped(&member, gate, threads, control, on_ready).await
+    serve_until_stopped(&member, handler, threads, control, on_ready).await
 }
 
 fn open_archive(

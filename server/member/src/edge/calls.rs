@@ -122,7 +122,7 @@ impl Calls {
     }
 
     /// Lets the readers load the history that watchers wait for.
-    pub fn load_history(&mut self, hub: &mut Hub, source: &Source) {
+    pub fn load_events(&mut self, hub: &mut Hub, source: &Source) {
         self.reads.exchange_loads(hub, source);
     }
 

@@ -37,7 +37,7 @@ use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::pieces::Piece;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_core::watch::HistoryLoad;
+use holdfast_core::watch::EventLoad;
 use holdfast_net::call::StreamId;
 use holdfast_net::runtime::on_demand::OnDemandThread;
 use tracing::warn;
@@ -80,7 +80,7 @@ pub(super) enum State {
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
     /// The next history of a watch stream is loaded.
-    HistoryLoaded(HistoryLoad),
+    EventsLoaded(EventLoad),
     /// A slice of a compaction's hash has ended.
     Hashed(Box<HashSlice>),
     Failed(ReadError),
@@ -127,7 +127,7 @@ impl Reading {
             },
             Ok(true) => match work {
                 ReadWork::Preload(preload) => State::Preloaded(preload.from()),
-                ReadWork::History(load) => State::HistoryLoaded(load),
+                ReadWork::History(load) => State::EventsLoaded(load),
                 ReadWork::HashSlice(slice) => State::Hashed(slice),
                 ReadWork::Piece(work) => match work.read.into_piece(&work.asked) {
                     Ok(piece) => State::PieceRead(Box::new(piece)),

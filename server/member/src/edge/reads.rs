@@ -56,7 +56,7 @@ use holdfast_core::mvcc::{Budget, Pairs, ReadError, point};
 use holdfast_core::pieces::{Piece, PieceRead};
 use holdfast_core::support::answer_memory::{AnswerMemory, Hold, LARGE_TICKETS};
 use holdfast_core::time::Instant;
-use holdfast_core::watch::{HistoryLoad, Hub, SharedView};
+use holdfast_core::watch::{EventLoad, Hub, SharedView};
 use holdfast_net::call::StreamId;
 use holdfast_storage::snapshot::Snapshot;
 
@@ -155,7 +155,7 @@ pub(super) struct Reads {
     now: Instant,
     /// The preloads that have ended, by their first revisions.
     preloaded: Vec<Revision>,
-    loaded_histories: Vec<HistoryLoad>,
+    loaded_histories: Vec<EventLoad>,
     compaction_hashes: CompactionHashes,
     hasher: CompactionHasher,
 }
@@ -228,8 +228,8 @@ impl Reads {
     /// that its streams wait for to the reader threads.
     pub(super) fn exchange_loads(&mut self, hub: &mut Hub, source: &Source) {
         self.preloaded.drain(..).for_each(|from| hub.preloaded(from));
-        self.loaded_histories.drain(..).for_each(|load| hub.history_loaded(load));
-        while let Some(load) = hub.next_history_load() {
+        self.loaded_histories.drain(..).for_each(|load| hub.events_loaded(load));
+        while let Some(load) = hub.next_event_load() {
             self.submit_unawaited(ReadWork::History(load), source);
         }
     }
@@ -656,7 +656,7 @@ impl Reads {
             }
             State::Failed(error) => answers.refuse(reading.call, refusal(error)),
             State::Preloaded(from) => self.preloaded.push(from),
-            State::HistoryLoaded(load) => self.loaded_histories.push(load),
+            State::EventsLoaded(load) => self.loaded_histories.push(load),
             State::Hashed(slice) => self.hasher.returned(self.now, *slice),
             State::Dropped => {}
         }

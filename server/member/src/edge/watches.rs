@@ -43,7 +43,7 @@ pub(super) struct Watches {
 impl Watches {
     /// `patience` is the longest wait for the repair of a value.
     pub fn new(options: HubOptions, snapshot: &Snapshot, patience: Duration) -> Watches {
-        let hub = Hub::new(options, snapshot.mark()).with_history_loads();
+        let hub = Hub::new(options, snapshot.mark()).with_event_loads();
         Watches { hub, damaged: BTreeMap::new(), retry_at: Instant::NEVER, patience }
     }
 
@@ -135,7 +135,7 @@ impl Watches {
     /// After a compaction, gives the hub a state that still has the compacted changes. Only a
     /// checkpoint removes records. So that is the new state, unless the edge has skipped a
     /// checkpoint since the `previous` one.
-    pub fn keep_history(&mut self, previous: Snapshot, state: &MemberState) {
+    pub fn keep_state(&mut self, previous: Snapshot, state: &MemberState) {
         let (newest, first) = (state.snapshot(), previous.mark().compacted);
         if newest.mark().compacted > first {
             let kept = if newest.has_files_of(&previous) { newest.clone() } else { previous };

@@ -27,7 +27,7 @@ use holdfast_core::mvcc::{Budget, Pairs, ReadError};
 use holdfast_core::pieces::PieceRead;
 use holdfast_core::store::Pair;
 use holdfast_core::support::answer_memory::Hold;
-use holdfast_core::watch::{HistoryLoad, SharedView};
+use holdfast_core::watch::{EventLoad, SharedView};
 use holdfast_storage::snapshot::Snapshot;
 
 use super::maintenance::hashes::HashSlice;
@@ -44,7 +44,7 @@ pub(super) enum ReadWork {
     /// Previous pairs for watchers. No call waits for them.
     Preload(Preload),
     /// History for watchers. No call waits for it.
-    History(HistoryLoad),
+    History(EventLoad),
     HashKv(HashKv, Audience),
     Hash(HashAll),
     /// The hash of a compaction, for a call. It is read from a snapshot of its own.

@@ -173,7 +173,7 @@ impl<R: Runtime> Dialler<R> {
         let (callers, admission) = (self.queue.callers.borrow(), self.peers.admission.borrow());
         let living = callers.iter().filter(|caller| {
             self.lost_at.is_none_or(|at| caller.heard_at.get() > at + RETRY)
-                && !admission.is_twin(self.peer, caller.hello.incarnation)
+                && !admission.is_clone(self.peer, caller.hello.incarnation)
         });
         living.max_by_key(|caller| caller.obstacle(&self.queue).is_none()).cloned()
     }

@@ -132,25 +132,25 @@ impl Peers {
         let told = Introduction { peer, birth, standing: link.peer_standing().cloned() };
         let objection = self.admission.borrow_mut().objection(&told);
         self.tell(DriverInput::Met(told));
-        objection.or(self.is_twin(link).then_some(PeerRefusal::Twin)).map(|why| match why {
+        objection.or(self.is_clone(link).then_some(PeerRefusal::Twin)).map(|why| match why {
             PeerRefusal::Unknown => Refusal::Unknown,
             PeerRefusal::Removed => Refusal::Removed,
             PeerRefusal::Reborn => Refusal::OtherBirth,
             PeerRefusal::OtherHistory => Refusal::OtherHistory,
             PeerRefusal::Twin => Refusal::Twin {
-                is_proven: self.admission.borrow_mut().is_proven_twin(peer, link.peer_run()),
+                is_proven: self.admission.borrow_mut().is_proven_clone(peer, link.peer_run()),
             },
         })
     }
 
     /// Whether the other end has dialled, and is not the process that counts as its member.
-    pub(super) fn is_twin(&self, link: &Link) -> bool {
+    pub(super) fn is_clone(&self, link: &Link) -> bool {
         let caller = link.peer().filter(|_| link.role() == Role::Acceptor);
-        caller.is_some_and(|peer| self.admission.borrow().is_twin(peer, link.peer_run()))
+        caller.is_some_and(|peer| self.admission.borrow().is_clone(peer, link.peer_run()))
     }
 
     /// Adds to `objection` the refusal of an address at which a clone of the peer has run (`twins.rs`).
-    pub(super) fn remember_twins(
+    pub(super) fn remember_clones(
         &self,
         objection: Option<Refusal>,
         link: &Link,
@@ -162,7 +162,7 @@ impl Peers {
             return objection;
         };
         let is_listed = urls.iter().any(|url| member.peer_urls.contains(url));
-        queue.twins.borrow_mut().judge(objection, link.peer_run(), (!is_listed).then_some(urls))
+        queue.clones.borrow_mut().judge(objection, link.peer_run(), (!is_listed).then_some(urls))
     }
 
     /// Tells the core if a peer has closed a connection because it refuses this member or this process.

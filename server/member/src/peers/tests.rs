@@ -513,17 +513,17 @@ fn the_address_of_a_twin_stays_refused_if_another_peer_has_proven_it_first() {
         let one = peers(1, &Rc::default());
         one.update(&pipes, members(&[1, 2]));
         one.admission.borrow_mut().set_reached(MemberId(2), Some(Incarnation(2)));
-        let twin = |run, url: &str| {
+        let clone = |run, url: &str| {
             let hello = PeerHello { incarnation: Incarnation(run), ..local(2).hello };
             LocalPeer { hello, urls: vec![url.to_owned()], ..local(2) }
         };
         let refused = |is_proven| Some(Refusal::Twin { is_proven });
-        assert_eq!(speak_as(&pipes, &one, twin(20, "http://clone:2380")).await, refused(false));
+        assert_eq!(speak_as(&pipes, &one, clone(20, "http://clone:2380")).await, refused(false));
         (0..2).for_each(|_| one.admission.borrow_mut().note_answer(MemberId(2)));
-        assert_eq!(speak_as(&pipes, &one, twin(20, "http://other:2380")).await, refused(true));
+        assert_eq!(speak_as(&pipes, &one, clone(20, "http://other:2380")).await, refused(true));
 
         one.admission.borrow_mut().set_reached(MemberId(2), None);
-        assert_eq!(speak_as(&pipes, &one, twin(21, "http://clone:2380")).await, refused(true));
-        assert_eq!(speak_as(&pipes, &one, twin(22, "http://moved:2380")).await, None);
+        assert_eq!(speak_as(&pipes, &one, clone(21, "http://clone:2380")).await, refused(true));
+        assert_eq!(speak_as(&pipes, &one, clone(22, "http://moved:2380")).await, None);
     });
 }

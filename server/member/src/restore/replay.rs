@@ -2,7 +2,7 @@
 //!
 //! Laws:
 //!  1. Every request has the same outcome as in the old cluster.
-//!  2. An entry is applied once, even if several pieces have it. A gap, or a piece of another
+//!  2. An entry is applied once, even if several log objects have it. A gap, or a log object of another
 //!     history, is an error. The caller may allow the latter.
 //!  3. No request after the wanted moment is applied, not even one from the same entry.
 //!
@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use holdfast_archive::chain::Chain;
-use holdfast_archive::history::{Object, Plan};
-use holdfast_archive::piece::{Dated, Piece};
+use holdfast_archive::inventory::{Object, Plan};
+use holdfast_archive::log_object::{Dated, LogObject};
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::{LeaseNote, Op};
 use holdfast_core::entry::{EntryKind, codec};
@@ -32,8 +32,8 @@ use super::applier::Applier;
 
 /// The log of an archive after a snapshot.
 pub struct Logs<'a> {
-    pub segment: &'a dyn Fn(&Object) -> Result<Piece, String>,
-    /// The pieces, and the snapshot.
+    pub segment: &'a dyn Fn(&Object) -> Result<LogObject, String>,
+    /// The log objects, and the snapshot.
     pub plan: &'a Plan,
     /// The place in the log at which to stop.
     pub until: Until,
@@ -50,7 +50,7 @@ impl Logs<'_> {
         store: &mut impl Store,
         progress: &mut Progress<'_>,
     ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
-        let Logs { segment: read_piece, plan, until } = *self;
+        let Logs { segment: read_log_object, plan, until } = *self;
         let base = plan.base.name.end();
         if (state.consistent_index, state.term) != (base.at.index.0, base.at.term.0) {
             let why = format!("{}: its index and term do not match its name", plan.base.name);
@@ -62,7 +62,7 @@ impl Logs<'_> {
         let mut replay = LogReplay { chain, is_strict, ..LogReplay::new(base.at, until) };
         let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
         for log in &plan.logs {
-            let is_reached = replay.apply(&read_piece(log)?, &mut applier);
+            let is_reached = replay.apply(&read_log_object(log)?, &mut applier);
             if is_reached.map_err(|why| format!("{}: {why}", log.name))? {
                 break;
             }
@@ -83,9 +83,9 @@ impl Logs<'_> {
 
 #[derive(Debug)]
 pub enum ReplayError {
-    /// The log ends before the wanted revision. The names of the pieces do not always show that.
+    /// The log ends before the wanted revision. The names of the log objects do not always show that.
     EndsEarly { reached: Revision, wanted: Revision },
-    /// A piece is damaged, there is a gap, or the disk has failed.
+    /// A log object is damaged, there is a gap, or the disk has failed.
     Other(String),
 }
 
@@ -114,8 +114,8 @@ pub enum Until {
     Entry(Index),
     /// Right after this revision.
     Revision(Revision),
-    /// Before the first entry that its piece dates later. If clocks may have jumped, find the
-    /// entry with [`History::locate`](holdfast_archive::history::History::locate) instead.
+    /// Before the first entry that its log object dates later. If clocks may have jumped, find the
+    /// entry with [`Inventory::locate`](holdfast_archive::inventory::History::locate) instead.
     Time(Time),
 }
 
@@ -154,17 +154,17 @@ impl LogReplay {
         self.last
     }
 
-    /// Applies a piece of the log. Returns whether the wanted moment is reached.
+    /// Applies a log object. Returns whether the wanted moment is reached.
     ///
     /// # Errors
-    /// The piece does not follow what was applied, or cannot be read, or the disk fails.
+    /// The log object does not follow what was applied, or cannot be read, or the disk fails.
     pub fn apply(
         &mut self,
-        piece: &Piece,
+        log_object: &LogObject,
         applier: &mut Applier<'_, impl Store>,
     ) -> Result<bool, String> {
-        let (mut before, joint) = (piece.before, self.last);
-        for dated in &piece.entries {
+        let (mut before, joint) = (log_object.before, self.last);
+        for dated in &log_object.entries {
             let at = dated.entry.at;
             if at.index > self.last.index {
                 if before != self.last {
@@ -177,7 +177,10 @@ impl LogReplay {
                     return Ok(true);
                 }
                 if before == joint
-                    && self.chain.as_mut().is_some_and(|chain| !chain.joins(piece, joint.index))
+                    && self
+                        .chain
+                        .as_mut()
+                        .is_some_and(|chain| !chain.joins(log_object, joint.index))
                 {
                     self.found_other_history(applier.store())?;
                 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_net::grpc::TransportDelays;
 
-use super::series::{Page, escaped, label};
+use super::series::{Exposition, escaped, label};
 
 /// The most flows that the metrics name.
 const FLOWS_MAX: usize = 16;
@@ -72,9 +72,9 @@ impl Delays {
     }
 
     /// Appends the series that name no key.
-    pub fn render(&self, page: &mut Page<'_>) {
+    pub fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Delays of clients that protect other clients, by their reason.";
-        let mut family = page.counter("holdfast_delays_total", help);
+        let mut family = exposition.counter("holdfast_delays_total", help);
         for (reason, count) in [
             ("other_writes", self.for_other_writes),
             ("checkpoint", self.for_checkpoint),
@@ -85,16 +85,18 @@ impl Delays {
             family.labelled(&format!("{{reason=\"{reason}\"}}"), count);
         }
         let help = "Time that writes have waited before they were proposed.";
-        page.counter("holdfast_write_delay_seconds_total", help).value(self.waited.as_secs_f64());
+        exposition
+            .counter("holdfast_write_delay_seconds_total", help)
+            .value(self.waited.as_secs_f64());
         let help = "Writes that were refused because too many waited, or for too long.";
-        page.counter("holdfast_refused_writes_total", help).value(self.refused_writes);
+        exposition.counter("holdfast_refused_writes_total", help).value(self.refused_writes);
         let help =
             "Calls that were reset while memory was scarce, because their clients did not read.";
-        page.counter("holdfast_stalled_calls_total", help).value(self.transport.stalled);
+        exposition.counter("holdfast_stalled_calls_total", help).value(self.transport.stalled);
     }
 
     /// Appends the series of the flows that wait.
-    pub fn render_flows(&self, page: &mut Page<'_>) {
+    pub fn render_flows(&self, exposition: &mut Exposition<'_>) {
         // Long prefixes may have the same label.
         let mut sums: BTreeMap<String, usize> = BTreeMap::new();
         for WaitingFlow { client, prefix, writes } in &self.flows {
@@ -103,7 +105,7 @@ impl Delays {
             *sums.entry(labels).or_default() += writes;
         }
         let help = "Writes that wait for their turn, by the client's address and the prefix.";
-        let mut family = page.gauge("holdfast_waiting_writes", help);
+        let mut family = exposition.gauge("holdfast_waiting_writes", help);
         sums.iter().for_each(|(labels, writes)| family.labelled(labels, writes));
     }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::request::{Txn, TxnOp};
 
-use super::series::{Page, escaped, label};
+use super::series::{Exposition, escaped, label};
 
 /// Maximum number of rows in a thread's table.
 const ROWS_MAX: usize = 64;
@@ -134,7 +134,7 @@ pub(crate) fn prefix_of(key: &[u8]) -> &[u8] {
     slashes.take(2).last().map_or(&[], |(at, _)| &key[..=at])
 }
 
-pub fn render(page: &mut Page<'_>, tables: &[PrefixUsage]) {
+pub fn render(exposition: &mut Exposition<'_>, tables: &[PrefixUsage]) {
     let mut sums: BTreeMap<String, [u64; 3]> = BTreeMap::new();
     for row in tables.iter().flat_map(|table| &table.rows) {
         let (prefix, user) = (escaped(&label(&row.prefix)), escaped(&label(&row.user)));
@@ -150,7 +150,7 @@ pub fn render(page: &mut Page<'_>, tables: &[PrefixUsage]) {
     .into_iter()
     .enumerate()
     {
-        let mut family = page.counter(name, help);
+        let mut family = exposition.counter(name, help);
         sums.iter().for_each(|(labels, counts)| family.labelled(labels, counts[at]));
     }
 }
@@ -228,7 +228,7 @@ mod tests {
         let mut usage = PrefixUsage::new(1);
         usage.add(&put("/a\"\n/b\\/c"), b"eve\"} 7\n");
         let mut text = String::new();
-        render(&mut Page::new(&mut text), &[usage.clone(), usage]);
+        render(&mut Exposition::new(&mut text), &[usage.clone(), usage]);
         let line =
             r#"holdfast_prefix_writes_total{prefix="/a\"\\x0a/b\\\\/",user="eve\"} 7\\x0a"} 2"#;
         assert!(text.lines().any(|own| own == line), "no {line} in\n{text}");

@@ -61,13 +61,13 @@ impl Histogram {
 }
 
 /// A page of the text exposition format.
-pub struct Page<'a> {
+pub struct Exposition<'a> {
     out: &'a mut String,
 }
 
-impl<'a> Page<'a> {
-    pub fn new(out: &'a mut String) -> Page<'a> {
-        Page { out }
+impl<'a> Exposition<'a> {
+    pub fn new(out: &'a mut String) -> Exposition<'a> {
+        Exposition { out }
     }
 
     pub fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {

@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::member::Member;
-use holdfast_member::reception::{ConnectionLimit, Gate};
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_member::reception::{ConnectionLimit, HttpHandler};
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::grpc::{GrpcOptions, Sleep};
 use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::address::{address_of, is_secure};
@@ -32,7 +32,7 @@ use tracing::info;
 use crate::http::Relaying;
 use crate::http::console::RELAYED;
 use crate::http::json_gateway::{Gateway, MemberServices, MemoryBudget};
-use crate::http::member_pages::{HttpGate, MemberProbe, accept_within, bind};
+use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
 
 /// Bytes of JSON for each byte of a message, at most. Base64 adds a third, and names and spaces add
 /// some more.
@@ -46,7 +46,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The HTTP listeners of a member.
 pub struct ClientHttp {
-    gate: Rc<HttpGate>,
+    handler: Rc<MemberHttpHandler>,
     urls: Vec<MemberUrl>,
     /// Those that accept no connections yet. The credentials are `None` for URLs with `http`.
     listeners: Vec<(Listener, Option<Arc<Credentials>>)>,
@@ -83,12 +83,13 @@ impl ClientHttp {
         }
         let tls = member.config.tls.clients.as_deref();
         let names_users = tls.is_some_and(|tls| tls.options().cert_auth);
-        let gate =
-            Rc::new(HttpGate::for_clients(probe, (&flags, gateway), names_users).behind(tls));
+        let handler = Rc::new(
+            MemberHttpHandler::for_clients(probe, (&flags, gateway), names_users).behind(tls),
+        );
         let urls = flags.listen;
         Ok(ClientHttp {
             urls,
-            gate,
+            handler,
             listeners,
             runtime,
             limit: member.limit("http", member.places.clone()),
@@ -96,15 +97,19 @@ impl ClientHttp {
     }
 
     /// Serves the connections to `--listen-client-urls` that are not gRPC.
-    pub fn beside_grpc(&self) -> Rc<dyn Gate<Socket>> {
-        let gate = self.gate.clone();
-        if self.urls.is_empty() { Rc::new(BesideGrpc(gate)) } else { Rc::new(OnlyRelayed(gate)) }
+    pub fn beside_grpc(&self) -> Rc<dyn HttpHandler<Socket>> {
+        let handler = self.handler.clone();
+        if self.urls.is_empty() {
+            Rc::new(BesideGrpc(handler))
+        } else {
+            Rc::new(OnlyRelayed(handler))
+        }
     }
 
     /// Begins to accept connections, before the member is ready.
     pub fn accept(&mut self) {
         for listener in self.listeners.drain(..) {
-            accept_within(self.runtime, listener, self.gate.clone(), self.limit.clone());
+            accept_within(self.runtime, listener, self.handler.clone(), self.limit.clone());
         }
     }
 
@@ -136,25 +141,25 @@ pub(super) fn gateway(member: &Member<TokioRuntime>) -> Gateway {
 }
 
 /// Serves the pages and `ctl console`.
-struct BesideGrpc(Rc<HttpGate>);
+struct BesideGrpc(Rc<MemberHttpHandler>);
 
-impl Gate<Socket> for BesideGrpc {
+impl HttpHandler<Socket> for BesideGrpc {
     fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
-        self.0.serve_http1(io, first, Relaying::BesidePages)
+        self.0.serve_http1(io, first, Relaying::BesideHttp)
     }
 
-    fn answer(&self, request: PageRequest) -> Sleep {
+    fn answer(&self, request: HttpRequest) -> Sleep {
         self.0.answer(request)
     }
 }
 
 /// Closes every connection that does not begin with a question of `ctl console`. That command knows
 /// only the ports for gRPC.
-struct OnlyRelayed(Rc<HttpGate>);
+struct OnlyRelayed(Rc<MemberHttpHandler>);
 
-impl Gate<Socket> for OnlyRelayed {
+impl HttpHandler<Socket> for OnlyRelayed {
     fn serve(&self, mut io: MaybeTls<Socket>, first: Bytes) -> Sleep {
-        let gate = self.0.clone();
+        let handler = self.0.clone();
         Box::pin(async move {
             let (wanted, mut first) = (format!("POST {RELAYED}"), BytesMut::from(first));
             let read = async {
@@ -164,7 +169,7 @@ impl Gate<Socket> for OnlyRelayed {
                 first.starts_with(wanted.as_bytes()).then_some(())
             };
             if timeout(PATIENCE, read).await == Ok(Some(())) {
-                gate.serve_http1(io, first.freeze(), Relaying::Once).await;
+                handler.serve_http1(io, first.freeze(), Relaying::Once).await;
             }
         })
     }

@@ -40,7 +40,7 @@ use tracing::info;
 
 use super::json_gateway::{Gateway, http_status};
 use super::{Body, HangUp, Reply, RequestBody, client_ports, path, typed};
-use crate::monitor::{History, key_text, leases};
+use crate::monitor::{Samples, key_text, leases};
 pub use archive::ArchiveTimes;
 use freshness::Freshness;
 pub use overview::Overview;
@@ -106,7 +106,7 @@ pub struct Console {
     /// Makes the calls of watches, and has the memory for large questions and answers.
     gateway: Gateway,
     overview: Rc<Overview>,
-    history: Rc<RefCell<History>>,
+    samples: Rc<RefCell<Samples>>,
     archive: Option<ArchiveTimes>,
     slots: Arc<Semaphore>,
     worker: Arc<Semaphore>,
@@ -139,7 +139,7 @@ impl Console {
         member: &Member<TokioRuntime>,
         config: &Config,
         overview: Rc<Overview>,
-        history: Rc<RefCell<History>>,
+        samples: Rc<RefCell<Samples>>,
         archive: Option<ArchiveTimes>,
     ) -> Rc<Console> {
         Rc::new(Console {
@@ -151,7 +151,7 @@ impl Console {
             ready: member.readiness(),
             gateway: client_ports::gateway(member),
             overview,
-            history,
+            samples,
             archive,
             slots: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             worker: Arc::new(Semaphore::new(1)),
@@ -239,7 +239,7 @@ impl Console {
                 self.apart(move || search::page(&keys, &question.key("text"), &from)).await
             }
             "freshness" => {
-                Ok(reply(self.freshness.check(&self.services, &self.history).await.to_string()))
+                Ok(reply(self.freshness.check(&self.services, &self.samples).await.to_string()))
             }
             "versions" => Ok(reply(
                 values::versions(&viewer, key, question.number("from")).await?.to_string(),
@@ -266,7 +266,7 @@ impl Console {
         viewer.require_root()?;
         let answer = match (name, &self.archive) {
             ("cluster", _) => self.overview.cluster().await,
-            ("history", _) => self.history.borrow().after(question.number("after").unsigned_abs()),
+            ("history", _) => self.samples.borrow().after(question.number("after").unsigned_abs()),
             ("archive", Some(archive)) => archive.get().await,
             ("archive", None) => Value::Null,
             ("leases", _) => leases_with_times(viewer, question.lease("from")).await,

@@ -14,8 +14,8 @@ use std::task::{Context, Poll, ready};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use holdfast_net::grpc::pages::{PageAnswer, PageBody, PageRequest};
-use holdfast_net::http2::{PageFields, PageHead};
+use holdfast_net::grpc::http_requests::{HttpAnswer, HttpBody, HttpRequest};
+use holdfast_net::http2::{HttpFields, HttpHead};
 use http::{Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 
@@ -30,7 +30,7 @@ pub struct RequestBody(Source);
 enum Source {
     Http1(Incoming),
     /// With the number of bytes that are left, if the client has stated one.
-    Http2(PageBody, Option<u64>),
+    Http2(HttpBody, Option<u64>),
     Ended,
 }
 
@@ -82,11 +82,11 @@ impl hyper::body::Body for RequestBody {
 /// Serves one request by `handler`. `patience` starts a pause that is as long as the client may read
 /// nothing.
 pub async fn serve(
-    page: PageRequest,
+    incoming: HttpRequest,
     patience: impl Fn() -> Sleep,
     handler: impl AsyncFnOnce(Request<RequestBody>, HangUp) -> Response<Body>,
 ) {
-    let PageRequest { head, body, answer, .. } = page;
+    let HttpRequest { head, body, answer, .. } = incoming;
     let has_body = head.method != Method::HEAD.as_str();
     // The JSON gateway has a budget of its own, and its streams can stay open for good. So can
     // the watch of the console.
@@ -109,15 +109,15 @@ pub async fn serve(
     }
 }
 
-fn request(head: PageHead, body: PageBody) -> http::Result<Request<RequestBody>> {
-    let PageHead { method, path, fields, content_length } = head;
+fn request(head: HttpHead, body: HttpBody) -> http::Result<Request<RequestBody>> {
+    let HttpHead { method, path, fields, content_length } = head;
     let request = Request::builder().version(Version::HTTP_2).method(&*method).uri(path);
     let request = fields.into_iter().fold(request, |all, (name, value)| all.header(name, value));
     request.body(RequestBody(Source::Http2(body, content_length)))
 }
 
 async fn send(
-    answer: PageAnswer,
+    answer: HttpAnswer,
     mut response: Response<Body>,
     has_body: bool,
     patience: impl Fn() -> Sleep,
@@ -138,9 +138,9 @@ async fn send(
 }
 
 /// The fields of a response, with those that hyper adds for HTTP/1.
-fn fields(response: &Response<Body>) -> PageFields {
+fn fields(response: &Response<Body>) -> HttpFields {
     let own = response.headers().iter();
-    let mut fields: PageFields =
+    let mut fields: HttpFields =
         own.map(|(name, value)| (name.as_str().into(), value.as_bytes().into())).collect();
     let length = response.body().size_hint().exact();
     fields.extend(length.map(|length| ("content-length".into(), length.to_string().into())));

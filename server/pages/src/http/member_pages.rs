@@ -15,10 +15,10 @@ use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
 use holdfast_member::auth::Credential;
-use holdfast_member::reception::{ConnectionLimit, Gate, Readiness, serve_only_pages};
+use holdfast_member::reception::{ConnectionLimit, HttpHandler, Readiness, serve_only_http};
 use holdfast_member::services::EdgeServices;
 use holdfast_net::grpc::Sleep;
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::aside::aside;
 use holdfast_net::runtime::socket::{Listener, Socket};
@@ -33,12 +33,12 @@ use tracing::warn;
 use crate::edge_reports::EdgeReports;
 use crate::http::console::Console;
 use crate::http::json_gateway::Gateway;
-#[doc(hidden)]
-pub use crate::http::old_paths::accept;
 use crate::http::{
     self, AcceptedConnection, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor,
 };
 use crate::metrics::{Check, Metrics, StoreFacts, largest};
+#[doc(hidden)]
+pub use {crate::http::old_paths::accept, MemberHttpHandler as HttpGate};
 
 /// The access of health checks and metrics to a member.
 pub struct MemberProbe {
@@ -225,7 +225,7 @@ impl Probe for MemberProbe {
 }
 
 /// Serves HTTP for one kind of listener.
-pub struct HttpGate {
+pub struct MemberHttpHandler {
     probe: Rc<MemberProbe>,
     options: Rc<HttpOptions>,
     /// Whether the common names of certificates are names of users (`--client-cert-auth`).
@@ -234,11 +234,11 @@ pub struct HttpGate {
     demands_certificate: bool,
 }
 
-impl HttpGate {
+impl MemberHttpHandler {
     /// Serves connections to `--listen-metrics-urls`.
-    pub fn for_metrics(probe: Rc<MemberProbe>) -> HttpGate {
+    pub fn for_metrics(probe: Rc<MemberProbe>) -> MemberHttpHandler {
         let options = HttpOptions::new(Surface::Metrics, sleep);
-        HttpGate {
+        MemberHttpHandler {
             probe,
             options: Rc::new(options),
             names_users: false,
@@ -251,17 +251,22 @@ impl HttpGate {
         probe: Rc<MemberProbe>,
         (flags, gateway): (&HttpFlags, Option<Rc<Gateway>>),
         names_users: bool,
-    ) -> HttpGate {
+    ) -> MemberHttpHandler {
         let options = HttpOptions::new(Surface::Client, sleep);
         let (access, profiles) = (flags.access.clone(), flags.profiles);
         let options = HttpOptions { access, gateway, profiles, ..options };
-        HttpGate { probe, options: Rc::new(options), names_users, demands_certificate: names_users }
+        MemberHttpHandler {
+            probe,
+            options: Rc::new(options),
+            names_users,
+            demands_certificate: names_users,
+        }
     }
 
     /// The same gate behind listeners whose TLS has these credentials.
-    pub fn behind(self, tls: Option<&Credentials>) -> HttpGate {
+    pub fn behind(self, tls: Option<&Credentials>) -> MemberHttpHandler {
         let demands_certificate = tls.is_some_and(|tls| tls.options().demands_certificate());
-        HttpGate { demands_certificate, ..self }
+        MemberHttpHandler { demands_certificate, ..self }
     }
 
     pub(super) fn serve_http1(
@@ -289,14 +294,19 @@ impl HttpGate {
     }
 }
 
-impl Gate<Socket> for HttpGate {
+impl HttpHandler<Socket> for MemberHttpHandler {
     fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
         self.serve_http1(io, first, Relaying::No)
     }
 
-    fn answer(&self, request: PageRequest) -> Sleep {
+    fn answer(&self, request: HttpRequest) -> Sleep {
         let transport = Transport::of(true, self.demands_certificate);
-        Box::pin(http::serve_page(request, transport, self.probe.clone(), self.options.clone()))
+        Box::pin(http::serve_http2_request(
+            request,
+            transport,
+            self.probe.clone(),
+            self.options.clone(),
+        ))
     }
 }
 
@@ -318,25 +328,25 @@ pub async fn bind(runtime: TokioRuntime, address: &str, flag: &str) -> Result<Li
 pub fn accept_within(
     runtime: TokioRuntime,
     (mut listener, tls): (Listener, Option<Arc<Credentials>>),
-    gate: Rc<dyn Gate<Socket>>,
+    handler: Rc<dyn HttpHandler<Socket>>,
     mut limit: ConnectionLimit,
 ) {
     runtime.clone().spawn(async move {
         loop {
             let (mut stream, place) = limit.accept(&runtime, &mut listener).await;
-            let (gate, tls) = (gate.clone(), tls.clone());
+            let (handler, tls) = (handler.clone(), tls.clone());
             runtime.spawn(async move {
                 let stream = match &tls {
                     None => MaybeTls::Plain(stream),
                     Some(tls) => match handshake(&runtime, tls, &mut stream, &[]).await {
                         Some(session) if session.speaks == Some(Speaks::Http2) => {
-                            return serve_only_pages(&runtime, session, stream, gate).await;
+                            return serve_only_http(&runtime, session, stream, handler).await;
                         }
                         Some(session) => MaybeTls::Tls(session.on(stream)),
                         None => return,
                     },
                 };
-                gate.serve(stream, Bytes::new()).await;
+                handler.serve(stream, Bytes::new()).await;
                 drop(place);
             });
         }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_member::reception::{ConnectionLimit, Gate};
+use holdfast_member::reception::{ConnectionLimit, HttpHandler};
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_tls::Credentials;
@@ -17,10 +17,10 @@ use super::{Body, Gateway, HangUp, RequestBody};
 pub fn accept(
     runtime: TokioRuntime,
     listener: (Listener, Option<Arc<Credentials>>),
-    gate: Rc<impl Gate<Socket> + 'static>,
+    handler: Rc<impl HttpHandler<Socket> + 'static>,
     places: Arc<Semaphore>,
 ) {
-    accept_within(runtime, listener, gate, ConnectionLimit::new("http", places, None));
+    accept_within(runtime, listener, handler, ConnectionLimit::new("http", places, None));
 }
 
 impl Gateway {

@@ -20,7 +20,7 @@ use std::time::SystemTime;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::ClusterId;
 use holdfast_http::takeover::EtcdProtocol;
-use holdfast_member::peers::{Duplex, PeerPages};
+use holdfast_member::peers::{Duplex, PeerHttpHandler};
 use holdfast_member::telemetry::notation::timestamp;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::server::conn::http1;
@@ -55,7 +55,7 @@ pub struct PeerPort {
     pub overview: Rc<Overview>,
 }
 
-impl PeerPages for PeerPort {
+impl PeerHttpHandler for PeerPort {
     fn serve<'a>(
         &'a self,
         io: &'a mut dyn Duplex,

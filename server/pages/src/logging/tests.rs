@@ -142,7 +142,7 @@ impl Write for Stuck {
 
 #[test]
 fn a_stuck_sink_holds_nobody_up_and_the_loss_is_reported() {
-    let (gate, closed): (Sender<()>, _) = std::sync::mpsc::channel();
+    let (handler, closed): (Sender<()>, _) = std::sync::mpsc::channel();
     let sink = Shared::default();
     let stuck: Sink = Box::new(Stuck(closed, sink.clone()));
     let (layer, logging) = start(Level::Info, Format::Json, vec![stuck]).expect("starts");
@@ -152,7 +152,7 @@ fn a_stuck_sink_holds_nobody_up_and_the_loss_is_reported() {
         }
     });
     assert!(!logging.flush(Duration::from_millis(20)), "nothing is written yet");
-    drop(gate);
+    drop(handler);
     while !logging.flush(Duration::from_secs(10)) {}
     let text = sink.text();
     assert!(text.contains("log lines were dropped"), "{}", &text[..500]);

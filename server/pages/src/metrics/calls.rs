@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_member::telemetry::series::{Family, Page, escaped};
+use holdfast_member::telemetry::series::{Exposition, Family, escaped};
 use holdfast_net::call::{Code, Method};
 use holdfast_net::grpc::tally::{
     CODES, CallStatistics, Count, Doubling, GRPC_BOUNDS, Latency, MethodTally, TtlCounts,
@@ -42,24 +42,24 @@ const CODE_NAMES: [&str; CODES] = [
 type Pick = fn(&MethodTally) -> &Count;
 
 /// Appends the series. With `extensive`, this includes the duration of calls by method.
-pub fn render(page: &mut Page<'_>, all: &[Arc<CallStatistics>], extensive: bool) {
-    render_middleware(page, all);
+pub fn render(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>], extensive: bool) {
+    render_middleware(exposition, all);
     if extensive {
-        let mut family =
-            page.histogram("grpc_server_handling_seconds", "From a call's arrival to its end.");
+        let mut family = exposition
+            .histogram("grpc_server_handling_seconds", "From a call's arrival to its end.");
         for method in Method::all() {
             let bounds = GRPC_BOUNDS.as_slice();
             let both = all.iter().map(|one| one.of(method)).flat_map(|of| [&of.good, &of.bad]);
             write(&mut family, &labels(method), bounds, &both.collect::<Vec<_>>());
         }
     }
-    render_traffic(page, all);
-    render_work(page, all);
-    render_requests(page, all);
-    render_maintenance(page, all);
+    render_traffic(exposition, all);
+    render_work(exposition, all);
+    render_requests(exposition, all);
+    render_maintenance(exposition, all);
 }
 
-fn render_middleware(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
+fn render_middleware(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
     let sum = |method, pick: Pick| all.iter().map(|one| pick(one.of(method)).get()).sum::<u64>();
     let counts: [(&'static str, &str, Pick); 3] = [
         ("grpc_server_started_total", "Calls that began.", |of| &of.begun),
@@ -67,12 +67,13 @@ fn render_middleware(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
         ("grpc_server_msg_sent_total", "Messages to clients.", |of| &of.sent),
     ];
     for (name, help, pick) in counts {
-        let mut family = page.counter(name, help);
+        let mut family = exposition.counter(name, help);
         for method in Method::all() {
             family.labelled(&format!("{{{}}}", labels(method)), sum(method, pick));
         }
     }
-    let mut family = page.counter("grpc_server_handled_total", "Calls that ended, by their code.");
+    let mut family =
+        exposition.counter("grpc_server_handled_total", "Calls that ended, by their code.");
     for method in Method::all() {
         let labels = labels(method);
         for (code, name) in CODE_NAMES.iter().enumerate() {
@@ -92,12 +93,14 @@ fn labels(method: Method) -> String {
     format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
 }
 
-fn render_traffic(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
+fn render_traffic(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
     let sum =
         |pick: fn(&CallStatistics) -> &Count| all.iter().map(|one| pick(one).get()).sum::<u64>();
-    page.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of clients' messages.")
+    exposition
+        .counter("etcd_network_client_grpc_received_bytes_total", "Bytes of clients' messages.")
         .value(sum(|one| &one.received_bytes));
-    page.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages to clients.")
+    exposition
+        .counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages to clients.")
         .value(sum(|one| &one.sent_bytes));
     let mut versions: BTreeMap<&str, [u64; 2]> = BTreeMap::new();
     for (version, counts) in all.iter().flat_map(|one| one.versions.all()) {
@@ -105,7 +108,7 @@ fn render_traffic(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
         sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
     }
     let help = "Calls by the version that the client says its API has.";
-    let mut family = page.counter("etcd_server_client_requests_total", help);
+    let mut family = exposition.counter("etcd_server_client_requests_total", help);
     for (version, counts) in versions {
         let version = escaped(version);
         for (kind, count) in ["unary", "stream"].iter().zip(counts) {
@@ -116,7 +119,7 @@ fn render_traffic(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
 }
 
 /// Appends the work that calls have requested, as far as etcd has a metric for it.
-fn render_work(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
+fn render_work(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
     let good = |method| all.iter().map(|one| one.of(method).good.count()).sum::<u64>();
     let counters: [(&'static str, &str, u64); 5] = [
         ("etcd_mvcc_range_total", "Ranges answered.", good(Method::Range)),
@@ -138,7 +141,7 @@ fn render_work(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
         ),
     ];
     for (name, help, value) in counters {
-        page.counter(name, help).value(value);
+        exposition.counter(name, help).value(value);
     }
     let mut upto = TtlCounts::default().upto();
     let mut totals = (0.0, 0);
@@ -149,10 +152,11 @@ fn render_work(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
         let (seconds, count) = ttls.totals();
         totals = (totals.0 + seconds, totals.1 + count);
     }
-    page.histogram("etcd_debugging_lease_ttl_total", "Seconds that leases were asked to live.")
+    exposition
+        .histogram("etcd_debugging_lease_ttl_total", "Seconds that leases were asked to live.")
         .distribution("", &upto, totals);
     let help = "Streams that ended in an error.";
-    let mut family = page.counter("etcd_network_server_stream_failures_total", help);
+    let mut family = exposition.counter("etcd_network_server_stream_failures_total", help);
     for (api, method) in [("lease-keepalive", Method::LeaseKeepAlive), ("watch", Method::Watch)] {
         let harmless = [Code::Ok, Code::Canceled].map(|code| code as usize);
         let ended = all.iter().flat_map(|one| one.of(method).ended.iter().enumerate());
@@ -164,9 +168,9 @@ fn render_work(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
 
 /// Appends the durations of requests, by etcd's names for their kinds. As in etcd, kinds without a
 /// request are left out.
-fn render_requests(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
+fn render_requests(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
     let help = "From a request's arrival to its answer.";
-    let mut family = page.histogram("etcd_server_request_duration_seconds", help);
+    let mut family = exposition.histogram("etcd_server_request_duration_seconds", help);
     let bounds = doubling((1_000, 14));
     for (kind, method) in REQUESTS {
         for (success, pick) in OUTCOMES {
@@ -179,7 +183,7 @@ fn render_requests(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
         write_used(&mut family, &request_labels("ReadonlyTxn", success), &bounds, &of);
     }
     let help = "Ranges, from their arrival to their answer.";
-    let mut family = page.histogram("etcd_server_range_duration_seconds", help);
+    let mut family = exposition.histogram("etcd_server_range_duration_seconds", help);
     for (success, pick) in OUTCOMES {
         let of: Vec<&Latency> = all.iter().map(|one| pick(one.of(Method::Range))).collect();
         write(&mut family, &format!("success=\"{success}\""), &doubling((100, 20)), &of);
@@ -225,7 +229,7 @@ const REQUESTS: [(&str, Method); 26] = [
     ("DowngradeInfoSet", Method::Downgrade),
 ];
 
-fn render_maintenance(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
+fn render_maintenance(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
     let calls: [(&'static str, &str, Method, Doubling); 4] = [
         ("etcd_mvcc_hash_duration_seconds", "Calls of Hash.", Method::Hash, (10_000, 15)),
         ("etcd_mvcc_hash_rev_duration_seconds", "Calls of HashKV.", Method::HashKv, (10_000, 15)),
@@ -244,14 +248,15 @@ fn render_maintenance(page: &mut Page<'_>, all: &[Arc<CallStatistics>]) {
     ];
     for (name, help, method, bounds) in calls {
         let of: Vec<&Latency> = all.iter().map(|one| &one.of(method).good).collect();
-        write(&mut page.histogram(name, help), "", &doubling(bounds), &of);
+        write(&mut exposition.histogram(name, help), "", &doubling(bounds), &of);
     }
     let open = |one: &Arc<CallStatistics>| {
         let of = one.of(Method::Defragment);
         let ended: u64 = of.ended.iter().map(Count::get).sum();
         of.begun.get().saturating_sub(ended)
     };
-    page.gauge("etcd_disk_defrag_inflight", "Calls of Defragment that are open.")
+    exposition
+        .gauge("etcd_disk_defrag_inflight", "Calls of Defragment that are open.")
         .value(all.iter().map(open).sum::<u64>());
 }
 
@@ -304,7 +309,7 @@ mod tests {
             tallies.of(Method::Put).good.observe(4_500_000);
         }
         let mut text = String::new();
-        render(&mut Page::new(&mut text), &all, true);
+        render(&mut Exposition::new(&mut text), &all, true);
         let put = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
         for line in [
             format!("grpc_server_started_total{{{put}}} 5"),
@@ -320,7 +325,7 @@ mod tests {
             assert!(text.lines().any(|own| own == line), "no {line} in\n{text}");
         }
         let mut text = String::new();
-        render(&mut Page::new(&mut text), &all, false);
+        render(&mut Exposition::new(&mut text), &all, false);
         assert!(!text.contains("grpc_server_handling_seconds"), "only with --metrics extensive");
     }
 }

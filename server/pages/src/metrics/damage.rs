@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use holdfast_core::fencing::advice::Consequence;
 use holdfast_core::node::fact::Fact;
-use holdfast_member::telemetry::series::{Counter, Page};
+use holdfast_member::telemetry::series::{Counter, Exposition};
 use serde_json::json;
 
 use super::recent::Recent;
@@ -55,18 +55,18 @@ impl Damage {
         }
     }
 
-    pub fn render(&self, page: &mut Page<'_>) {
+    pub fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Damaged places that this member has found in its files.";
-        page.counter("holdfast_damage_found_total", help).value(self.found.get());
+        exposition.counter("holdfast_damage_found_total", help).value(self.found.get());
         let help = "Damaged places that this member has repaired, or does not need any more.";
-        page.counter("holdfast_damage_repaired_total", help).value(self.repaired.get());
+        exposition.counter("holdfast_damage_repaired_total", help).value(self.repaired.get());
         let help = "Damaged places that are not repaired yet.";
-        page.gauge("holdfast_damaged_places", help).value(self.places.get());
+        exposition.gauge("holdfast_damaged_places", help).value(self.places.get());
         let help = "1 while this member is fenced, because an assumption is broken.";
-        page.gauge("holdfast_fenced", help).value(u64::from(self.is_fenced.get()));
+        exposition.gauge("holdfast_fenced", help).value(u64::from(self.is_fenced.get()));
         let help = "Passes of the scrubber over all files.";
-        page.counter("holdfast_scrub_passes_total", help).value(self.passes.get());
+        exposition.counter("holdfast_scrub_passes_total", help).value(self.passes.get());
         let help = "Bytes that these passes have read.";
-        page.counter("holdfast_scrub_bytes_total", help).value(self.scrubbed_bytes.get());
+        exposition.counter("holdfast_scrub_bytes_total", help).value(self.scrubbed_bytes.get());
     }
 }

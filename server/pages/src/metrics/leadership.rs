@@ -11,7 +11,7 @@ use std::cell::Cell;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Term};
 use holdfast_core::node::fact::Fact;
-use holdfast_member::telemetry::series::{Counter, Page};
+use holdfast_member::telemetry::series::{Counter, Exposition};
 use serde_json::json;
 
 use super::recent::Recent;
@@ -108,18 +108,18 @@ impl Leadership {
         }
     }
 
-    pub fn render(&self, page: &mut Page<'_>) {
+    pub fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Elections that this member has won, by what was wrong with the leader before.";
-        let mut family = page.counter("holdfast_elections_won_total", help);
+        let mut family = exposition.counter("holdfast_elections_won_total", help);
         for ((reason, _), won) in REASONS.iter().zip(&self.won) {
             family.labelled(&format!("{{reason=\"{reason}\"}}"), won.get());
         }
         let help = "Times that this member led and ceased to, because it lost the majority or another took over.";
-        let mut family = page.counter("holdfast_leaderships_lost_total", help);
+        let mut family = exposition.counter("holdfast_leaderships_lost_total", help);
         family.labelled("{reason=\"majority_lost\"}", self.lost_majority.get());
         family.labelled("{reason=\"other_leader\"}", self.followed.get());
         let help = "Times that this member offered its leadership because its disk was slow.";
-        page.counter("holdfast_slow_disk_offers_total", help).value(self.offers.get());
+        exposition.counter("holdfast_slow_disk_offers_total", help).value(self.offers.get());
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
             before.iter().for_each(|before| leadership.learn(OWN, &leader(*before), &|_| true));
             facts.iter().for_each(|fact| leadership.learn(OWN, fact, &|_| connected));
             let mut text = String::new();
-            leadership.render(&mut Page::new(&mut text));
+            leadership.render(&mut Exposition::new(&mut text));
             let counted = text.lines().filter(|line| line.starts_with("holdfast_elections"));
             let counted: Vec<&str> = counted.filter(|line| !line.ends_with(" 0")).collect();
             assert_eq!(counted, [format!("holdfast_elections_won_total{{reason=\"{reason}\"}} 1")]);

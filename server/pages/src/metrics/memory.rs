@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use holdfast_core::support::answer_memory::AnswerMemory;
-use holdfast_member::telemetry::series::Page;
+use holdfast_member::telemetry::series::Exposition;
 use holdfast_net::grpc::Ceiling;
 use holdfast_storage::engine::ValueCache;
 
@@ -37,9 +37,10 @@ pub struct Heap {
 /// It is not set in a program that only embeds a member.
 pub static HEAP: OnceLock<Heap> = OnceLock::new();
 
-pub(super) fn render(page: &mut Page<'_>, sources: &MemorySources, store: &StoreFacts) {
+pub(super) fn render(exposition: &mut Exposition<'_>, sources: &MemorySources, store: &StoreFacts) {
     let cache = sources.cache.counts();
-    page.gauge("holdfast_memory_budget_bytes", "The budget for resident memory.")
+    exposition
+        .gauge("holdfast_memory_budget_bytes", "The budget for resident memory.")
         .value(sources.budget_bytes);
     let answers = sources.answers.used() as u64;
     let (resident, program) = (resident_bytes().unwrap_or(0), program_bytes().unwrap_or(0));
@@ -58,18 +59,21 @@ pub(super) fn render(page: &mut Page<'_>, sources: &MemorySources, store: &Store
     ];
     let sum = counted.iter().map(|(_, bytes)| bytes).sum();
     let other = resident.saturating_sub(sum);
-    let mut family = page.gauge("holdfast_memory_used_bytes", "Resident memory by its use.");
+    let mut family = exposition.gauge("holdfast_memory_used_bytes", "Resident memory by its use.");
     for (name, bytes) in counted.into_iter().chain([("other", other)]) {
         family.labelled(&format!("{{use=\"{name}\"}}"), bytes);
     }
     let help = "The memory that the connections of clients may hold before some are refused.";
-    page.gauge("holdfast_connections_ceiling_bytes", help).value(sources.connections.bytes());
-    page.gauge("holdfast_cache_limit_bytes", "The part of the budget that is left for the cache.")
+    exposition.gauge("holdfast_connections_ceiling_bytes", help).value(sources.connections.bytes());
+    exposition
+        .gauge("holdfast_cache_limit_bytes", "The part of the budget that is left for the cache.")
         .value(cache.limit);
-    page.counter("holdfast_cache_hits_total", "Successful look-ups in the cache of values.")
+    exposition
+        .counter("holdfast_cache_hits_total", "Successful look-ups in the cache of values.")
         .value(cache.hits);
-    page.counter("holdfast_cache_disk_reads_total", "Blocks read for values that were not cached.")
+    exposition
+        .counter("holdfast_cache_disk_reads_total", "Blocks read for values that were not cached.")
         .value(cache.disk_reads);
     let help = "Estimated disk reads that a cache of twice the size would have avoided.";
-    page.counter("holdfast_cache_avoidable_reads_total", help).value(cache.avoidable_reads);
+    exposition.counter("holdfast_cache_avoidable_reads_total", help).value(cache.avoidable_reads);
 }

@@ -7,7 +7,7 @@
 use holdfast_core::id::MemberId;
 use holdfast_member::identity::Hex;
 use holdfast_member::peers::{PeerTally, Peers, Shipments};
-use holdfast_member::telemetry::series::{Family, Histogram, Page};
+use holdfast_member::telemetry::series::{Exposition, Family, Histogram};
 
 /// Selects a number or a histogram of `T`.
 enum Value<T: 'static> {
@@ -94,35 +94,37 @@ const SNAPSHOTS: [SnapshotRow; 4] = [
     ),
 ];
 
-pub fn render(page: &mut Page<'_>, own: MemberId, peers: &Peers) {
+pub fn render(exposition: &mut Exposition<'_>, own: MemberId, peers: &Peers) {
     let (mut any, mut arriving) = (false, false);
     peers.tallies(&mut |_, peer, _| {
         any = true;
         arriving |= peer.receiving.is_open();
     });
     let help = "Whether a snapshot arrives from another member.";
-    page.gauge("etcd_server_snapshot_apply_in_progress_total", help).value(u64::from(arriving));
+    exposition
+        .gauge("etcd_server_snapshot_apply_in_progress_total", help)
+        .value(u64::from(arriving));
     if !any {
         return;
     }
     for (name, help, kind, label, value) in ROWS {
-        let mut family = page.family(name, help, kind);
+        let mut family = exposition.family(name, help, kind);
         peers.tallies(&mut |id, peer, _| put(&mut family, label, id, &value, peer));
     }
     for (sent, received, help, kind, value) in SNAPSHOTS {
-        let mut family = page.family(sent, help, kind);
+        let mut family = exposition.family(sent, help, kind);
         peers.tallies(&mut |id, peer, _| put(&mut family, "To", id, &value, &peer.sending));
-        let mut family = page.family(received, help, kind);
+        let mut family = exposition.family(received, help, kind);
         peers.tallies(&mut |id, peer, _| put(&mut family, "From", id, &value, &peer.receiving));
     }
     let both =
         |id: MemberId| format!("{{Local=\"{}\",Remote=\"{}\"}}", Hex::from(own), Hex::from(id));
-    let mut family = page.gauge("etcd_network_known_peers", "The other members.");
+    let mut family = exposition.gauge("etcd_network_known_peers", "The other members.");
     peers.tallies(&mut |id, _, _| family.labelled(&both(id), 1));
-    let mut family = page.gauge("etcd_network_active_peers", "Peers that are connected.");
+    let mut family = exposition.gauge("etcd_network_active_peers", "Peers that are connected.");
     peers.tallies(&mut |id, _, active| family.labelled(&both(id), u64::from(active)));
     let help = "Times that the connection to a peer was lost.";
-    let mut family = page.counter("etcd_network_disconnected_peers_total", help);
+    let mut family = exposition.counter("etcd_network_disconnected_peers_total", help);
     peers.tallies(&mut |id, peer, _| family.labelled(&both(id), peer.lost.get()));
 }
 

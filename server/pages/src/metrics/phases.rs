@@ -24,7 +24,7 @@ use holdfast_core::api::status::Status;
 use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 use holdfast_member::telemetry::observer::TurnTimes;
-use holdfast_member::telemetry::series::{Counter, Histogram, Page};
+use holdfast_member::telemetry::series::{Counter, Exposition, Histogram};
 
 /// Maximum number of batches under way that are measured.
 const BATCHES_MAX: usize = 64;
@@ -166,15 +166,15 @@ impl Phases {
         self.slow[slowest].add(1);
     }
 
-    pub fn render(&self, page: &mut Page<'_>) {
+    pub fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Where the entries of the log spend their time, by phase.";
-        let mut family = page.histogram("holdfast_write_phase_seconds", help);
+        let mut family = exposition.histogram("holdfast_write_phase_seconds", help);
         for (name, took) in NAMES.iter().zip(&self.took) {
             family.labelled_buckets(&format!("phase=\"{name}\""), took);
         }
         let help =
             "Batches of entries that took 100 ms or more, by the phase that took the most of it.";
-        let mut family = page.counter("holdfast_slow_writes_total", help);
+        let mut family = exposition.counter("holdfast_slow_writes_total", help);
         for (name, slow) in NAMES.iter().zip(&self.slow) {
             family.labelled(&format!("{{phase=\"{name}\"}}"), slow.get());
         }

@@ -21,7 +21,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::View;
-use holdfast_member::telemetry::series::{Page, escaped, label};
+use holdfast_member::telemetry::series::{Exposition, escaped, label};
 
 /// Maximum numbers of subfolders in a folder that is opened, and of single keys beside them.
 const FOLDERS_MAX: usize = 256;
@@ -74,13 +74,13 @@ pub fn largest(view: &impl View) -> Vec<Part> {
 
 type Number = fn(&Part) -> u64;
 
-pub fn render(page: &mut Page<'_>, parts: &[Part]) {
+pub fn render(exposition: &mut Exposition<'_>, parts: &[Part]) {
     let numbers: [(&'static str, &str, Number); 2] = [
         ("holdfast_prefix_keys", "Keys of the largest parts of the store.", |part| part.keys),
         ("holdfast_prefix_bytes", "Bytes of their keys and values, estimated.", |part| part.bytes),
     ];
     for (name, help, number) in numbers {
-        let mut family = page.gauge(name, help);
+        let mut family = exposition.gauge(name, help);
         for part in parts {
             family.labelled(&format!("{{prefix=\"{}\"}}", escaped(&part.prefix)), number(part));
         }

@@ -4,54 +4,55 @@
 
 use std::fs;
 
-use holdfast_member::telemetry::series::Page;
+use holdfast_member::telemetry::series::Exposition;
 
 /// Appends the series that can be read now.
-pub fn render(page: &mut Page<'_>) {
+pub fn render(exposition: &mut Exposition<'_>) {
     if let Some(stat) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(Stat::parse)
     {
-        page.counter("process_cpu_seconds_total", "CPU time, user and system.")
+        exposition
+            .counter("process_cpu_seconds_total", "CPU time, user and system.")
             .value(stat.cpu_seconds);
         let booted = fs::read_to_string("/proc/stat").ok().as_deref().and_then(boot_seconds);
         if let Some(booted) = booted {
-            page.gauge("process_start_time_seconds", "Start, in seconds since 1970.")
+            exposition
+                .gauge("process_start_time_seconds", "Start, in seconds since 1970.")
                 .value(booted + stat.start_seconds);
         }
     }
     let status = status();
     if let Some(bytes) = kib(&status, "VmRSS:") {
-        page.gauge("process_resident_memory_bytes", "Resident memory.").value(bytes);
+        exposition.gauge("process_resident_memory_bytes", "Resident memory.").value(bytes);
     }
     if let Some(bytes) = kib(&status, "VmSize:") {
-        page.gauge("process_virtual_memory_bytes", "Virtual memory.").value(bytes);
+        exposition.gauge("process_virtual_memory_bytes", "Virtual memory.").value(bytes);
     }
     let limit = rustix::process::getrlimit(rustix::process::Resource::As).current;
-    page.gauge("process_virtual_memory_max_bytes", "The most virtual memory; -1 without a limit.")
+    exposition
+        .gauge("process_virtual_memory_max_bytes", "The most virtual memory; -1 without a limit.")
         .value(limit.map_or(-1.0, |limit| limit as f64));
-    traffic(page);
-    descriptors(page);
+    traffic(exposition);
+    descriptors(exposition);
 }
 
 /// Appends the CPU time of the calling thread, which must be the driver's.
-pub fn render_driver(page: &mut Page<'_>) {
+pub fn render_driver(exposition: &mut Exposition<'_>) {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    page.counter(
-        "holdfast_driver_cpu_seconds_total",
-        "CPU time of the thread that runs consensus.",
-    )
-    .value(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9);
+    exposition
+        .counter("holdfast_driver_cpu_seconds_total", "CPU time of the thread that runs consensus.")
+        .value(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9);
 }
 
 /// Appends the bytes of all IP traffic in the process's network namespace, as the collector counts
 /// them.
-fn traffic(page: &mut Page<'_>) {
+fn traffic(exposition: &mut Exposition<'_>) {
     let netstat = fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
     for (name, field, help) in [
         ("process_network_receive_bytes_total", "InOctets", "Bytes received by the network."),
         ("process_network_transmit_bytes_total", "OutOctets", "Bytes sent by the network."),
     ] {
         if let Some(bytes) = octets(&netstat, field) {
-            page.counter(name, help).value(bytes);
+            exposition.counter(name, help).value(bytes);
         }
     }
 }
@@ -80,17 +81,17 @@ fn status() -> String {
     fs::read_to_string("/proc/self/status").unwrap_or_default()
 }
 
-fn descriptors(page: &mut Page<'_>) {
+fn descriptors(exposition: &mut Exposition<'_>) {
     if let Ok(entries) = fs::read_dir("/proc/self/fd") {
         // One descriptor only serves to read the directory.
         let open = entries.count().saturating_sub(1);
-        page.gauge("process_open_fds", "Open file descriptors.").value(open);
-        page.gauge("os_fd_used", "Open file descriptors.").value(open);
+        exposition.gauge("process_open_fds", "Open file descriptors.").value(open);
+        exposition.gauge("os_fd_used", "Open file descriptors.").value(open);
     }
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     if let Some(limit) = limit {
-        page.gauge("process_max_fds", "Most file descriptors.").value(limit);
-        page.gauge("os_fd_limit", "Most file descriptors.").value(limit);
+        exposition.gauge("process_max_fds", "Most file descriptors.").value(limit);
+        exposition.gauge("os_fd_limit", "Most file descriptors.").value(limit);
     }
 }
 

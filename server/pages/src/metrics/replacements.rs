@@ -4,7 +4,7 @@
 //! by 1 on the leader. `holdfast_replacements_finished_total` follows when the member has its vote.
 
 use holdfast_core::node::Replacement;
-use holdfast_member::telemetry::series::{Counter, Page};
+use holdfast_member::telemetry::series::{Counter, Exposition};
 
 #[derive(Debug, Default)]
 pub struct Replacements {
@@ -21,11 +21,11 @@ impl Replacements {
         }
     }
 
-    pub fn render(&self, page: &mut Page<'_>) {
+    pub fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Replacements of members without data that this member has begun as the leader.";
-        page.counter("holdfast_replacements_begun_total", help).value(self.begun.get());
+        exposition.counter("holdfast_replacements_begun_total", help).value(self.begun.get());
         let help =
             "Replacements of members without data that this member has finished as the leader.";
-        page.counter("holdfast_replacements_finished_total", help).value(self.finished.get());
+        exposition.counter("holdfast_replacements_finished_total", help).value(self.finished.get());
     }
 }

@@ -6,7 +6,7 @@ use holdfast_member::edge::IndexCounts;
 
 use super::*;
 
-fn page(metrics: &Metrics) -> String {
+fn exposition(metrics: &Metrics) -> String {
     let mut text = String::new();
     metrics.render(&mut text);
     metrics.render_usage(&mut text);
@@ -15,7 +15,7 @@ fn page(metrics: &Metrics) -> String {
 }
 
 fn value(metrics: &Metrics, series: &str) -> f64 {
-    let text = page(metrics);
+    let text = exposition(metrics);
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("{series} is missing from\n{text}")).parse().expect("a number")
 }
@@ -73,7 +73,7 @@ fn everything_is_there_from_the_start() {
     assert!(value(&metrics, "process_resident_memory_bytes") > 100_000.0);
     assert!(value(&metrics, "process_open_fds") >= 3.0);
     assert!(value(&metrics, "process_start_time_seconds") > 1.5e9);
-    assert!(!page(&metrics).contains("cluster_version"), "it is not decided yet");
+    assert!(!exposition(&metrics).contains("cluster_version"), "it is not decided yet");
     metrics.set_cluster_version("3.7");
     assert_eq!(value(&metrics, "etcd_cluster_version{cluster_version=\"3.7\"}"), 1.0);
 }
@@ -185,7 +185,7 @@ fn the_store_the_watches_and_the_log_are_shown() {
 #[test]
 fn checks_are_counted_by_outcome() {
     let metrics = Metrics::new(MemberId(1));
-    assert!(!page(&metrics).contains("healthcheck"), "before the first probe");
+    assert!(!exposition(&metrics).contains("healthcheck"), "before the first probe");
     metrics.checked(Check::Health, true);
     metrics.checked(Check::Health, false);
     metrics.checked(Check::Health, false);
@@ -211,7 +211,7 @@ fn checks_are_counted_by_outcome() {
 fn the_page_is_well_formed() {
     let metrics = Metrics::new(MemberId(1));
     metrics.checked(Check::Livez("serializable_read"), true);
-    let text = page(&metrics);
+    let text = exposition(&metrics);
     let mut families = std::collections::BTreeSet::new();
     let mut family = "";
     for line in text.lines() {

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_member::telemetry::series::Page;
+use holdfast_member::telemetry::series::Exposition;
 use holdfast_tls::Tallies;
 
 type Count = fn(&Tallies) -> u64;
 
 /// Appends the series of each kind of connection that uses TLS.
-pub fn render(page: &mut Page<'_>, all: &[(&'static str, Arc<Tallies>)]) {
+pub fn render(exposition: &mut Exposition<'_>, all: &[(&'static str, Arc<Tallies>)]) {
     if all.is_empty() {
         return;
     }
@@ -35,18 +35,18 @@ pub fn render(page: &mut Page<'_>, all: &[(&'static str, Arc<Tallies>)]) {
         ),
     ];
     for (name, help, value) in counters {
-        let mut family = page.counter(name, help);
+        let mut family = exposition.counter(name, help);
         all.iter().for_each(|(endpoint, tallies)| {
             family.labelled(&labels(endpoint), value(tallies));
         });
     }
     let help = "Whether the files as they are now cannot be used.";
-    let mut family = page.gauge("holdfast_tls_files_unusable", help);
+    let mut family = exposition.gauge("holdfast_tls_files_unusable", help);
     for (endpoint, tallies) in all {
         family.labelled(&labels(endpoint), u64::from(tallies.is_stale.load(Relaxed)));
     }
     let help = "When the certificate in use ends, in seconds since 1970.";
-    let mut family = page.gauge("holdfast_tls_certificate_end_seconds", help);
+    let mut family = exposition.gauge("holdfast_tls_certificate_end_seconds", help);
     for (endpoint, tallies) in all {
         family.labelled(&labels(endpoint), tallies.ends.load(Relaxed));
     }

@@ -20,7 +20,7 @@ use holdfast_core::api::status::{Role, Status};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::telemetry::observer::TurnTimes;
-use holdfast_member::telemetry::series::{Counter, Gauge, Histogram, Page};
+use holdfast_member::telemetry::series::{Counter, Exposition, Gauge, Histogram};
 use holdfast_member::telemetry::slow_log::SlowOptions;
 
 /// The counters and histograms that each turn of the driver updates.
@@ -146,7 +146,7 @@ impl Work {
         late
     }
 
-    pub fn render(&self, page: &mut Page<'_>) {
+    pub fn render(&self, exposition: &mut Exposition<'_>) {
         let counters: [(&'static str, &str, &Counter); 6] = [
             ("etcd_mvcc_put_total", "Puts applied by this member.", &self.puts),
             ("etcd_mvcc_delete_total", "Keys deleted by this member.", &self.deletes),
@@ -168,26 +168,32 @@ impl Work {
             ),
         ];
         for (name, help, counter) in counters {
-            page.counter(name, help).value(counter.get());
+            exposition.counter(name, help).value(counter.get());
         }
         let reason = format!("{{Reason=\"{}\"}}", Rejection::LearnerNotReady.text());
-        page.counter("etcd_server_learner_promote_failures", "Learners that were not ready.")
+        exposition
+            .counter("etcd_server_learner_promote_failures", "Learners that were not ready.")
             .labelled(&reason, self.not_promoted.get());
-        page.gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of the pairs put.")
+        exposition
+            .gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of the pairs put.")
             .value(self.put_bytes.get());
-        page.gauge("etcd_debugging_mvcc_db_compaction_last", "Its end, in seconds since 1970.")
+        exposition
+            .gauge("etcd_debugging_mvcc_db_compaction_last", "Its end, in seconds since 1970.")
             .value(self.last_compaction.get());
-        page.histogram(
-            "etcd_disk_backend_commit_duration_seconds",
-            "Turns that applied changes and published the new state.",
-        )
-        .buckets(&self.commits);
-        page.histogram(
-            "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-            "From the decision to compact until all is removed.",
-        )
-        .buckets(&self.compactions);
-        page.histogram("etcd_debugging_snap_save_total_duration_seconds", "Checkpoints.")
+        exposition
+            .histogram(
+                "etcd_disk_backend_commit_duration_seconds",
+                "Turns that applied changes and published the new state.",
+            )
+            .buckets(&self.commits);
+        exposition
+            .histogram(
+                "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
+                "From the decision to compact until all is removed.",
+            )
+            .buckets(&self.compactions);
+        exposition
+            .histogram("etcd_debugging_snap_save_total_duration_seconds", "Checkpoints.")
             .buckets(&self.checkpoints);
     }
 }
@@ -205,7 +211,7 @@ mod tests {
 
     fn value(work: &Work, series: &str) -> f64 {
         let mut text = String::new();
-        work.render(&mut Page::new(&mut text));
+        work.render(&mut Exposition::new(&mut text));
         let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
         line.unwrap_or_else(|| panic!("no {series} in\n{text}")).parse().expect("a number")
     }

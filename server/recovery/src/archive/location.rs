@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use holdfast_archive::catalog::Listing;
-use holdfast_archive::history::Object;
+use holdfast_archive::inventory::Object;
 use holdfast_archive::name::{BASES, LOGS, Name, Owner, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::id::{ClusterId, Index};

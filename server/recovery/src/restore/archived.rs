@@ -1,7 +1,7 @@
 //! Reads the objects of an archive that a restore needs.
 //!
 //! A snapshot is copied into a file without a name, so a killed process leaves nothing behind.
-//! Pieces of the log are small, and are read into memory one after the other.
+//! Log objects are small, and are read into memory one after the other.
 
 use std::cell::RefCell;
 use std::fs::{self, File, OpenOptions};
@@ -12,10 +12,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use holdfast_archive::catalog::Catalog;
-use holdfast_archive::history::dates::Located;
-use holdfast_archive::history::{History, Object, Plan, Stretch, Target};
+use holdfast_archive::inventory::dates::Located;
+use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
+use holdfast_archive::log_object::LogObject;
 use holdfast_archive::name::{Content, Timeline};
-use holdfast_archive::piece::Piece;
 use holdfast_archive::time::Time;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
@@ -117,8 +117,8 @@ impl Archived {
             let times = format!("from {} to {}", first.time, last.time);
             format!("revisions {from} to {to}, {times}, in timeline {}", timeline.0)
         };
-        let parts = self.catalog.timelines().flat_map(|(timeline, history)| {
-            history.stretches().into_iter().map(move |stretch| describe(timeline, &stretch))
+        let parts = self.catalog.timelines().flat_map(|(timeline, inventory)| {
+            inventory.stretches().into_iter().map(move |stretch| describe(timeline, &stretch))
         });
         let parts: Vec<String> = parts.collect();
         match parts.is_empty() {
@@ -130,11 +130,12 @@ impl Archived {
     /// Finds the entry that a time stands for, in the timeline of `plan`.
     ///
     /// # Errors
-    /// A piece cannot be read, or the archive does not know the state at that time.
+    /// A log object cannot be read, or the archive does not know the state at that time.
     pub(super) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
-        let history = self.catalog.history(plan.base.name.timeline).expect("it has made the plan");
-        let located =
-            history.locate(time, holdfast_member::archive::wall_clock(), &|log| self.piece(log));
+        let inventory =
+            self.catalog.inventory(plan.base.name.timeline).expect("it has made the plan");
+        let located = inventory
+            .locate(time, holdfast_member::archive::wall_clock(), &|log| self.log_object(log));
         located.map_err(|why| format!("the archive cannot restore that: {why}"))
     }
 
@@ -175,8 +176,8 @@ impl Archived {
                 revision + 1
             ));
         }
-        let is_newer = |(timeline, history): (Timeline, &History)| {
-            timeline > plan.base.name.timeline && history.last().is_some()
+        let is_newer = |(timeline, inventory): (Timeline, &Inventory)| {
+            timeline > plan.base.name.timeline && inventory.last().is_some()
         };
         let newer = self.catalog.timelines().find(|one| is_newer(*one));
         let Some((newer, _)) = newer.filter(|_| bump_revision.is_none()) else { return Ok(()) };
@@ -252,13 +253,13 @@ impl Archived {
         Ok(file)
     }
 
-    /// Reads a piece of the log. If a running member has replaced it meanwhile, reads the longer
-    /// piece.
+    /// Reads a log object. If a running member has replaced it meanwhile, reads the longer
+    /// log object.
     ///
     /// # Errors
     /// It cannot be read or decrypted, is damaged, or belongs to another cluster.
-    pub fn piece(&self, log: &Object) -> Result<Piece, String> {
-        let read = self.read_piece(log);
+    pub fn log_object(&self, log: &Object) -> Result<LogObject, String> {
+        let read = self.read_log_object(log);
         if read.is_ok() {
             return read;
         }
@@ -273,22 +274,22 @@ impl Archived {
         };
         let longer = found.iter().find(replaces).map(|found| found.object);
         self.found.borrow_mut().extend(found);
-        longer.map_or(read, |longer| self.read_piece(&longer))
+        longer.map_or(read, |longer| self.read_log_object(&longer))
     }
 
-    fn read_piece(&self, log: &Object) -> Result<Piece, String> {
+    fn read_log_object(&self, log: &Object) -> Result<LogObject, String> {
         let failed = |why: String| format!("{}: {why}", log.name);
         let mut bytes =
-            Vec::with_capacity(usize::try_from(log.bytes).unwrap_or(0).min(PIECE_BYTES));
+            Vec::with_capacity(usize::try_from(log.bytes).unwrap_or(0).min(LOG_OBJECT_BYTES));
         self.content(log)?.read_to_end(&mut bytes).map_err(|error| failed(error.to_string()))?;
-        let piece = Piece::decode(&Bytes::from(bytes)).map_err(failed)?;
-        if piece.cluster != self.cluster {
-            return Err(failed(format!("it is of another cluster, {:x}", piece.cluster.0)));
+        let log_object = LogObject::decode(&Bytes::from(bytes)).map_err(failed)?;
+        if log_object.cluster != self.cluster {
+            return Err(failed(format!("it is of another cluster, {:x}", log_object.cluster.0)));
         }
-        if !piece.is(&log.name) {
+        if !log_object.is(&log.name) {
             return Err(failed("its entries do not match its name".to_owned()));
         }
-        Ok(piece)
+        Ok(log_object)
     }
 
     fn content(&self, object: &Object) -> Result<Box<dyn Read + '_>, String> {
@@ -330,7 +331,7 @@ impl RestoredState {
     /// Applies the log after the snapshot. Returns the last entry that was applied.
     ///
     /// # Errors
-    /// A piece is damaged, there is a gap, the log ends before `until`, or the disk fails.
+    /// A log object is damaged, there is a gap, the log ends before `until`, or the disk fails.
     pub fn apply_log(
         &mut self,
         archived: &Archived,
@@ -350,14 +351,14 @@ impl RestoredState {
         (until, is_strict): (Until, bool),
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
-        let logs = Logs { segment: &|log| archived.piece(log), plan, until };
+        let logs = Logs { segment: &|log| archived.log_object(log), plan, until };
         logs.replay((limits, RESTORED_AT, is_strict), &self.state, &mut self.store, progress)
     }
 }
 
-/// Most memory that is reserved for a piece of the log before it is read. A larger piece gets more
+/// Most memory that is reserved for a log object before it is read. A larger log object gets more
 /// while it is read.
-const PIECE_BYTES: usize = 8 << 20;
+const LOG_OBJECT_BYTES: usize = 8 << 20;
 
 /// Reads a stream on a thread that may block.
 struct Download<'r, S> {

@@ -6,7 +6,7 @@
 
 use std::fs;
 
-use holdfast_archive::history::{Plan, Target};
+use holdfast_archive::inventory::{Plan, Target};
 use holdfast_archive::name::Timeline;
 use holdfast_core::store::View;
 use holdfast_member::restore::copy;
@@ -24,7 +24,7 @@ pub(super) struct ArchiveMoment {
     pub until: Until,
     /// See [`super::Restored::is_next_undated`].
     pub is_next_undated: bool,
-    /// Whether pieces of another history are an error. Otherwise they cause a warning.
+    /// Whether log objects of another history are an error. Otherwise they cause a warning.
     pub is_strict: bool,
 }
 

@@ -22,7 +22,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use holdfast_archive::history::{History, Plan};
+use holdfast_archive::inventory::{Inventory, Plan};
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, Revision};
@@ -64,11 +64,11 @@ pub fn refill_log(disk: &dyn Disk, flags: &ArchiveFlags) -> Result<(Timeline, u6
         );
     };
     let archived = open(flags, &member)?;
-    let (timeline, entries) = first_that_fits(&archived, member.birth, |timeline, history| {
-        if history.last().is_some_and(|end| end.at.index > tail.index) {
+    let (timeline, entries) = first_that_fits(&archived, member.birth, |timeline, inventory| {
+        if inventory.last().is_some_and(|end| end.at.index > tail.index) {
             return Err("it has later entries than this member's log".into());
         }
-        let theirs = entries_of(&archived, history, first..=tail.index)?;
+        let theirs = entries_of(&archived, inventory, first..=tail.index)?;
         Ok((timeline, merged(&own.entries, &theirs, after, tail)?))
     })?;
     let count = entries.iter().filter(|entry| !own.entries.contains_key(&entry.at.index)).count();
@@ -135,16 +135,16 @@ pub(crate) fn restore_own_state(
     disk()?.misplacement().map_or(Ok(()), Err)?;
     let member = Summary::read(&*disk()?).map_err(text)?;
     let archived = open(flags, &member)?;
-    let (plan, last) = first_that_fits(&archived, member.birth, |_, history| {
-        let end = history.logs().iter().map(|log| log.name.end().at.index.0).max().unwrap_or(0);
+    let (plan, last) = first_that_fits(&archived, member.birth, |_, inventory| {
+        let end = inventory.logs().iter().map(|log| log.name.end().at.index.0).max().unwrap_or(0);
         let end = end.min(patient.applied.0 + ANCHOR_ENTRIES);
         let compared = Index(end.saturating_sub(2 * ANCHOR_ENTRIES))..=Index(end);
-        let theirs = entries_of(&archived, history, compared.clone())?;
+        let theirs = entries_of(&archived, inventory, compared.clone())?;
         let own = LogInspection::new(&*disk()?, &log_identity(member.identity), compared);
         let last = last_anchor(&own.map_err(text)?.entries, &theirs)?.index.min(patient.applied);
-        let base = history.bases().iter().rfind(|base| base.name.end().at.index <= last);
+        let base = inventory.bases().iter().rfind(|base| base.name.end().at.index <= last);
         let base = base.ok_or_else(|| format!("it has no snapshot up to entry {}", last.0))?;
-        Ok((history.between(base, None), last))
+        Ok((inventory.between(base, None), last))
     })?;
     // Some file systems report no size.
     if let Some(space) = disk()?.space().ok().filter(|space| space.total > 0) {
@@ -194,14 +194,14 @@ fn open(flags: &ArchiveFlags, member: &Summary) -> Result<Archived, String> {
 fn first_that_fits<T>(
     archived: &Archived,
     birth: u64,
-    attempt: impl Fn(Timeline, &History) -> Result<T, String>,
+    attempt: impl Fn(Timeline, &Inventory) -> Result<T, String>,
 ) -> Result<T, String> {
     let mut reasons = Vec::new();
-    for (timeline, history) in archived.catalog.timelines().rev() {
+    for (timeline, inventory) in archived.catalog.timelines().rev() {
         // Old archives have no owners, and old data directories have no birth.
         let owners: Vec<u64> = archived.catalog.owners_of(timeline).collect();
         if birth == 0 || owners.is_empty() || owners.contains(&birth) {
-            match attempt(timeline, history) {
+            match attempt(timeline, inventory) {
                 Ok(found) => return Ok(found),
                 Err(why) => reasons.push(format!("timeline {}: {why}", timeline.0)),
             }
@@ -217,15 +217,15 @@ fn first_that_fits<T>(
 /// The entries of a timeline within a range.
 fn entries_of(
     archived: &Archived,
-    history: &History,
+    inventory: &Inventory,
     wanted: RangeInclusive<Index>,
 ) -> Result<Entries, String> {
     let mut entries = Entries::new();
-    for log in history.logs() {
+    for log in inventory.logs() {
         let Content::Log { first, end } = log.name.content else { continue };
         if first <= *wanted.end() && end.at.index >= *wanted.start() {
-            let piece = archived.piece(log)?.entries.into_iter().map(|dated| dated.entry);
-            for entry in piece.filter(|entry| wanted.contains(&entry.at.index)) {
+            let log_object = archived.log_object(log)?.entries.into_iter().map(|dated| dated.entry);
+            for entry in log_object.filter(|entry| wanted.contains(&entry.at.index)) {
                 let index = entry.at.index;
                 if entries.insert(index, entry.clone()).is_some_and(|other| other != entry) {
                     return Err(format!("it has two different entries {}", index.0));

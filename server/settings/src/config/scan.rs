@@ -296,9 +296,9 @@ impl Values {
             }
         }
         for &(flag, variable, value) in &used {
-            let mut twins =
+            let mut repeats =
                 used.iter().filter(|other| other.0.name == flag.name && other.1 != variable);
-            if let Some((_, other, _)) = twins.find(|twin| twin.2 != value) {
+            if let Some((_, other, _)) = repeats.find(|repeated| repeated.2 != value) {
                 let message =
                     format!("{variable} and {other} are one setting, and differ: unset one");
                 return Err(ConfigError::unfit(message));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, RecvStream, SendStream};
 use holdfast_jepsen::harness::{Authority, Scheme, free_port};
-use holdfast_net::grpc::pages::PAGES_MAX;
+use holdfast_net::grpc::http_requests::HTTP_REQUESTS_MAX;
 use holdfast_net::tls::TlsStream;
 use holdfast_tls::suites::Protocol;
 use rustls::pki_types::CertificateDer;
@@ -194,7 +194,7 @@ async fn a_member_without_a_quorum_serves_probes_and_no_call() {
     assert_eq!(client.put().await, (200, "14".into()));
     let crowd = Client::of(&cluster, cluster.layout.ports[0].0).await;
     let mut waiting = Vec::new();
-    for _ in 0..PAGES_MAX {
+    for _ in 0..HTTP_REQUESTS_MAX {
         waiting.push(crowd.open((Method::POST, "/v3/kv/range"), "").await);
     }
     let refused = crowd.open((Method::GET, "/livez"), "").await.0.await;

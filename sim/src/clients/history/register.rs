@@ -26,7 +26,7 @@ use holdfast_core::api::request::{CompareTarget, KeyRange, RangeEnd, Txn, TxnOp}
 
 use super::{Outcome, Record};
 use crate::clients::pair::Pair;
-use crate::clients::workload::register::TWIN;
+use crate::clients::workload::register::PAIRED;
 
 /// The effect of a request, with its answer. The answer is `None` if the client got none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -282,8 +282,8 @@ pub fn access_of(record: &Record) -> Option<(Vec<u8>, Access)> {
         Query::Txn(txn) if !txn.is_serializable() => transacted(txn, answer)?,
         _ => return None,
     };
-    let name = match key.windows(TWIN.len()).position(|part| part == TWIN.as_bytes()) {
-        Some(at) => &key[..at + TWIN.len()],
+    let name = match key.windows(PAIRED.len()).position(|part| part == PAIRED.as_bytes()) {
+        Some(at) => &key[..at + PAIRED.len()],
         None => &key[..],
     };
     let returned = answer.and(record.returned).map(|at| at.0);

@@ -27,12 +27,14 @@ const EPOCH: u64 = 3_000_000_000;
 const WIDTH: u64 = 2;
 
 /// The part between the set and the key's own name, in the keys of a register with two keys.
-pub const TWIN: &str = "/both/";
+pub const PAIRED: &str = "/both/";
+#[doc(hidden)]
+pub use PAIRED as TWIN;
 
 pub(super) fn draw(client: &mut Client, now: Moment) -> Query {
     let (epoch, place) = (now.0 / EPOCH, client.rng.below(WIDTH + 1));
     if place == WIDTH {
-        return draw_twin(client, epoch);
+        return draw_clone(client, epoch);
     }
     let key = Bytes::from(format!("{PREFIX}{epoch}/{place}"));
     match client.rng.below(100) {
@@ -47,8 +49,8 @@ pub(super) fn draw(client: &mut Client, now: Moment) -> Query {
 }
 
 /// A request for the register with two keys.
-fn draw_twin(client: &mut Client, epoch: u64) -> Query {
-    let key = |which: &str| Bytes::from(format!("{PREFIX}{epoch}{TWIN}{which}"));
+fn draw_clone(client: &mut Client, epoch: u64) -> Query {
+    let key = |which: &str| Bytes::from(format!("{PREFIX}{epoch}{PAIRED}{which}"));
     let (a, b) = (key("a"), key("b"));
     let both = KeyRange { start: a.clone(), end: RangeEnd::Before(key("c")) };
     let one = KeyRange::single(if client.rng.chance(50) { a.clone() } else { b.clone() });

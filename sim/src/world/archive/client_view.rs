@@ -17,14 +17,14 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use holdfast_archive::history::{History, Object, Target};
+use holdfast_archive::inventory::{Inventory, Object, Target};
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::Op;
 use holdfast_core::id::{Position, Revision};
 use holdfast_core::support::rng::Rng;
 
 use super::wall_clocks::{BEHIND_MAX, JUMP_MIN};
-use super::{KEPT_MS, Objects, SimArchive, WRONG, catalog, piece};
+use super::{KEPT_MS, Objects, SimArchive, WRONG, catalog, log_object};
 use crate::clients::history::Outcome;
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -111,12 +111,12 @@ impl SimArchive {
     fn look_up(
         &self,
         objects: &Objects,
-        history: &History,
+        inventory: &Inventory,
         time: Time,
         now: Time,
         cx: &Context,
     ) -> Result<Result<(), String>, String> {
-        match history.locate(time, now, &|log: &Object| piece(objects, log)) {
+        match inventory.locate(time, now, &|log: &Object| log_object(objects, log)) {
             Ok(found) => self.judge_time(time, found.last, cx).map(Ok),
             Err(why) => Ok(Err(why)),
         }
@@ -127,12 +127,12 @@ impl SimArchive {
         for (made, objects) in &self.copies {
             let catalog = catalog(objects);
             // An earlier timeline is that of another run.
-            let Some(history) = catalog.history(self.timeline) else { continue };
+            let Some(inventory) = catalog.inventory(self.timeline) else { continue };
             let now = self.true_time(*made);
-            let end = history.stretches().last().map_or(now, |last| last.last.time.min(now));
+            let end = inventory.stretches().last().map_or(now, |last| last.last.time.min(now));
             let times = (1..TIMES).map(|_| Time(now.0 - rng.below(6_000)));
             for time in times.chain([end]) {
-                let judged = self.look_up(objects, history, time, now, cx);
+                let judged = self.look_up(objects, inventory, time, now, cx);
                 drop(judged.map_err(|why| format!("{time} in the archive of {now}: {why}"))?);
             }
         }
@@ -163,13 +163,13 @@ impl SimArchive {
     pub(super) fn check_owed(
         &self,
         objects: &Objects,
-        history: &History,
+        inventory: &Inventory,
         rng: &mut Rng,
         cluster: &Cluster,
         cx: &Context,
     ) -> Result<(), (&'static str, String)> {
         let Some(times) = self.owed_times(cx) else { return Ok(()) };
-        let stretches = history.stretches();
+        let stretches = inventory.stretches();
         // The last stretch is always owed. So a gap excuses only what lies before it.
         let excused = stretches
             .last()
@@ -187,7 +187,7 @@ impl SimArchive {
         let now = self.true_time(cx.now());
         let drawn = (1..TIMES).map(|_| rng.between(*times.start(), *times.end()));
         for time in drawn.chain([*times.end()]).map(Time) {
-            let judged = self.look_up(objects, history, time, now, cx);
+            let judged = self.look_up(objects, inventory, time, now, cx);
             let found = judged.map_err(|why| ("B1", format!("{time}: {why}")))?;
             let is_owed =
                 !self.is_in_jump(time, cx) && excused.is_none_or(|first| first.time <= time);
@@ -201,13 +201,13 @@ impl SimArchive {
     /// An acknowledged revision that the archive must have and offers.
     pub(super) fn acknowledged(
         &self,
-        history: &History,
+        inventory: &Inventory,
         rng: &mut Rng,
         cx: &Context,
     ) -> Option<Target> {
         let owed = self.owed_revisions(cx);
         let revision = *owed.get(rng.below(owed.len().max(1) as u64) as usize)?;
-        let stretches = history.stretches();
+        let stretches = inventory.stretches();
         let mut offered = stretches.iter().map(|one| one.first.revision..=one.last.revision);
         offered.any(|one| one.contains(&revision)).then_some(Target::Revision(revision))
     }

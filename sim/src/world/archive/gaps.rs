@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_archive::history::Stretch;
+use holdfast_archive::inventory::Stretch;
 use holdfast_archive::name::Content;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{Index, Term};

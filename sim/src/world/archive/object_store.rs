@@ -10,7 +10,7 @@ use super::wall_clocks::WallClocks;
 use bytes::Bytes;
 use holdfast_archive::archiver::{Done, Order};
 use holdfast_archive::catalog::Listing;
-use holdfast_archive::history::Object;
+use holdfast_archive::inventory::Object;
 use holdfast_archive::name::{Content, Name, Owner, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::id::Index;

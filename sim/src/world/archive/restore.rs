@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use holdfast_archive::history::{History, Object, Plan, Target};
+use holdfast_archive::inventory::{Inventory, Object, Plan, Target};
 use holdfast_archive::time::Time;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{Index, Position, Revision};
@@ -15,7 +15,7 @@ use holdfast_member::restore;
 use holdfast_member::restore::replay::{Logs, Until};
 use holdfast_member::restore::{check, take_base};
 
-use super::{MOMENTS, Objects, SimArchive, WRONG, catalog, piece};
+use super::{MOMENTS, Objects, SimArchive, WRONG, catalog, log_object};
 use crate::context::Context;
 use crate::laws::equals_model;
 use crate::laws::verifier::log_place;
@@ -26,13 +26,13 @@ impl SimArchive {
     pub(super) fn restore_moments(
         &mut self,
         objects: &Objects,
-        history: &History,
+        inventory: &Inventory,
         rng: &mut Rng,
         cx: &mut Context,
     ) {
         for number in 0..MOMENTS {
-            let acknowledged = self.acknowledged(history, rng, cx).filter(|_| number == 0);
-            let target = acknowledged.unwrap_or_else(|| self.draw_moment(history, rng, cx));
+            let acknowledged = self.acknowledged(inventory, rng, cx).filter(|_| number == 0);
+            let target = acknowledged.unwrap_or_else(|| self.draw_moment(inventory, rng, cx));
             let is_in_jump = matches!(target, Target::Time(time) if self.is_in_jump(time, cx));
             let plan = match self.check_restore(objects, target, cx) {
                 Ok(plan) => plan,
@@ -52,8 +52,8 @@ impl SimArchive {
     }
 
     /// Chooses a moment that the archive has. Often it is in the middle of an entry.
-    pub(super) fn draw_moment(&self, history: &History, rng: &mut Rng, cx: &Context) -> Target {
-        let stretches = history.stretches();
+    pub(super) fn draw_moment(&self, inventory: &Inventory, rng: &mut Rng, cx: &Context) -> Target {
+        let stretches = inventory.stretches();
         let stretch = stretches[rng.below(stretches.len() as u64) as usize];
         if rng.chance(20) {
             return Target::Newest;
@@ -120,8 +120,8 @@ impl SimArchive {
         let place = restore::NewState { at, members: &members, removed: &removed, bump: None };
         let mut store = MemoryStore::default();
         let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
-        let piece = |log: &Object| piece(objects, log);
-        let logs = Logs { segment: &piece, plan: &plan, until };
+        let log_object = |log: &Object| log_object(objects, log);
+        let logs = Logs { segment: &log_object, plan: &plan, until };
         logs.replay((&cx.config.limits, at, true), &state, &mut store, &mut |_, _| ())
             .map_err(|error| error.to_string())?;
         Ok((plan, store))
@@ -136,13 +136,13 @@ impl SimArchive {
         cx: &Context,
     ) -> Result<(Plan, Until), String> {
         let catalog = catalog(objects);
-        let history = catalog.history(self.timeline).ok_or("the timeline is missing")?;
+        let inventory = catalog.inventory(self.timeline).ok_or("the timeline is missing")?;
         match target {
-            Target::Newest => Ok((history.plan(target)?, Until::End)),
-            Target::Revision(revision) => Ok((history.plan(target)?, Until::Revision(revision))),
+            Target::Newest => Ok((inventory.plan(target)?, Until::End)),
+            Target::Revision(revision) => Ok((inventory.plan(target)?, Until::Revision(revision))),
             Target::Time(time) => {
                 let now = self.clocks.at(cx.now());
-                let found = history.locate(time, now, &|log| piece(objects, log))?;
+                let found = inventory.locate(time, now, &|log| log_object(objects, log))?;
                 self.judge_time(time, found.last, cx)?;
                 Ok((found.plan, Until::Entry(found.last.index)))
             }

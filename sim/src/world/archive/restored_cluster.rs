@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_archive::history::{Plan, Target};
+use holdfast_archive::inventory::{Plan, Target};
 use holdfast_archive::name::BASES;
 use holdfast_core::api::request::Op;
 use holdfast_core::entry::command::Command;
@@ -29,8 +29,8 @@ impl World {
         let objects = self.archive.store.borrow().objects.clone();
         let mut rng = self.archive.store.borrow().rng.fork(9);
         let catalog = catalog(&objects);
-        let (_, history) = catalog.timelines().next_back().filter(|(_, one)| !one.is_empty())?;
-        let target = match self.archive.draw_moment(history, &mut rng, &self.cx) {
+        let (_, inventory) = catalog.timelines().next_back().filter(|(_, one)| !one.is_empty())?;
+        let target = match self.archive.draw_moment(inventory, &mut rng, &self.cx) {
             // `snapshot restore` refuses a time for clusters of several members.
             Target::Time(_) => Target::Newest,
             target => target,

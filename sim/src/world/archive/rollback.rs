@@ -19,14 +19,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_archive::history::{Plan, Target};
+use holdfast_archive::inventory::{Plan, Target};
 use holdfast_core::id::{Position, Revision};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::View;
 use holdfast_member::restore::replay::{Logs, Until};
 use holdfast_member::restore::{NewState, take_base};
 
-use super::{Objects, PACE, catalog, piece};
+use super::{Objects, PACE, catalog, log_object};
 use crate::hardware::disk::SimDisk;
 use crate::world::RunOptions;
 use crate::world::report::Report;
@@ -178,12 +178,12 @@ impl Operator {
     fn check(&self) -> Verdict {
         let store = self.scenario.world.archive.store.borrow();
         let mut restored = BTreeSet::new();
-        for (timeline, history) in catalog(&store.objects).timelines() {
-            let stretches = history.stretches().into_iter();
+        for (timeline, inventory) in catalog(&store.objects).timelines() {
+            let stretches = inventory.stretches().into_iter();
             for revision in stretches.flat_map(|one| one.first.revision.0..=one.last.revision.0) {
                 let failed = |why| format!("r{revision} of timeline {}: {why}", timeline.0);
                 let revision = Revision(revision);
-                let plan = history.plan(Target::Revision(revision)).map_err(failed)?;
+                let plan = inventory.plan(Target::Revision(revision)).map_err(failed)?;
                 let keys = self.restore(&store.objects, &plan, Until::Revision(revision));
                 restored.insert(keys.map_err(failed)?);
             }
@@ -209,7 +209,7 @@ impl Operator {
         let new_state = NewState { at, members: &[], removed: &[], bump: None };
         let mut store = MemoryStore::default();
         let (_, state) = take_base(&base, &new_state, &mut store, &mut |_, _| ())?;
-        let logs = Logs { segment: &|log| piece(objects, log), plan, until };
+        let logs = Logs { segment: &|log| log_object(objects, log), plan, until };
         let limits = &self.scenario.world.cx.config.limits;
         logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ())
             .map_err(|error| error.to_string())?;

@@ -157,9 +157,9 @@ impl Site {
             let peer = self.process(other).expect("it runs");
             let (intro, run) = (peer.introduction(), peer.run);
             let admission = &mut self.machines[at].process.as_mut().expect("it runs").admission;
-            let twin = admission.is_twin(intro.peer, run).then_some(PeerRefusal::Twin);
-            let why = admission.objection(&intro).or(twin);
-            let is_told = why != twin || admission.is_proven_twin(intro.peer, run);
+            let clone = admission.is_clone(intro.peer, run).then_some(PeerRefusal::Twin);
+            let why = admission.objection(&intro).or(clone);
+            let is_told = why != clone || admission.is_proven_clone(intro.peer, run);
             self.tell(at, DriverInput::Met(intro));
             why.filter(|_| is_told).inspect(|why| self.refuse(at, other, *why));
             why
@@ -252,7 +252,7 @@ impl Site {
         }
         let Process { id, admission, .. } = self.process(to.0).expect("it runs");
         let (id, is_removed) = (*id, admission.membership().removed.contains(&peer));
-        if is_removed || admission.is_twin(peer, from.1) {
+        if is_removed || admission.is_clone(peer, from.1) {
             return self.hang_up(from.0, id);
         }
         self.check_receiver(from.0, to.0);

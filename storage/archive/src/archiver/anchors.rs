@@ -11,7 +11,7 @@ use holdfast_core::entry::Entry;
 use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 
-use super::pieces::READS_MAX;
+use super::log_objects::READS_MAX;
 use super::{Archiver, Question, UnderWay};
 use crate::catalog::Catalog;
 

@@ -21,7 +21,7 @@ use holdfast_core::time::Instant;
 
 use super::{Archiver, Gap, Order};
 use crate::catalog::{Catalog, Listing};
-use crate::history::{History, Object, Stretch};
+use crate::inventory::{Inventory, Object, Stretch};
 use crate::name::Name;
 
 /// Most names in one order to remove objects (S3's limit for one request).
@@ -61,8 +61,8 @@ impl Archiver {
         let Ok(listing) = listed else { return self.cleaning_failed(now) };
         let catalog = Catalog::new(listing);
         let own = self.timeline().filter(|_| self.timelines.still_owns(&catalog));
-        if let Some(history) = own.and_then(|own| catalog.history(own)) {
-            self.find_gap(history);
+        if let Some(inventory) = own.and_then(|own| catalog.inventory(own)) {
+            self.find_gap(inventory);
         }
         let (next, failures) = (now + self.pace.clean, self.cleaning.failures);
         self.cleaning = Cleaning { listed: Some(catalog), next, failures, ..Cleaning::default() };
@@ -73,7 +73,7 @@ impl Archiver {
         let Some(catalog) = self.cleaning.listed.take() else { return };
         let own = self.timeline().filter(|_| self.timelines.still_owns(&catalog));
         let expired = own.and_then(|own| {
-            let time = catalog.history(own)?.time_for_retention(self.retention, self.time);
+            let time = catalog.inventory(own)?.time_for_retention(self.retention, self.time);
             Some(catalog.expired(own, self.retention, time))
         });
         self.cleaning.expired = expired.iter().flatten().map(|object| object.name).collect();
@@ -83,12 +83,12 @@ impl Archiver {
     }
 
     /// Reports a recent gap that no survey has shown, because a snapshot follows it.
-    fn find_gap(&mut self, history: &History) {
-        let now = history.objects().map(|object| object.written).max().unwrap_or_default();
+    fn find_gap(&mut self, inventory: &Inventory) {
+        let now = inventory.objects().map(|object| object.written).max().unwrap_or_default();
         let age = |base: &Object| Duration::from_millis(now.since(base.written));
-        let recent = history.bases().iter().find(|base| age(base) <= self.pace.clean * 2);
+        let recent = inventory.bases().iter().find(|base| age(base) <= self.pace.clean * 2);
         let Some(recent) = recent.map(|base| base.name.end().at) else { return };
-        let stretches = history.stretches();
+        let stretches = inventory.stretches();
         let is_new = |pair: &&[Stretch]| {
             let first_missing = pair[0].last.at.index.next();
             let is_lost = first_missing <= self.backlog.before().index;

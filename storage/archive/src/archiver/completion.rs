@@ -13,7 +13,7 @@
 use holdfast_core::time::Instant;
 
 use super::{Archiver, Order, Pace, Question, Seen, UnderWay};
-use crate::history::Object;
+use crate::inventory::Object;
 use crate::name::{Content, Moment, Name};
 use crate::time::Time;
 
@@ -25,7 +25,7 @@ pub(super) struct Completion {
     claim: Option<Claim>,
     /// The records that the archive has, as far as the member knows.
     stored: Vec<Name>,
-    /// When the last piece of the log was written.
+    /// When the last log object was written.
     idle_since: Instant,
     next: Instant,
     /// A record is wanted whose claim has not begun yet.
@@ -51,7 +51,7 @@ impl Completion {
         !self.is_wanted && self.claim.is_none()
     }
 
-    /// A piece of the log was written. Its entries show how far the archive is complete.
+    /// A log object was written. Its entries show how far the archive is complete.
     pub(super) fn postpone(&mut self, now: Instant, pace: &Pace) {
         (self.idle_since, self.next) = (now, now + pace.pause);
     }
@@ -87,7 +87,7 @@ impl Archiver {
                 Some(Order::Complete { name, replaces })
             }
             Some(_) => {
-                // The next piece has later times than the claim.
+                // The next log object has later times than the claim.
                 (completion.claim, completion.is_wanted) = (None, self.stop.is_some());
                 None
             }

@@ -20,7 +20,7 @@ use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 
 use super::{Archiver, Pace, Question};
-use crate::piece::ENTRY_HEAD;
+use crate::log_object::ENTRY_HEAD;
 
 /// Replaces the default of [`Pace::waiting_bytes`], which is meant for a disk.
 const BYTES_MAX_DEFAULT: u64 = 64 << 20;

@@ -9,8 +9,8 @@ use holdfast_core::id::{Index, Position, Revision};
 use holdfast_core::time::Instant;
 
 use crate::catalog::Listing;
+use crate::log_object::LogObject;
 use crate::name::{Moment, Name, Owner, Timeline};
-use crate::piece::Piece;
 use crate::time::Time;
 
 /// The archiver's pauses and sizes.
@@ -82,12 +82,12 @@ pub struct Seen {
 /// A task for the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// List all objects, or only the pieces of one timeline's log that end after an entry.
+    /// List all objects, or only the log objects of one timeline's log that end after an entry.
     List(Option<(Timeline, Index)>),
     /// Write an object, then remove the one that it replaces.
     Write {
         name: Name,
-        segment: Piece,
+        segment: LogObject,
         replaces: Option<Name>,
     },
     Remove(Vec<Name>),

@@ -21,7 +21,7 @@ use holdfast_core::time::Instant;
 
 use super::{Archiver, Base, Charge, Gap, Order, UnderWay};
 use crate::catalog::Catalog;
-use crate::history::{History, Object};
+use crate::inventory::{Inventory, Object};
 use crate::name::{Content, Moment, Name, Timeline};
 
 impl Archiver {
@@ -61,9 +61,9 @@ impl Archiver {
     }
 
     pub(super) fn surveyed(&mut self, now: Instant, survey: UnderWay, catalog: Catalog) {
-        let ends = catalog.timelines().flat_map(|(_, history)| match survey {
-            UnderWay::Search { .. } => Vec::from_iter(history.last()),
-            _ => history.loose_ends(),
+        let ends = catalog.timelines().flat_map(|(_, inventory)| match survey {
+            UnderWay::Search { .. } => Vec::from_iter(inventory.last()),
+            _ => inventory.loose_ends(),
         });
         if let Some(index) = ends.filter_map(|end| self.unread(end.at.index)).max() {
             return self.read_anchor(index, Some(Box::new((survey, catalog))));
@@ -76,7 +76,7 @@ impl Archiver {
             // `--force-new-cluster` was applied meanwhile.
             _ if self.timeline().is_none() => {}
             UnderWay::Resume(timeline) => self.resumed(now, timeline, &catalog),
-            // The member has forgotten its place meanwhile. The listing lacks the earlier pieces,
+            // The member has forgotten its place meanwhile. The listing lacks the earlier log objects,
             // which would look like a gap.
             UnderWay::Look(_, from) if self.archived() < from => self.next = now,
             UnderWay::Look(timeline, _) => self.looked(now, timeline, &catalog),
@@ -88,7 +88,7 @@ impl Archiver {
     /// snapshot again, because the member has written one since.
     fn is_emptied(&self, catalog: &Catalog) -> bool {
         let Some((own, oldest)) = self.timeline().zip(self.oldest_base) else { return false };
-        let has_oldest = catalog.history(own).and_then(oldest_base) == Some(oldest);
+        let has_oldest = catalog.inventory(own).and_then(oldest_base) == Some(oldest);
         !(has_oldest || self.timelines.still_owns(catalog))
     }
 
@@ -101,7 +101,7 @@ impl Archiver {
             return self.give_up_stop();
         };
         self.charge.take_if(|_| known != Some(timeline));
-        let newest = catalog.history(timeline).and_then(|history| history.bases().last());
+        let newest = catalog.inventory(timeline).and_then(|inventory| inventory.bases().last());
         let before = Index(self.backlog.before().index.0.saturating_sub(1));
         let after = newest.map_or(before, |base| base.name.end().at.index.min(before));
         self.resume = Some((timeline, after));
@@ -116,12 +116,13 @@ impl Archiver {
             self.next = now + self.pace.pause;
             return self.give_up_stop();
         }
-        let history = catalog.history(timeline).cloned().unwrap_or_default();
+        let inventory = catalog.inventory(timeline).cloned().unwrap_or_default();
         (self.next_look, self.next_search) = (now + self.pace.look, now + self.pace.clean);
-        self.completion.set_stored(history.completions());
-        let (before, end) = (self.backlog.before(), history.end());
-        let usable = end.zip(history.bases().last()).filter(|(end, _)| end.at >= before);
-        let Some(((end, newest), archived)) = usable.zip(self.reach(&history, before.index)) else {
+        self.completion.set_stored(inventory.completions());
+        let (before, end) = (self.backlog.before(), inventory.end());
+        let usable = end.zip(inventory.bases().last()).filter(|(end, _)| end.at >= before);
+        let Some(((end, newest), archived)) = usable.zip(self.reach(&inventory, before.index))
+        else {
             self.forget_archive();
             self.charge = Some(Charge::default());
             if !self.leads {
@@ -137,12 +138,12 @@ impl Archiver {
             }
             return;
         };
-        let (oldest, first) = (oldest_base(&history), newest.name.end());
+        let (oldest, first) = (oldest_base(&inventory), newest.name.end());
         let made = now - Duration::from_millis(end.time.since(first.time));
         self.charge = Some(Charge {
             base: Some(Base { at: first.at, made, bytes: newest.bytes }),
-            log_bytes: history.pieces_after(first.at).iter().map(|log| log.bytes).sum(),
-            ahead: history.last().is_some_and(|last| last.at > archived.at).then_some(history),
+            log_bytes: inventory.log_objects_after(first.at).iter().map(|log| log.bytes).sum(),
+            ahead: inventory.last().is_some_and(|last| last.at > archived.at).then_some(inventory),
             ..Charge::default()
         });
         (self.archived, self.oldest_base) = (archived, oldest);
@@ -150,22 +151,23 @@ impl Archiver {
     }
 
     /// Like [`reach`], but it never ends where the archive may have another history.
-    fn reach(&self, history: &History, before: Index) -> Option<Moment> {
+    fn reach(&self, inventory: &Inventory, before: Index) -> Option<Moment> {
         let is_doubtful =
             |end: &Moment| self.backlog.at(end.at.index).is_some() && !self.backlog.proves(end);
-        let doubtful = history.loose_ends().into_iter().filter(is_doubtful);
-        reach(history, doubtful.map(|end| end.at.index.next()).fold(before, Index::max))
+        let doubtful = inventory.loose_ends().into_iter().filter(is_doubtful);
+        reach(inventory, doubtful.map(|end| end.at.index.next()).fold(before, Index::max))
     }
 
     fn looked(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
-        let history = catalog.history(timeline).filter(|_| self.timelines.still_owns(catalog));
+        let inventory = catalog.inventory(timeline).filter(|_| self.timelines.still_owns(catalog));
         // A machine that is rolled back with its memory goes on without a new start.
-        let history = history.filter(|history| !self.timelines.is_foreign(history, &self.backlog));
-        if history.is_none() && self.charge.is_none() {
+        let inventory =
+            inventory.filter(|inventory| !self.timelines.is_foreign(inventory, &self.backlog));
+        if inventory.is_none() && self.charge.is_none() {
             self.timelines.forget_own();
         }
-        let reached = history.and_then(|history| self.reach(history, self.archived()));
-        self.oldest_base = history.and_then(oldest_base).or(self.oldest_base);
+        let reached = inventory.and_then(|inventory| self.reach(inventory, self.archived()));
+        self.oldest_base = inventory.and_then(oldest_base).or(self.oldest_base);
         let Some(base) = self.charge.as_ref().and_then(|charge| charge.base) else {
             self.archived = reached.unwrap_or(self.archived);
             self.failures = 0;
@@ -176,11 +178,12 @@ impl Archiver {
         };
         self.next_look = now + self.pace.look;
         // A later snapshot proves nothing: another member may have written it to an emptied archive.
-        let has_base =
-            |history: &&History| history.bases().iter().any(|one| one.name.end().at == base.at);
-        match history.filter(has_base) {
-            Some(history) if with_entry(history, self.archived()).is_some() => {
-                self.completion.set_stored(history.completions());
+        let has_base = |inventory: &&Inventory| {
+            inventory.bases().iter().any(|one| one.name.end().at == base.at)
+        };
+        match inventory.filter(has_base) {
+            Some(inventory) if with_entry(inventory, self.archived()).is_some() => {
+                self.completion.set_stored(inventory.completions());
             }
             // Objects have disappeared, or are of another history. A search shows which.
             _ => self.forget_archive(),
@@ -188,27 +191,27 @@ impl Archiver {
     }
 }
 
-fn oldest_base(history: &History) -> Option<Name> {
-    history.bases().first().map(|base| base.name)
+fn oldest_base(inventory: &Inventory) -> Option<Name> {
+    inventory.bases().first().map(|base| base.name)
 }
 
 /// The moment up to which a history needs nothing from a log that begins after the entry `before`.
 /// `None` if the history has neither that entry nor a later snapshot.
-fn reach(history: &History, before: Index) -> Option<Moment> {
+fn reach(inventory: &Inventory, before: Index) -> Option<Moment> {
     let is_later = |base: &&Object| base.name.end().at.index > before;
     // The log before the first snapshot has expired.
-    let first = history.bases().first().filter(is_later);
-    let next = || history.bases().iter().find(is_later);
-    let start = first.or_else(|| with_entry(history, before)).or_else(next)?;
-    Some(history.pieces_after(start.name.end().at).last().unwrap_or(start).name.end())
+    let first = inventory.bases().first().filter(is_later);
+    let next = || inventory.bases().iter().find(is_later);
+    let start = first.or_else(|| with_entry(inventory, before)).or_else(next)?;
+    Some(inventory.log_objects_after(start.name.end().at).last().unwrap_or(start).name.end())
 }
 
 /// The object that leads furthest among those that end with an entry, contain it, or begin right
 /// after it.
-fn with_entry(history: &History, index: Index) -> Option<&Object> {
+fn with_entry(inventory: &Inventory, index: Index) -> Option<&Object> {
     let has_it = |object: &&Object| match object.name.content {
         Content::Log { first, end } => first <= index.next() && index <= end.at.index,
         _ => object.name.end().at.index == index,
     };
-    history.objects().filter(has_it).max_by_key(|object| object.name.end().at)
+    inventory.objects().filter(has_it).max_by_key(|object| object.name.end().at)
 }

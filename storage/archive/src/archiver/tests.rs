@@ -8,8 +8,8 @@ use holdfast_core::support::rng::Rng;
 use super::timelines::LISTINGS_MIN;
 use super::*;
 use crate::catalog::{Catalog, Listing};
-use crate::history::{Object, Target};
-use crate::piece::Piece;
+use crate::inventory::{Object, Target};
+use crate::log_object::LogObject;
 
 mod queue;
 mod rollback;
@@ -31,7 +31,7 @@ const PACE: Pace = Pace {
 /// The object store, and the log that all members apply.
 #[derive(Default)]
 struct Place {
-    objects: BTreeMap<String, (Object, Option<Piece>)>,
+    objects: BTreeMap<String, (Object, Option<LogObject>)>,
     owners: Vec<Owner>,
     log: Vec<Entry>,
     seconds: u64,
@@ -71,9 +71,9 @@ impl Place {
         self.log.push(Entry { at, kind: EntryKind::Normal, data });
     }
 
-    fn put(&mut self, name: Name, bytes: u64, piece: Option<Piece>) {
+    fn put(&mut self, name: Name, bytes: u64, log_object: Option<LogObject>) {
         let object = Object { name, bytes, written: self.time() };
-        self.objects.insert(name.to_string(), (object, piece));
+        self.objects.insert(name.to_string(), (object, log_object));
     }
 
     fn listed(&self, after: Option<(Timeline, Index)>) -> Listing {
@@ -101,10 +101,10 @@ impl Place {
                 self.remove(&names);
                 Done::Removed(Ok(()))
             }
-            Order::Write { name, segment: piece, replaces } => {
-                let bytes = piece.encode().len() as u64;
+            Order::Write { name, segment: log_object, replaces } => {
+                let bytes = log_object.encode().len() as u64;
                 if !fails || leaves {
-                    self.put(name, bytes, Some(piece));
+                    self.put(name, bytes, Some(log_object));
                 }
                 if fails {
                     return Done::Written(Err(()));
@@ -128,14 +128,14 @@ impl Place {
     }
 
     /// The history of the newest timeline.
-    fn history(&self) -> History {
+    fn inventory(&self) -> Inventory {
         let catalog = Catalog::new(self.listed(None));
-        catalog.timelines().next_back().map(|(_, history)| history.clone()).unwrap_or_default()
+        catalog.timelines().next_back().map(|(_, inventory)| inventory.clone()).unwrap_or_default()
     }
 
     /// The first and the last entry of each stretch that can be restored.
     fn stretches(&self) -> Vec<(u64, u64)> {
-        let stretches = self.history().stretches();
+        let stretches = self.inventory().stretches();
         stretches.iter().map(|one| (one.first.at.index.0, one.last.at.index.0)).collect()
     }
 
@@ -145,9 +145,9 @@ impl Place {
         let plan = Catalog::new(self.listed(None)).plan(Target::Newest, None).ok()?;
         let mut at = plan.base.name.end().at;
         for log in &plan.logs {
-            let (_, piece) = &self.objects[&log.name.to_string()];
-            let piece = piece.as_ref().expect("it is a piece of the log");
-            for Dated { entry, .. } in &piece.entries {
+            let (_, log_object) = &self.objects[&log.name.to_string()];
+            let log_object = log_object.as_ref().expect("it is a piece of the log");
+            for Dated { entry, .. } in &log_object.entries {
                 if entry.at.index == at.index.next() {
                     assert_eq!(*entry, self.log[at.index.0 as usize], "the log as it was");
                     at = entry.at;
@@ -259,7 +259,7 @@ fn well() -> (bool, bool) {
 }
 
 #[test]
-fn a_longer_piece_replaces_the_one_before() {
+fn a_longer_log_object_replaces_the_one_before() {
     let mut place = Place::default();
     (0..4).for_each(|_| place.append(1));
     let mut leader = Member::new(0, &place);
@@ -269,7 +269,7 @@ fn a_longer_piece_replaces_the_one_before() {
         leader.turn(&mut place, true, &mut well);
     }
     assert_eq!(place.restore(), Some(12));
-    assert!(place.history().objects().count() <= 4, "{:?}", place.objects.keys());
+    assert!(place.inventory().objects().count() <= 4, "{:?}", place.objects.keys());
     assert_eq!(leader.archiver.lacks_since(), None);
     assert_eq!(leader.archiver.counts().gaps, 0);
 }
@@ -326,7 +326,7 @@ fn a_follower_does_not_date_an_old_state_by_its_own_clock() {
             place.seconds += 1;
             follower.turn(place, false, &mut well);
         }
-        place.history().bases().first().map(|base| base.name.end().time)
+        place.inventory().bases().first().map(|base| base.name.end().time)
     };
     assert_eq!(pass(&mut place), None, "it does not know the time of its state");
     place.append(1);

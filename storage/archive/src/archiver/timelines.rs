@@ -28,7 +28,7 @@ use holdfast_core::id::Index;
 
 use crate::backlog::Backlog;
 use crate::catalog::Catalog;
-use crate::history::History;
+use crate::inventory::Inventory;
 use crate::name::{Moment, Owner, Timeline};
 
 /// A leader begins a new timeline after this number of listings, even if it has committed nothing,
@@ -100,9 +100,9 @@ impl Timelines {
     }
 
     /// Whether a timeline has entries that this member has applied otherwise, or lacks as leader.
-    pub(super) fn is_foreign(&self, history: &History, backlog: &Backlog) -> bool {
-        let ends = history.last().zip(self.leader_last);
-        backlog.contradicts(history) || ends.is_some_and(|(end, own)| end.at.index > own)
+    pub(super) fn is_foreign(&self, inventory: &Inventory, backlog: &Backlog) -> bool {
+        let ends = inventory.last().zip(self.leader_last);
+        backlog.contradicts(inventory) || ends.is_some_and(|(end, own)| end.at.index > own)
     }
 
     /// The next look searches the member's timeline again.
@@ -185,7 +185,7 @@ impl Timelines {
 
     /// Whether a timeline has entries that `--force-new-cluster` has given up (law 2).
     fn is_given_up(&self, catalog: &Catalog, timeline: Timeline) -> bool {
-        let last = catalog.history(timeline).and_then(History::last);
+        let last = catalog.inventory(timeline).and_then(Inventory::last);
         self.forced.zip(last).is_some_and(|(history, last)| {
             last.at.index > self.before_forced
                 && catalog.owners_of(timeline).all(|birth| birth != history)
@@ -199,11 +199,11 @@ impl Timelines {
             |end: &Moment| end.at.index < before.index && end.at.term <= before.term;
         let own = catalog.timelines().filter(|(timeline, _)| self.may_own(catalog, *timeline));
         let newest = own.clone().map(|(timeline, _)| timeline).max();
-        let rank = |(timeline, history): (Timeline, &History)| {
+        let rank = |(timeline, inventory): (Timeline, &Inventory)| {
             let is_known = self.own == Some(timeline);
             let is_owned = catalog.owners_of(timeline).next().is_some();
-            let rank = match history.last() {
-                Some(_) if backlog.contradicts(history) => 0,
+            let rank = match inventory.last() {
+                Some(_) if backlog.contradicts(inventory) => 0,
                 Some(end) if backlog.proves(&end) => 4,
                 // The member no longer has the timeline's anchor, and cannot compare it.
                 Some(end) if is_before_log(&end) || backlog.follows(&end) => {
@@ -231,7 +231,7 @@ impl Timelines {
         // In an archive that was emptied, the other members look for the same timeline as before.
         let new = new.max(self.own.unwrap_or(new));
         let mut newest_first = catalog.timelines().rev();
-        let Some((timeline, history)) = newest_first.find(|one| self.may_own(catalog, one.0))
+        let Some((timeline, inventory)) = newest_first.find(|one| self.may_own(catalog, one.0))
         else {
             let other = catalog.newest().filter(|_| self.forced.or(self.restored).is_none());
             self.unreported_fork = other.map(|(other, _)| Fork::Stranger(other));
@@ -241,7 +241,7 @@ impl Timelines {
         let known = self.suspect.filter(|known| known.timeline == timeline).unwrap_or(first);
         let listings = known.listings + 1;
         self.suspect = Some(Suspect { listings, ..known });
-        let is_proven = backlog.last().index > known.log_last || backlog.contradicts(history);
+        let is_proven = backlog.last().index > known.log_last || backlog.contradicts(inventory);
         let is_needed = is_proven || listings >= LISTINGS_MIN;
         self.unreported_fork = is_needed.then_some(Fork::Diverged(timeline));
         is_needed.then_some(new)

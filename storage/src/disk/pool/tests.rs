@@ -17,14 +17,14 @@ use crate::disk::{
 /// A disk in memory that records its writes, waits until it is opened, and fails writes of certain
 /// bytes.
 #[derive(Default)]
-struct Gate {
+struct Latch {
     disk: MemoryDisk,
     seen: Mutex<Vec<(u8, bool)>>,
     open: Mutex<bool>,
     opened: Condvar,
 }
 
-impl Gate {
+impl Latch {
     const BAD: u8 = 99;
     /// The disk has no room for writes that begin with this byte.
     const LARGE: u8 = 98;
@@ -35,7 +35,7 @@ impl Gate {
     }
 }
 
-impl Disk for Gate {
+impl Disk for Latch {
     fn list(&self, folder: &str) -> io::Result<Vec<(FileName, u64)>> {
         self.disk.list(folder)
     }
@@ -53,8 +53,8 @@ impl Disk for Gate {
         let byte = parts.first().map_or(0, |(_, part)| part[0]);
         self.seen.lock().expect("not poisoned").push((byte, sync));
         match byte {
-            Gate::BAD => Err(io::ErrorKind::StorageFull.into()),
-            Gate::LARGE => Err(NoRoom::error(io::ErrorKind::StorageFull.into(), file, parts)),
+            Latch::BAD => Err(io::ErrorKind::StorageFull.into()),
+            Latch::LARGE => Err(NoRoom::error(io::ErrorKind::StorageFull.into(), file, parts)),
             _ => self.disk.perform(DiskOp::Write { file, parts, sync }),
         }
     }
@@ -90,42 +90,42 @@ fn reap(pool: &Pool, count: usize) -> Vec<Completion> {
 }
 
 /// A pool whose log thread waits in a write of byte 1, with the files `wal/a` and `wal/b`.
-fn stuck() -> (Arc<Gate>, Pool, FileName, FileName) {
-    let gate = Arc::new(Gate::default());
+fn stuck() -> (Arc<Latch>, Pool, FileName, FileName) {
+    let latch = Arc::new(Latch::default());
     let (a, b) = (FileName::new("wal", "a"), FileName::new("wal", "b"));
-    gate.disk.perform(create(&a)).expect("creates");
-    gate.disk.perform(create(&b)).expect("creates");
-    let pool = Pool::new(gate.clone(), Box::new(|| {}));
+    latch.disk.perform(create(&a)).expect("creates");
+    latch.disk.perform(create(&b)).expect("creates");
+    let pool = Pool::new(latch.clone(), Box::new(|| {}));
     pool.submit(token(Owner::Wal, 1), write(&a, 1));
     // Before the thread has taken it, the next write would share its sync.
     while !pool.log.is_idle() {
         std::thread::yield_now();
     }
-    (gate, pool, a, b)
+    (latch, pool, a, b)
 }
 
 #[test]
 fn writes_that_wait_for_one_file_share_a_sync() {
-    let (gate, pool, a, b) = stuck();
+    let (latch, pool, a, b) = stuck();
     for (number, file) in [(2, &a), (3, &a), (4, &b), (5, &a)] {
         pool.submit(token(Owner::Wal, number), write(file, number as u8));
     }
-    gate.open();
+    latch.open();
     let done = reap(&pool, 5);
     let order: Vec<_> = done.iter().map(|completion| completion.token.number).collect();
     assert_eq!(order, [1, 2, 3, 4, 5], "in the order of submission");
     assert!(done.iter().all(|completion| completion.result.is_ok()));
-    let seen = gate.seen.lock().expect("not poisoned").clone();
+    let seen = latch.seen.lock().expect("not poisoned").clone();
     assert_eq!(seen, [(1, true), (2, false), (3, true), (4, true), (5, true)]);
 }
 
 #[test]
 fn what_shared_a_failure_has_failed() {
-    let (gate, pool, a, _) = stuck();
-    for (number, byte) in [(2, 2), (3, Gate::BAD), (4, 4)] {
+    let (latch, pool, a, _) = stuck();
+    for (number, byte) in [(2, 2), (3, Latch::BAD), (4, 4)] {
         pool.submit(token(Owner::Wal, number), write(&a, byte));
     }
-    gate.open();
+    latch.open();
     let done = reap(&pool, 4);
     let failed: Vec<_> = done.iter().map(|completion| completion.result.is_err()).collect();
     assert_eq!(failed, [false, true, true, true]);
@@ -137,21 +137,21 @@ fn what_shared_a_failure_has_failed() {
 
 #[test]
 fn a_write_without_room_comes_back_with_those_behind_it() {
-    let (gate, pool, a, _) = stuck();
-    for (number, byte) in [(2, 2), (3, Gate::LARGE), (4, 4)] {
+    let (latch, pool, a, _) = stuck();
+    for (number, byte) in [(2, 2), (3, Latch::LARGE), (4, 4)] {
         pool.submit(token(Owner::Wal, number), write(&a, byte));
     }
-    gate.open();
+    latch.open();
     let mut done = reap(&pool, 4).into_iter().skip(1).map(|completion| completion.result);
     assert!(done.next().is_some_and(|result| result.is_ok()), "the one before was written");
-    for byte in [Gate::LARGE, 4] {
+    for byte in [Latch::LARGE, 4] {
         let error = done.next().expect("there are three").expect_err("was not written");
         let order = NoRoom::take(error).expect("it comes back").into_order();
         let DiskOp::Write { file, parts, sync: true } = order else { panic!("{order:?}") };
         assert_eq!((file, parts[0].0, parts[0].1[0]), (a.clone(), 0, byte));
     }
-    let seen = gate.seen.lock().expect("not poisoned").clone();
-    assert_eq!(seen, [(1, true), (2, false), (Gate::LARGE, false), (0, true)], "and synced");
+    let seen = latch.seen.lock().expect("not poisoned").clone();
+    assert_eq!(seen, [(1, true), (2, false), (Latch::LARGE, false), (0, true)], "and synced");
 }
 
 #[test]
@@ -174,13 +174,13 @@ fn the_log_does_not_wait_for_the_rest() {
 
 #[test]
 fn dropping_performs_what_was_submitted() {
-    let (gate, pool, a, _) = stuck();
+    let (latch, pool, a, _) = stuck();
     for number in 2..50 {
         pool.submit(token(Owner::Wal, number), write(&a, number as u8));
     }
-    gate.open();
+    latch.open();
     drop(pool);
     let mut bytes = [0; 1];
-    gate.read(&a, 0, &mut bytes).expect("reads");
+    latch.read(&a, 0, &mut bytes).expect("reads");
     assert_eq!(bytes, [49]);
 }

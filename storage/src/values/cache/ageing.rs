@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{History, ValueCache, lock};
+use super::{Generation, ValueCache, lock};
 
 impl ValueCache {
     #[doc(hidden)]
@@ -21,7 +21,7 @@ impl ValueCache {
     /// [`ValueCache::AGEING_PERIOD`], on a thread that has the time to free and copy them.
     #[doc(hidden)]
     pub fn age(&self) {
-        let newest = History(self.histories.load(Relaxed).wrapping_sub(1));
+        let newest = Generation(self.histories.load(Relaxed).wrapping_sub(1));
         let (mut bytes, mut peak_bytes) = (0, 0);
         for shard in &self.shards {
             let mut shard = lock(shard);
@@ -66,16 +66,16 @@ mod tests {
     #[test]
     fn only_newest_and_used_values_outlast_the_ageing() {
         let cache = ValueCache::new(16 << 20);
-        let history = cache.new_history();
+        let generation = cache.new_history();
         for main in 1..=100 {
-            cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+            cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }
         // Version 1 is replaced, and is then read as a previous pair. 200 and 201 are read from a file.
-        cache.insert_written(history, id(101), &block(&[(101, Some(1))], 4000), true);
-        assert!(has(&cache, history, 1));
+        cache.insert_written(generation, id(101), &block(&[(101, Some(1))], 4000), true);
+        assert!(has(&cache, generation, 1));
         for main in [200, 201] {
             cache.insert_read(
-                history,
+                generation,
                 id(main),
                 &block(&[(main, None)], 4000),
                 RevSub::new(main, 0),
@@ -84,10 +84,10 @@ mod tests {
         }
         for _ in 0..3 {
             cache.age();
-            assert!(has(&cache, history, 201));
+            assert!(has(&cache, generation, 201));
         }
         assert_eq!(
-            [1, 2, 101, 200].map(|main| has(&cache, history, main)),
+            [1, 2, 101, 200].map(|main| has(&cache, generation, main)),
             [false, true, true, false]
         );
         cache.new_history();
@@ -98,15 +98,15 @@ mod tests {
     #[test]
     fn records_are_copied_once_after_the_cache_has_shrunk_by_a_third() {
         let cache = ValueCache::new(16 << 20);
-        let history = cache.new_history();
+        let generation = cache.new_history();
         for main in 1..=100 {
-            cache.insert_written(history, id(main), &block(&[(main, None)], 4000), true);
+            cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }
         let is_copied_after_replacing = |replaced: std::ops::Range<i64>| {
-            let key = history.record(RevSub::new(100, 0));
+            let key = generation.record(RevSub::new(100, 0));
             let pair = || cache.shard(key).pair_mut(key).cloned().unwrap();
             let before = pair();
-            replaced.for_each(|main| cache.replaced(history, RevSub::new(main, 0)));
+            replaced.for_each(|main| cache.replaced(generation, RevSub::new(main, 0)));
             (0..3).for_each(|_| cache.age());
             assert_eq!(pair(), before);
             pair().as_ptr() != before.as_ptr()

@@ -180,9 +180,9 @@ impl Life {
         let from = Index(self.rng.between(from.0, below.0.max(from.0)));
         let read = self.world.wal.entries(&self.world.disk, from, below, bytes_max);
         let read = read.expect("the disk is whole");
-        let twin: Vec<_> = synced.entries.range(from.0..below.0.max(from.0)).collect();
-        let twin = twin.iter().map(|(_, entry)| (*entry).clone()).take(read.len());
-        assert_eq!(read, twin.collect::<Vec<_>>());
+        let model: Vec<_> = synced.entries.range(from.0..below.0.max(from.0)).collect();
+        let model = model.iter().map(|(_, entry)| (*entry).clone()).take(read.len());
+        assert_eq!(read, model.collect::<Vec<_>>());
         if bytes_max == u64::MAX {
             assert_eq!(from.0 + read.len() as u64, below.0.max(from.0), "it is all there");
         } else if from < below {

@@ -89,13 +89,13 @@ fn large(keys: u32, rng: &mut Rng) -> Pair {
 
 /// Makes a checkpoint with new random keys, which cannot be compressed. Their values are small.
 fn add_keys(rig: &mut Rig, keys: u32, rng: &mut Rng) {
-    let (before, twin) = (rig.twin.mark, &mut rig.twin);
+    let (before, model) = (rig.model.mark, &mut rig.model);
     let applied = Position::new(before.applied.index.0 + 10, 7);
-    twin.mark = Mark { applied, revision: before.revision.next(), ..before };
-    let mut batch = Batch::new(twin.mark);
+    model.mark = Mark { applied, revision: before.revision.next(), ..before };
+    let mut batch = Batch::new(model.mark);
     for sub in 0..keys {
         let key = (0..200).map(|_| rng.next() as u8).collect();
-        batch.push(twin.write(key, RevSub { main: twin.mark.revision, sub }, &mut Rng::new(1)));
+        batch.push(model.write(key, RevSub { main: model.mark.revision, sub }, &mut Rng::new(1)));
     }
     rig.engine.absorb(&mut batch);
     rig.save(Reclaim::Nothing);
@@ -251,7 +251,7 @@ fn files_that_nobody_continues_are_removed() {
         receiver.settle();
         assert!(receiver.disk.names().len() > 4, "{:?}", receiver.disk.names());
         if is_overtaken {
-            while receiver.twin.mark.applied.index < at.index {
+            while receiver.model.mark.applied.index < at.index {
                 receiver.absorb(rng);
             }
             receiver.tend(&mut Vec::new());

@@ -6,14 +6,14 @@ use holdfast_core::store::Fault;
 use holdfast_storage::tree::{PageRef, Tree};
 use proptest::prelude::*;
 
-use super::{Op, Twin, apply, assert_empty, assert_same, key, op};
+use super::{Model, Op, apply, assert_empty, assert_same, key, op};
 
 type Pages = Vec<[u8; 4096]>;
 
-fn build(ops: Vec<Op>) -> (Tree, Twin) {
-    let (mut tree, mut twin) = (Tree::new(), Twin::new());
-    ops.into_iter().for_each(|op| apply(op, &mut tree, &mut twin));
-    (tree, twin)
+fn build(ops: Vec<Op>) -> (Tree, Model) {
+    let (mut tree, mut model) = (Tree::new(), Model::new());
+    ops.into_iter().for_each(|op| apply(op, &mut tree, &mut model));
+    (tree, model)
 }
 
 fn write(tree: &mut Tree) -> (Pages, PageRef) {
@@ -57,20 +57,20 @@ proptest! {
         ops in prop::collection::vec(op(), 0..600),
         probes in prop::collection::vec(key(), 1..20),
     ) {
-        let (mut tree, mut twin) = build(ops);
+        let (mut tree, mut model) = build(ops);
         let (pages, root) = write(&mut tree);
         prop_assert_eq!(pages.len() as u64, tree.stats().pages);
         let mut loaded = load(&pages, root).expect("as written");
         loaded.check().expect("invariants hold");
         prop_assert_eq!(loaded.stats(), tree.stats());
-        assert_same(&loaded, &twin, &probes);
+        assert_same(&loaded, &model, &probes);
         prop_assert!(write(&mut loaded) == (pages, root), "written again, other bytes");
         for key in &probes {
             loaded.insert(key, b"after", true);
-            twin.insert(key.clone(), (b"after".to_vec(), true));
+            model.insert(key.clone(), (b"after".to_vec(), true));
         }
-        assert_same(&loaded, &twin, &probes);
-        for key in twin.keys() {
+        assert_same(&loaded, &model, &probes);
+        for key in model.keys() {
             prop_assert!(loaded.remove(key));
         }
         assert_empty(loaded);

@@ -21,10 +21,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_http::access::{Access, Transport};
 use holdfast_http::body::Body;
-use holdfast_member::reception::Gate;
+use holdfast_member::reception::HttpHandler;
 use holdfast_net::call::Method;
 use holdfast_net::grpc::Sleep;
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::runtime::socket::Socket;
 use holdfast_net::tls::MaybeTls;
@@ -64,7 +64,7 @@ pub struct Pages {
     pub demands_certificate: bool,
 }
 
-impl Gate<Socket> for Pages {
+impl HttpHandler<Socket> for Pages {
     fn serve(&self, io: MaybeTls<Socket>, first: Bytes) -> Sleep {
         let (proxy, profiles) = (self.proxy.clone(), self.profiles);
         let over = Transport::of(matches!(io, MaybeTls::Tls(_)), self.demands_certificate);
@@ -86,7 +86,7 @@ impl Gate<Socket> for Pages {
         })
     }
 
-    fn answer(&self, page: PageRequest) -> Sleep {
+    fn answer(&self, page: HttpRequest) -> Sleep {
         let (proxy, profiles) = (self.proxy.clone(), self.profiles);
         let over = Transport::of(true, self.demands_certificate);
         let handler = move |request, line| handle(proxy, profiles, over, request, line);

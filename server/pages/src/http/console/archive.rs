@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use holdfast_archive::catalog::Catalog;
-use holdfast_archive::history::Stretch;
+use holdfast_archive::inventory::Stretch;
 use holdfast_member::archive::wall_clock;
 use holdfast_tls::secrets::hidden;
 use serde_json::{Value, json};
@@ -33,8 +33,8 @@ impl ArchiveTimes {
 }
 
 fn times(catalog: &Catalog) -> Value {
-    let stretches = catalog.timelines().flat_map(|(timeline, history)| {
-        history.stretches().into_iter().map(move |stretch| (timeline, stretch))
+    let stretches = catalog.timelines().flat_map(|(timeline, inventory)| {
+        inventory.stretches().into_iter().map(move |stretch| (timeline, stretch))
     });
     let mut stretches: Vec<_> = stretches.collect();
     stretches.sort_by_key(|(_, stretch)| Reverse(stretch.last.time));

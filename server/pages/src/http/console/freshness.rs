@@ -18,7 +18,7 @@ use holdfast_member::services::EdgeServices;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::monitor::History;
+use crate::monitor::Samples;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -37,7 +37,7 @@ impl Freshness {
     pub async fn check(
         &self,
         services: &RefCell<EdgeServices>,
-        history: &RefCell<History>,
+        samples: &RefCell<Samples>,
     ) -> Value {
         let (status, began) = (|| services.borrow().view().status(), wall_clock().0);
         if status().leader.is_some() && status().refusal().is_none() {
@@ -52,7 +52,7 @@ impl Freshness {
         let (reason, contact) = match (status().refusal(), status().leader) {
             (Some(_), _) => ("serves no clients", None),
             (None, Some(_)) => ("is behind its leader, or cannot reach it", None),
-            (None, None) => ("has no leader", history.borrow().leader.last(self.election_timeout)),
+            (None, None) => ("has no leader", samples.borrow().leader.last(self.election_timeout)),
         };
         json!({ "reason": reason, "confirmed": self.confirmed.get(), "contact": contact })
     }

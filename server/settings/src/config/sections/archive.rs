@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use holdfast_archive::history::Retention;
+use holdfast_archive::inventory::Retention;
 
 use crate::archive_url;
 use crate::config::ConfigError;

@@ -53,7 +53,8 @@ fn entries_before_the_checkpoint_are_read_from_the_log_after_a_restart() {
     assert_eq!((place.stretches(), leader.archiver.counts().gaps), (vec![(1, 301)], 0));
     assert_eq!(leader.purged, 300, "the log is released, except for the anchor");
     for revision in 2..=301 {
-        let plan = place.history().plan(Target::Revision(Revision(revision))).expect("it is there");
+        let plan =
+            place.inventory().plan(Target::Revision(Revision(revision))).expect("it is there");
         let last = plan.logs.last().expect("no snapshot has it").name.end();
         assert!(last.at.index.0 >= revision as u64 && last.revision.0 <= last.at.index.0 as i64);
     }
@@ -164,8 +165,8 @@ fn rare_writes_share_an_object() {
         place.append(1);
         idle(&mut place, &mut leader, 7);
     }
-    let history = place.history();
-    assert_eq!((history.logs().len(), history.completions().len()), (3, 1));
+    let inventory = place.inventory();
+    assert_eq!((inventory.logs().len(), inventory.completions().len()), (3, 1));
     assert_eq!(place.restore(), Some(13));
 }
 
@@ -190,10 +191,12 @@ fn failed_deletes_are_counted_and_delay_no_write() {
     assert_eq!(place.restore(), Some(127));
     let expired = leader.archiver.counts().failed_deletes;
     idle(&mut place, &mut leader, 110);
-    assert!(leader.archiver.counts().failed_deletes > expired && place.history().bases().len() > 1);
+    assert!(
+        leader.archiver.counts().failed_deletes > expired && place.inventory().bases().len() > 1
+    );
     place.refuses_deletes = false;
     idle(&mut place, &mut leader, 110);
-    assert_eq!(place.history().bases().len(), 1);
+    assert_eq!(place.inventory().bases().len(), 1);
 }
 
 #[test]
@@ -206,21 +209,25 @@ fn clocks_that_return_during_a_listing_remove_nothing_early() {
         (0..3).for_each(|_| place.append(1));
         idle(&mut place, &mut leader, 1);
     }
-    let history = place.history();
-    assert!((11_000..50_000).contains(&history.bases()[1].written.0), "the first is still needed");
-    // The clocks return, and another member writes the last piece again.
+    let inventory = place.inventory();
+    assert!(
+        (11_000..50_000).contains(&inventory.bases()[1].written.0),
+        "the first is still needed"
+    );
+    // The clocks return, and another member writes the last log object again.
     place.ahead = 0;
-    let (last, piece) = place.objects[&history.logs().last().unwrap().name.to_string()].clone();
-    place.put(last.name, last.bytes, piece);
+    let (last, log_object) =
+        place.objects[&inventory.logs().last().unwrap().name.to_string()].clone();
+    place.put(last.name, last.bytes, log_object);
     leader.archiver.done(place.now(), Done::Listed(Ok(place.listed(None))));
     idle(&mut place, &mut leader, 5);
-    assert_eq!(place.history().bases()[0].name, history.bases()[0].name);
+    assert_eq!(place.inventory().bases()[0].name, inventory.bases()[0].name);
 }
 
 #[test]
 fn only_a_leader_with_a_majority_records_that_the_archive_is_complete() {
     let (mut place, mut leader) = begun();
-    let complete = |place: &Place| place.history().stretches()[0].last.time;
+    let complete = |place: &Place| place.inventory().stretches()[0].last.time;
     idle(&mut place, &mut leader, 1000);
     assert!(place.time().since(complete(&place)) <= 12_000);
     leader.archiver.stop();
@@ -229,7 +236,7 @@ fn only_a_leader_with_a_majority_records_that_the_archive_is_complete() {
     let cut_off = place.time();
     leader.has_majority = false;
     idle(&mut place, &mut leader, 100);
-    assert_eq!((complete(&place), place.history().completions().len()), (cut_off, 1));
+    assert_eq!((complete(&place), place.inventory().completions().len()), (cut_off, 1));
 }
 
 /// Appends the two entries of `--force-new-cluster`.
@@ -284,7 +291,7 @@ fn the_snapshot_of_another_member_does_not_hide_that_the_archive_was_emptied() {
     let end = Moment { at: place.log[1].at, revision: Revision(2), time: place.time() };
     place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
     place.append(2);
-    // The next piece is written before the next look.
+    // The next log object is written before the next look.
     leader.archiver.next_look = place.now() + PACE.look;
     idle(&mut place, &mut leader, 20);
     assert_eq!((place.restore(), leader.archiver.counts().gaps), (Some(8), 1));

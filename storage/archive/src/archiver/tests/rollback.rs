@@ -2,7 +2,7 @@
 //! revisions of entries that the archive has.
 
 use super::*;
-use crate::piece::Link;
+use crate::log_object::Link;
 
 /// Appends an entry that the leader has dated.
 fn write(place: &mut Place) {
@@ -53,8 +53,9 @@ fn a_member_continues_only_the_entries_that_it_has() {
             assert_eq!(member.archiver.take_fork(), fork, "from the checkpoint {checkpoint}");
             assert_eq!(place.restore(), Some(place.log.len() as u64));
             assert!(kept == 10 || old.iter().all(|(name, one)| place.objects[name] == *one));
-            let mut pieces = place.objects.values().filter_map(|(_, piece)| piece.as_ref());
-            assert!(pieces.all(|piece| matches!(piece.link, Link::To(_))));
+            let mut log_objects =
+                place.objects.values().filter_map(|(_, log_object)| log_object.as_ref());
+            assert!(log_objects.all(|log_object| matches!(log_object.link, Link::To(_))));
         }
     }
 }
@@ -137,8 +138,9 @@ fn the_log_keeps_the_entry_that_proves_where_the_archive_ends() {
         let mut member = member.restarted(place.log.len() as u64, &place);
         write_and_archive(&mut place, &mut member);
         assert_eq!(place.stretches().len(), 1);
-        let mut pieces = place.objects.values().filter_map(|(_, piece)| piece.as_ref());
-        assert!(pieces.all(|piece| matches!(piece.link, Link::To(_))));
+        let mut log_objects =
+            place.objects.values().filter_map(|(_, log_object)| log_object.as_ref());
+        assert!(log_objects.all(|log_object| matches!(log_object.link, Link::To(_))));
     }
 }
 

@@ -23,7 +23,7 @@ pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 /// Serves HTTP/1 at the peer URLs.
-pub trait PeerPages {
+pub trait PeerHttpHandler {
     /// Answers one request. `first` has the bytes that were already read. The result is a warning
     /// for the log, if the request does not belong here.
     /// Calls `identified` if the other end is an etcd of this cluster. The limits of law 2 end then.
@@ -38,30 +38,30 @@ pub trait PeerPages {
 impl Peers {
     /// Sets the server of pages. Without one, each HTTP request is refused.
     #[doc(hidden)]
-    pub fn set_pages(&self, pages: Box<dyn PeerPages>) {
+    pub fn set_http(&self, http_requests: Box<dyn PeerHttpHandler>) {
         // Called once. A second call would have no effect.
-        let _ = self.pages.set(pages);
+        let _ = self.http_requests.set(http_requests);
     }
 
     /// Whether the first read of a connection begins a request for a page. A method may arrive in
     /// parts.
-    pub(super) fn is_page(&self, first: &[u8]) -> bool {
+    pub(super) fn is_http(&self, first: &[u8]) -> bool {
         let is_http = match sniff(first) {
             Sniffed::Http1 => true,
             Sniffed::More => first[0].is_ascii_uppercase() && !first.starts_with(&PREFACE[..2]),
             Sniffed::Http2 | Sniffed::Tls | Sniffed::Garbage => false,
         };
-        is_http && self.pages.get().is_some()
+        is_http && self.http_requests.get().is_some()
     }
 
-    pub(super) async fn serve_page<R: Runtime>(
+    pub(super) async fn serve_http<R: Runtime>(
         &self,
         runtime: &R,
         io: &mut dyn Duplex,
         first: &[u8],
         stranger: &Stranger<'_>,
     ) {
-        let Some(pages) = self.pages.get() else { return };
+        let Some(http_requests) = self.http_requests.get() else { return };
         let is_member = Cell::new(false);
         let identified = || {
             is_member.set(true);
@@ -73,7 +73,7 @@ impl Peers {
         };
         let warning = tokio::select! {
             biased;
-            warning = pages.serve(io, first, &identified) => warning,
+            warning = http_requests.serve(io, first, &identified) => warning,
             true = late => None,
             () = stranger.displaced() => Some(ONE_TOO_MANY.to_owned()),
         };

@@ -127,12 +127,12 @@ fn as_json(kind: &MessageDescriptor, message: &impl Message, style: &SerializeOp
 }
 
 /// The member that gets JSON.
-struct Twin {
+struct Pair {
     port: u16,
     style: SerializeOptions,
 }
 
-impl Twin {
+impl Pair {
     /// Sends the request as JSON, and compares the result with the `answer` of the other member.
     /// Returns whether it is a success.
     fn compare<Q: Message, A: Message>(
@@ -172,18 +172,18 @@ async fn json_and_grpc_get_the_same_answers() {
             .use_proto_field_name(dice.below(2) == 0)
             .use_enum_numbers(dice.below(2) == 0)
             .stringify_64_bit_integers(dice.below(2) == 0);
-        let twin = Twin { port: server.layout.ports[0].0, style };
+        let pair = Pair { port: server.layout.ports[0].0, style };
         let is_good = match any(&mut dice) {
-            Request::Range(of) => twin.compare("/v3/kv/range", &of, kv.range(of.clone()).await),
-            Request::Put(of) => twin.compare("/v3/kv/put", &of, kv.put(of.clone()).await),
+            Request::Range(of) => pair.compare("/v3/kv/range", &of, kv.range(of.clone()).await),
+            Request::Put(of) => pair.compare("/v3/kv/put", &of, kv.put(of.clone()).await),
             Request::Delete(of) => {
-                twin.compare("/v3/kv/deleterange", &of, kv.delete_range(of.clone()).await)
+                pair.compare("/v3/kv/deleterange", &of, kv.delete_range(of.clone()).await)
             }
-            Request::Txn(of) => twin.compare("/v3/kv/txn", &of, kv.txn(of.clone()).await),
-            Request::Compact(of) => twin.compare("/v3/kv/compaction", &of, kv.compact(of).await),
-            Request::Grant(of) => twin.compare("/v3/lease/grant", &of, lease.lease_grant(of).await),
+            Request::Txn(of) => pair.compare("/v3/kv/txn", &of, kv.txn(of.clone()).await),
+            Request::Compact(of) => pair.compare("/v3/kv/compaction", &of, kv.compact(of).await),
+            Request::Grant(of) => pair.compare("/v3/lease/grant", &of, lease.lease_grant(of).await),
             Request::Revoke(of) => {
-                twin.compare("/v3/lease/revoke", &of, lease.lease_revoke(of).await)
+                pair.compare("/v3/lease/revoke", &of, lease.lease_revoke(of).await)
             }
         };
         good += usize::from(is_good);

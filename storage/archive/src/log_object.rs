@@ -1,4 +1,4 @@
-//! Encodes and decodes a piece of the log as an object ([format](../FORMAT.md)).
+//! Encodes and decodes a log object as an object ([format](../FORMAT.md)).
 //!
 //! Laws: (1) a torn or changed object is refused; (2) decoding copies no data, and its memory is
 //! bounded by the object's size: some 64 bytes for each entry, which has at least 21 in the object.
@@ -65,11 +65,11 @@ impl Anchor {
     }
 }
 
-/// What a piece says about the content of the log before it.
+/// What a log object says about the content of the log before it.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// The piece has format 1.
+    /// The log object has format 1.
     Absent,
     /// The writer's log began after the anchor.
     Unknown,
@@ -100,9 +100,9 @@ impl Link {
     }
 }
 
-/// A piece of the log: consecutive entries that the archive stores as one object.
+/// A log object: consecutive entries that the archive stores as one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct LogObject {
     /// The cluster that wrote the log.
     pub cluster: ClusterId,
     /// The entry before the first one.
@@ -114,7 +114,7 @@ pub struct Piece {
     pub entries: Vec<Dated>,
 }
 
-impl Piece {
+impl LogObject {
     /// Whether the first and the last entry are those in `name`.
     pub fn is(&self, name: &Name) -> bool {
         let last = self.entries.last().map(|last| last.entry.at);
@@ -148,7 +148,7 @@ impl Piece {
     ///
     /// # Errors
     /// It is torn, damaged, or of another version. The text says which.
-    pub fn decode(bytes: &Bytes) -> Result<Piece, String> {
+    pub fn decode(bytes: &Bytes) -> Result<LogObject, String> {
         let damaged = |why: &str| Err(format!("it is damaged: {why}"));
         if bytes.len() < HEAD + SUM || !bytes.starts_with(MAGIC) {
             return damaged("it does not begin as a piece of a log");
@@ -197,23 +197,23 @@ impl Piece {
         if at != end {
             return damaged("something follows its last entry");
         }
-        Ok(Piece { cluster, before, link: Link::decode(&bytes[HEAD..head]), entries })
+        Ok(LogObject { cluster, before, link: Link::decode(&bytes[HEAD..head]), entries })
     }
 }
 
-/// Decodes a piece of the log after correcting its checksum, for fuzzing.
+/// Decodes a log object after correcting its checksum, for fuzzing.
 ///
 /// # Panics
-/// If an accepted piece, encoded again, has other bytes.
+/// If an accepted log object, encoded again, has other bytes.
 #[cfg(feature = "test-aids")]
-pub fn fuzz_piece(mut object: Vec<u8>) {
+pub fn fuzz_log_object(mut object: Vec<u8>) {
     if let Some(end) = object.len().checked_sub(SUM) {
         let sum = Sha256::digest(&object[..end]);
         object[end..].copy_from_slice(&sum);
     }
     let object = Bytes::from(object);
-    if let Ok(piece) = Piece::decode(&object) {
-        assert_eq!(piece.encode(), object);
+    if let Ok(log_object) = LogObject::decode(&object) {
+        assert_eq!(log_object.encode(), object);
     }
 }
 
@@ -228,7 +228,7 @@ mod tests {
 
     use super::*;
 
-    fn pieces() -> impl Strategy<Value = Piece> {
+    fn log_objects() -> impl Strategy<Value = LogObject> {
         let entry = (1_u64..9, 0_u64..99, 0_usize..3, vec(any::<u8>(), 0..40));
         (0_u64..1 << 40, vec(entry, 1..8)).prop_map(|(before, entries)| {
             let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
@@ -240,7 +240,7 @@ mod tests {
                 }
             });
             let anchor = Anchor { index: Index(before), time: Some(Time(9)), sum: 5 };
-            Piece {
+            LogObject {
                 cluster: ClusterId(7),
                 link: [Link::Absent, Link::Unknown, Link::To(anchor)][before as usize % 3],
                 before: Position::new(before, 1),
@@ -253,19 +253,19 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_piece_is_read_back(piece in pieces()) {
-            prop_assert_eq!(Piece::decode(&piece.encode()), Ok(piece));
+        fn a_log_object_is_read_back(log_object in log_objects()) {
+            prop_assert_eq!(LogObject::decode(&log_object.encode()), Ok(log_object));
         }
 
         #[test]
-        fn what_was_changed_or_cut_off_is_refused(piece in pieces(), place in any::<prop::sample::Index>(), cut in any::<bool>()) {
-            let mut bytes = piece.encode().to_vec();
+        fn what_was_changed_or_cut_off_is_refused(log_object in log_objects(), place in any::<prop::sample::Index>(), cut in any::<bool>()) {
+            let mut bytes = log_object.encode().to_vec();
             let place = place.index(bytes.len());
             match cut {
                 true => bytes.truncate(place),
                 false => bytes[place] ^= 1,
             }
-            prop_assert!(Piece::decode(&bytes.into()).is_err());
+            prop_assert!(LogObject::decode(&bytes.into()).is_err());
         }
 
         #[test]
@@ -275,7 +275,7 @@ mod tests {
             head.extend(count.to_le_bytes());
             head.append(&mut bytes);
             head.extend(Sha256::digest(&head));
-            let _ = Piece::decode(&head.into());
+            let _ = LogObject::decode(&head.into());
         }
     }
 
@@ -291,8 +291,8 @@ mod tests {
         let entry = Entry { at, kind: EntryKind::Normal, data: Bytes::from_static(b"ab") };
         let entries = vec![Dated { entry, time: Time(5) }];
         let (before, link) = (Position::new(2, 1), Link::Absent);
-        let piece = Piece { cluster: ClusterId(9), before, link, entries };
+        let log_object = LogObject { cluster: ClusterId(9), before, link, entries };
         let object = Bytes::from(bytes.expect("it is hexadecimal"));
-        assert_eq!(Piece::decode(&object), Ok(piece));
+        assert_eq!(LogObject::decode(&object), Ok(log_object));
     }
 }

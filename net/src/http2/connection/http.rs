@@ -4,108 +4,108 @@
 //! client's windows until it is read; (2) an answer has one waiting part at most; (3) an answer that
 //! is cut short never gets the end of its stream.
 //!
-//! Worked example: HEADERS for `GET /health` arrive. `next_page` returns them. The parts `Head`,
+//! Worked example: HEADERS for `GET /health` arrive. `next_http_request` returns them. The parts `Head`,
 //! `Data` and `End` become HEADERS, DATA, and an empty DATA that ends the stream.
 
 use std::task::Poll;
 
-use super::super::head::{PageFields, PageHead, PageMode};
+use super::super::head::{HttpFields, HttpHead, HttpMode};
 use super::super::piece::Piece;
 use super::super::slab::Stream;
 use super::*;
 
 /// About the most that the server of a page holds for it outside of its own budget.
-const PAGE_BYTES: usize = 64 << 10;
+const HTTP_REQUEST_BYTES: usize = 64 << 10;
 
 /// The most bytes of a request's body that are read at once.
 const READ_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PageId {
+pub(crate) struct HttpStreamId {
     slot: u32,
     id: u32,
 }
 
 /// A part of a page. The head comes first, and only once.
 #[derive(Debug)]
-pub(crate) enum PagePart {
-    Head(u16, PageFields),
+pub(crate) enum HttpPart {
+    Head(u16, HttpFields),
     Data(Bytes),
     End,
 }
 
 impl Connection {
     /// Takes requests for pages from now on. Otherwise they get the status 415.
-    pub(crate) fn serve_pages(&mut self, mode: PageMode) {
-        self.reader.pages = Some(mode);
+    pub(crate) fn serve_http(&mut self, mode: HttpMode) {
+        self.reader.http_requests = Some(mode);
     }
 
-    pub(super) fn begin_page(&mut self, slot: u32, head: Box<PageHead>) {
+    pub(super) fn begin_http(&mut self, slot: u32, head: Box<HttpHead>) {
         let Some(stream) = self.slab.get(slot) else { return };
-        stream.is_page = true;
+        stream.is_http = true;
         stream.recv_promised = head.content_length;
-        stream.page = Some(head);
-        self.new_pages.push_back(PageId { slot, id: stream.id });
-        self.set_of_services(slot, PAGE_BYTES);
+        stream.http_head = Some(head);
+        self.new_http_requests.push_back(HttpStreamId { slot, id: stream.id });
+        self.set_of_services(slot, HTTP_REQUEST_BYTES);
     }
 
     /// The next request for a page whose stream is still open.
     #[inline]
-    pub(crate) fn next_page(&mut self) -> Option<(PageId, Box<PageHead>)> {
+    pub(crate) fn next_http_request(&mut self) -> Option<(HttpStreamId, Box<HttpHead>)> {
         loop {
-            let page = self.new_pages.pop_front()?;
-            if let Some(head) = self.page(page).and_then(|stream| stream.page.take()) {
-                return Some((page, head));
+            let which = self.new_http_requests.pop_front()?;
+            if let Some(head) = self.http_stream(which).and_then(|stream| stream.http_head.take()) {
+                return Some((which, head));
             }
         }
     }
 
-    fn page(&mut self, page: PageId) -> Option<&mut Stream> {
-        self.slab.get(page.slot).filter(|stream| stream.id == page.id)
+    fn http_stream(&mut self, which: HttpStreamId) -> Option<&mut Stream> {
+        self.slab.get(which.slot).filter(|stream| stream.id == which.id)
     }
 
     /// Whether the stream is open.
-    pub(crate) fn has_page(&mut self, page: PageId) -> bool {
-        self.page(page).is_some()
+    pub(crate) fn has_http(&mut self, which: HttpStreamId) -> bool {
+        self.http_stream(which).is_some()
     }
 
     /// The next bytes of the request's body; `None` at its end.
-    pub(crate) fn read_page(&mut self, page: PageId) -> Poll<Option<Bytes>> {
-        let Some(stream) = self.page(page) else { return Poll::Pending };
+    pub(crate) fn read_http(&mut self, which: HttpStreamId) -> Poll<Option<Bytes>> {
+        let Some(stream) = self.http_stream(which) else { return Poll::Pending };
         if stream.held.is_empty() {
             return if stream.recv_ended { Poll::Ready(None) } else { Poll::Pending };
         }
         let rest = stream.held.split_off(stream.held.len().min(READ_BYTES_MAX));
         let data = std::mem::replace(&mut stream.held, rest);
         self.recv_unreturned += data.len() as u32;
-        self.return_window(page.slot, data.len() as u32);
+        self.return_window(which.slot, data.len() as u32);
         self.settle();
         Poll::Ready(Some(data.into()))
     }
 
     /// Whether the next part of the answer may be given.
-    pub(crate) fn page_has_room(&mut self, page: PageId) -> bool {
-        self.out.has_room() && self.page(page).is_some_and(|stream| !stream.is_waiting())
+    pub(crate) fn http_has_room(&mut self, which: HttpStreamId) -> bool {
+        self.out.has_room() && self.http_stream(which).is_some_and(|stream| !stream.is_waiting())
     }
 
     /// Sends a part of the answer. The page must have room.
-    pub(crate) fn answer_page(&mut self, page: PageId, part: PagePart) {
-        let Some(stream) = self.page(page) else { return };
+    pub(crate) fn answer_http(&mut self, which: HttpStreamId, part: HttpPart) {
+        let Some(stream) = self.http_stream(which) else { return };
         match part {
-            PagePart::Head(http, fields) => {
+            HttpPart::Head(status, fields) => {
                 stream.head_sent = true;
-                self.out.page_head(page.id, http, &fields);
+                self.out.http_head(which.id, status, &fields);
             }
-            PagePart::Data(data) if data.is_empty() => {}
-            PagePart::Data(data) => self.queue(page.slot, Piece::raw(data.into())),
-            PagePart::End => {
+            HttpPart::Data(data) if data.is_empty() => {}
+            HttpPart::Data(data) => self.queue(which.slot, Piece::raw(data.into())),
+            HttpPart::End => {
                 let ended = stream.recv_ended;
-                frame::put_head(&mut self.out.bytes, Kind::Data, frame::END_STREAM, (page.id, 0));
+                frame::put_head(&mut self.out.bytes, Kind::Data, frame::END_STREAM, (which.id, 0));
                 if !ended {
                     // The client need not send the rest (RFC 9113, 8.1).
-                    frame::put_reset(&mut self.out.bytes, page.id, Reason::NoError);
+                    frame::put_reset(&mut self.out.bytes, which.id, Reason::NoError);
                 }
-                self.close(page.slot, !ended);
+                self.close(which.slot, !ended);
             }
         }
         self.pings.forgive();
@@ -113,10 +113,10 @@ impl Connection {
     }
 
     /// Gives up a page.
-    pub(crate) fn reset_page(&mut self, page: PageId, reason: Reason) {
-        if self.has_page(page) {
-            frame::put_reset(&mut self.out.bytes, page.id, reason);
-            self.close(page.slot, true);
+    pub(crate) fn reset_http(&mut self, which: HttpStreamId, reason: Reason) {
+        if self.has_http(which) {
+            frame::put_reset(&mut self.out.bytes, which.id, reason);
+            self.close(which.slot, true);
             self.settle();
         }
     }
@@ -138,16 +138,16 @@ impl Names for HasCall {
 impl Default for FirstRequest {
     fn default() -> FirstRequest {
         let mut connection = Connection::new(Http2Options::default(), Instant(0));
-        connection.serve_pages(PageMode::BesideGrpc);
+        connection.serve_http(HttpMode::BesideGrpc);
         FirstRequest(connection, HasCall(false))
     }
 }
 
 impl FirstRequest {
     /// Takes the next bytes of the client. True if they complete the head of a request for a page.
-    pub fn is_page(&mut self, bytes: &[u8]) -> bool {
+    pub fn is_http(&mut self, bytes: &[u8]) -> bool {
         self.0.receive(Instant(0), bytes, &mut self.1);
-        self.0.next_page().is_some()
+        self.0.next_http_request().is_some()
     }
 
     /// Whether the bytes so far have a call of gRPC.

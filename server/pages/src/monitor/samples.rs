@@ -26,7 +26,7 @@ type Cumulative = [i64; BUCKETS];
 
 /// The points of the last hour.
 #[derive(Default)]
-pub struct History {
+pub struct Samples {
     /// The time in milliseconds; reads, writes and failures a second; the median and the 99th
     /// percentile of reads and of writes, in seconds. A latency without calls is NaN.
     points: VecDeque<(u64, [f64; 7])>,
@@ -35,7 +35,7 @@ pub struct History {
     pub(crate) leader: LeaderContact,
 }
 
-impl History {
+impl Samples {
     /// Adds the point of a period that ends now.
     pub(super) fn add(&mut self, edges: &[Arc<CallStatistics>], length: Duration) {
         let before = std::mem::replace(&mut self.totals, totals(edges));
@@ -112,15 +112,15 @@ mod tests {
 
     #[test]
     fn a_point_has_only_its_own_period_and_counts_reading_transactions_as_reads() {
-        let (edges, mut history) = ([Arc::<CallStatistics>::default()], History::default());
+        let (edges, mut samples) = ([Arc::<CallStatistics>::default()], Samples::default());
         edges[0].of(Method::Put).good.observe(5_000_000);
-        history.add(&edges, Duration::from_secs(2));
+        samples.add(&edges, Duration::from_secs(2));
         for latency in [&edges[0].of(Method::Txn).good, &edges[0].reading_txns[0]] {
             (0..100).for_each(|_| latency.observe(350_000));
         }
-        history.add(&edges, Duration::from_secs(2));
-        let (time, values) = history.points.back().expect("it was added");
+        samples.add(&edges, Duration::from_secs(2));
+        let (time, values) = samples.points.back().expect("it was added");
         assert_eq!(json!(values), json!([50.0, 0.0, 0.0, 0.0003, 0.000398, null, null]));
-        assert_eq!(history.after(*time), json!([]));
+        assert_eq!(samples.after(*time), json!([]));
     }
 }

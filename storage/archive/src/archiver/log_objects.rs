@@ -1,12 +1,12 @@
-//! Reads entries from the member's log, and writes them as pieces of the archive's log.
+//! Reads entries from the member's log, and writes them as log objects of the archive's log.
 //!
 //! Laws:
-//!  1. Memory holds one piece: at most [`Pace::piece_bytes`](super::Pace) and one more entry.
-//!  2. A small piece is replaced by a longer one, however long the pause between them was. So the
+//!  1. Memory holds one log object: at most [`Pace::piece_bytes`](super::Pace) and one more entry.
+//!  2. A small log object is replaced by a longer one, however long the pause between them was. So the
 //!     number of objects is far below the number of writes. The price is that an entry is uploaded
 //!     up to [`Pace::piece_versions`](super::Pace) times.
-//!  3. The revision in a piece's name is never too high. It is too low if the backlog has no note
-//!     for any entry of the piece.
+//!  3. The revision in a log object's name is never too high. It is too low if the backlog has no note
+//!     for any entry of the log object.
 //!
 //! Worked example: the entries 5 to 7 are written as one object. A minute later there is entry 8.
 //! An object with the entries 5 to 8 replaces the first one.
@@ -16,16 +16,16 @@ use holdfast_core::id::Index;
 use holdfast_core::time::Instant;
 
 use super::{Archiver, Order, Question, UnderWay};
+use crate::log_object::{Dated, ENTRY_HEAD, Link, LogObject};
 use crate::name::{Content, Moment, Name};
-use crate::piece::{Dated, ENTRY_HEAD, Link, Piece};
 
 /// An error of the disk may pass. Entries count as lost after this number of failed reads in a row.
 pub(super) const READS_MAX: u32 = 6;
 
-/// The last piece of the log, which can still grow.
+/// The last log object, which can still grow.
 #[derive(Debug)]
-pub(super) struct OpenPiece {
-    content: Piece,
+pub(super) struct OpenLogObject {
+    content: LogObject,
     /// The moment after its last entry.
     end: Moment,
     /// The size of its entries.
@@ -37,7 +37,7 @@ pub(super) struct OpenPiece {
     versions: u32,
 }
 
-impl OpenPiece {
+impl OpenLogObject {
     pub(super) fn last(&self) -> Index {
         self.end.at.index
     }
@@ -46,21 +46,25 @@ impl OpenPiece {
 impl Archiver {
     /// Orders the write of the entries that were read, or asks for the next entries.
     pub(super) fn write(&mut self, durable: Index) -> Option<Order> {
-        let piece = self.charge.as_ref()?.piece.as_ref();
-        if let Some(piece) = piece.filter(|piece| piece.last() > self.archived()) {
-            let first = piece.content.before.index.next();
-            let name = self.name(Content::Log { first, end: piece.end });
-            let (content, replaces) = (piece.content.clone(), piece.stored.map(|(name, _)| name));
+        let log_object = self.charge.as_ref()?.log_object.as_ref();
+        if let Some(log_object) =
+            log_object.filter(|log_object| log_object.last() > self.archived())
+        {
+            let first = log_object.content.before.index.next();
+            let name = self.name(Content::Log { first, end: log_object.end });
+            let (content, replaces) =
+                (log_object.content.clone(), log_object.stored.map(|(name, _)| name));
             self.under_way = Some(UnderWay::Write(name));
             return Some(Order::Write { name, segment: content, replaces });
         }
         let (from, upto) = (self.archived().next(), durable.min(self.backlog.last().index));
         if let Some(index) =
-            self.unread(self.archived()).filter(|_| from <= upto && piece.is_none())
+            self.unread(self.archived()).filter(|_| from <= upto && log_object.is_none())
         {
             self.read_anchor(index, None);
         } else if from <= upto {
-            let bytes_max = self.pace.piece_bytes.saturating_sub(piece.map_or(0, |one| one.bytes));
+            let bytes_max =
+                self.pace.piece_bytes.saturating_sub(log_object.map_or(0, |one| one.bytes));
             self.questions.push(Question::Entries { from, below: upto.next(), bytes_max });
             (self.under_way, self.fresh_bytes) = (Some(UnderWay::Read(upto)), 0);
         }
@@ -91,7 +95,7 @@ impl Archiver {
             return;
         };
         let last = entries.last().expect("they fit").at.index;
-        // The piece ends at a note if it can, so that its name has the exact revision.
+        // The log object ends at a note if it can, so that its name has the exact revision.
         let note = self.backlog.note_upto(last).filter(|note| note.index > before.index);
         entries.retain(|entry| note.is_none_or(|note| entry.at.index <= note.index));
         let revision = note.map_or(self.archived.revision, |note| note.revision);
@@ -101,12 +105,14 @@ impl Archiver {
         let mut entries = self.dated(entries);
         let last = entries.last().expect("the note is among them");
         let end = Moment { at: last.entry.at, revision, time: last.time };
-        let content = Piece { cluster: self.cluster, before, link, entries: Vec::new() };
-        let new = OpenPiece { content, end, bytes: 0, is_full: false, stored: None, versions: 0 };
-        let piece = self.charge.as_mut().expect("it was checked").piece.get_or_insert(new);
-        piece.content.entries.append(&mut entries);
-        (piece.end, piece.bytes) = (end, piece.bytes + bytes);
-        piece.is_full = end.at.index < upto || piece.bytes >= self.pace.piece_bytes;
+        let content = LogObject { cluster: self.cluster, before, link, entries: Vec::new() };
+        let new =
+            OpenLogObject { content, end, bytes: 0, is_full: false, stored: None, versions: 0 };
+        let log_object =
+            self.charge.as_mut().expect("it was checked").log_object.get_or_insert(new);
+        log_object.content.entries.append(&mut entries);
+        (log_object.end, log_object.bytes) = (end, log_object.bytes + bytes);
+        log_object.is_full = end.at.index < upto || log_object.bytes >= self.pace.piece_bytes;
     }
 
     /// Gives times to the entries that follow the archive's end.
@@ -126,31 +132,35 @@ impl Archiver {
         self.count(bytes);
         self.completion.postpone(now, &self.pace);
         let Some(charge) = &mut self.charge else { return };
-        let Some(piece) = &mut charge.piece else { return };
-        let replaced = piece.stored.replace((name, bytes));
-        if charge.base.is_none_or(|base| base.at < piece.end.at) {
+        let Some(log_object) = &mut charge.log_object else { return };
+        let replaced = log_object.stored.replace((name, bytes));
+        if charge.base.is_none_or(|base| base.at < log_object.end.at) {
             charge.log_bytes += bytes.saturating_sub(replaced.map_or(0, |(_, bytes)| bytes));
         }
-        piece.versions += 1;
+        log_object.versions += 1;
         // Other members may have written the entries after those that the archive lacked.
-        let later = charge.ahead.as_ref().and_then(|ahead| ahead.pieces_after(piece.end.at).pop());
-        self.archived = later.map_or(piece.end, |later| later.name.end());
+        let later = charge
+            .ahead
+            .as_ref()
+            .and_then(|ahead| ahead.log_objects_after(log_object.end.at).pop());
+        self.archived = later.map_or(log_object.end, |later| later.name.end());
         charge.ahead.take_if(|ahead| ahead.last().is_none_or(|last| last.at <= self.archived.at));
-        let has_more = piece.is_full || later.is_some() || self.failures > 0;
-        if piece.is_full || later.is_some() || piece.versions >= self.pace.piece_versions {
-            charge.piece = None;
+        let has_more = log_object.is_full || later.is_some() || self.failures > 0;
+        if log_object.is_full || later.is_some() || log_object.versions >= self.pace.piece_versions
+        {
+            charge.log_object = None;
         }
         let is_urgent = has_more || self.fresh_bytes >= self.pace.piece_bytes || self.delays_stop();
         self.next = if is_urgent { now } else { now + self.pace.pause };
     }
 
-    /// A replaced object stays until it expires. The next entries begin a new piece, because each
+    /// A replaced object stays until it expires. The next entries begin a new log object, because each
     /// further version would stay, too.
     pub(super) fn left(&mut self) {
         self.counts.failures += 1;
         self.counts.failed_deletes += 1;
         if let Some(charge) = &mut self.charge {
-            charge.piece.take_if(|piece| piece.last() == self.archived.at.index);
+            charge.log_object.take_if(|log_object| log_object.last() == self.archived.at.index);
         }
     }
 }

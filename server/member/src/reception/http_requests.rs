@@ -1,11 +1,11 @@
-//! Brings the requests for pages on HTTP/2 connections to the [`Gate`], which runs on the driver's
+//! Brings the requests for pages on HTTP/2 connections to the [`HttpHandler`], which runs on the driver's
 //! thread.
 //!
 //! Laws: (1) a connection that has asked for a page before the member is ready gets no answer of the
 //! services until then; (2) a connection to a port without gRPC is closed when it is idle.
 //!
 //! Worked example: a further edge serves a proxy's connection. It answers the puts itself, and sends
-//! `GET /health` through the [`PageRelay`].
+//! `GET /health` through the [`HttpRelay`].
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_net::call::{Code, FromClient, GrpcStatus, Reply};
-use holdfast_net::grpc::pages::PageRequest;
+use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::grpc::{self, GrpcOptions, Services, Streams};
-use holdfast_net::http2::PageMode;
+use holdfast_net::http2::HttpMode;
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
 use holdfast_tls::accept::Session;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::{Gate, Readiness};
+use super::{HttpHandler, Readiness};
 use crate::config::STREAM_BYTES_MAX;
 
 /// A connection to a port without gRPC is closed after such a period without a request. Scrapers
@@ -28,26 +28,26 @@ use crate::config::STREAM_BYTES_MAX;
 const IDLE: Duration = Duration::from_secs(300);
 
 /// The queue from the further edges to the gate. Each connection limits its own requests.
-pub(crate) struct PageRelay {
-    pub sender: UnboundedSender<PageRequest>,
-    receiver: Cell<Option<UnboundedReceiver<PageRequest>>>,
+pub(crate) struct HttpRelay {
+    pub sender: UnboundedSender<HttpRequest>,
+    receiver: Cell<Option<UnboundedReceiver<HttpRequest>>>,
 }
 
-impl Default for PageRelay {
-    fn default() -> PageRelay {
+impl Default for HttpRelay {
+    fn default() -> HttpRelay {
         let (sender, receiver) = unbounded_channel();
-        PageRelay { sender, receiver: Cell::new(Some(receiver)) }
+        HttpRelay { sender, receiver: Cell::new(Some(receiver)) }
     }
 }
 
-impl PageRelay {
-    /// Passes all requests to `gate` from now on.
-    pub fn start<R: Runtime>(&self, runtime: &R, gate: Rc<dyn Gate<R::Stream>>) {
+impl HttpRelay {
+    /// Passes all requests to `handler` from now on.
+    pub fn start<R: Runtime>(&self, runtime: &R, handler: Rc<dyn HttpHandler<R::Stream>>) {
         let Some(mut requests) = self.receiver.take() else { return };
         let own = runtime.clone();
         runtime.spawn(async move {
             while let Some(request) = requests.recv().await {
-                own.spawn(gate.answer(request));
+                own.spawn(handler.answer(request));
             }
         });
     }
@@ -78,7 +78,7 @@ impl Services for WhenReady {
 }
 
 /// Answers a request for a page on a port that serves only gRPC.
-pub(super) async fn refuse(request: PageRequest) {
+pub(super) async fn refuse(request: HttpRequest) {
     let kind = (b"content-type".to_vec(), b"text/plain; charset=utf-8".to_vec());
     let Ok(writer) = request.answer.begin(415, vec![kind]).await else { return };
     if writer.write(Bytes::from_static(b"this port serves only gRPC\n")).await.is_ok() {
@@ -96,11 +96,11 @@ impl Services for NoServices {
 }
 
 /// Serves HTTP/2 on a port without gRPC, until the connection ends.
-pub async fn serve_only_pages<R: Runtime>(
+pub async fn serve_only_http<R: Runtime>(
     runtime: &R,
     session: Session,
     io: R::Stream,
-    gate: Rc<dyn Gate<R::Stream>>,
+    handler: Rc<dyn HttpHandler<R::Stream>>,
 ) {
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(runtime.clone())));
     options.certified_user.clone_from(&session.user);
@@ -108,8 +108,8 @@ pub async fn serve_only_pages<R: Runtime>(
     // The numbers of requests that have begun, and that have ended.
     let counts = Rc::new([Cell::new(0_u64), Cell::new(0)]);
     let (own, counted) = (runtime.clone(), counts.clone());
-    options.serve_pages(PageMode::Only, move |request| {
-        let (answer, counts) = (gate.answer(request), counted.clone());
+    options.serve_http(HttpMode::Only, move |request| {
+        let (answer, counts) = (handler.answer(request), counted.clone());
         counts[0].update(|begun| begun + 1);
         own.spawn(async move {
             answer.await;

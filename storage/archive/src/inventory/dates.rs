@@ -23,15 +23,15 @@ use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::Position;
 use holdfast_core::time::SKEW_MS_MAX;
 
-use super::{History, Object, Plan, Retention, Stretch, describe};
+use super::{Inventory, Object, Plan, Retention, Stretch, describe};
+use crate::log_object::{Dated, LogObject};
 use crate::name::Moment;
-use crate::piece::{Dated, Piece};
 use crate::time::Time;
 
 /// A clock that differs from another one by more than this is broken, not just inexact.
 pub(crate) const FAR_MS: u64 = 60 * 60 * 1000;
 
-pub type ReadPiece<'a> = dyn Fn(&Object) -> Result<Piece, String> + 'a;
+pub type ReadLogObject<'a> = dyn Fn(&Object) -> Result<LogObject, String> + 'a;
 
 /// The place in the log that a time stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,8 +54,8 @@ enum Source {
     UndatedChange,
     /// An entry that changes nothing in a restore.
     OtherEntry,
-    /// The name of a piece of the log.
-    Piece,
+    /// The name of a log object.
+    LogObject,
     /// The name of a snapshot.
     Snapshot,
 }
@@ -89,7 +89,7 @@ impl Reading {
     }
 
     fn is_entry(&self) -> bool {
-        self.source < Source::Piece
+        self.source < Source::LogObject
     }
 }
 
@@ -121,17 +121,17 @@ fn correct(readings: &mut [Reading]) {
 
 /// The known times in the names of a timeline's objects.
 pub(crate) struct Dates<'h> {
-    history: &'h History,
+    inventory: &'h Inventory,
     /// In the order of the log, and of their times.
     known: Vec<Reading>,
 }
 
 impl<'h> Dates<'h> {
-    pub(crate) fn of(history: &'h History) -> Dates<'h> {
-        let mut known = names(history);
+    pub(crate) fn of(inventory: &'h Inventory) -> Dates<'h> {
+        let mut known = names(inventory);
         correct(&mut known);
         known.retain(|one| one.is_known);
-        Dates { history, known }
+        Dates { inventory, known }
     }
 
     /// The last known reading that is not later than `time`.
@@ -142,12 +142,13 @@ impl<'h> Dates<'h> {
     /// The snapshot with which a restore of `time` begins.
     pub(crate) fn base_for(&self, time: Time) -> Option<&'h Object> {
         let at = self.until(time)?.at;
-        self.history.bases().iter().rfind(|base| base.name.end().at <= at)
+        self.inventory.bases().iter().rfind(|base| base.name.end().at <= at)
     }
 
     /// Whether the names alone show that the history goes on until `time`.
     pub(crate) fn reaches(&self, time: Time) -> bool {
-        let recorded = self.history.last().and_then(|last| recorded(self.history, last.at).max());
+        let recorded =
+            self.inventory.last().and_then(|last| recorded(self.inventory, last.at).max());
         self.known.last().map(|last| last.time).max(recorded) >= Some(time)
     }
 
@@ -157,12 +158,12 @@ impl<'h> Dates<'h> {
         let from = self.known.partition_point(|one| one.at < first.at);
         let to = self.known.partition_point(|one| one.at <= last.at);
         let begins = self.known[from..to].first().map_or(otherwise, |one| one.time);
-        let piece = self.known[..to].iter().rfind(|one| one.source == Source::Piece);
+        let log_object = self.known[..to].iter().rfind(|one| one.source == Source::LogObject);
         // A record that is later than the entries after a gap comes from a clock that was ahead.
         let next = self.known.get(to).map_or(Time(u64::MAX), |next| next.time);
         let records =
-            recorded(self.history, last.at).filter(|time| time.since(next) <= SKEW_MS_MAX);
-        let ends = piece.map(|one| one.time).max(records.max());
+            recorded(self.inventory, last.at).filter(|time| time.since(next) <= SKEW_MS_MAX);
+        let ends = log_object.map(|one| one.time).max(records.max());
         let ends = ends.map_or(begins, |ends| ends.max(begins));
         Stretch { first: Moment { time: begins, ..first }, last: Moment { time: ends, ..last } }
     }
@@ -171,68 +172,74 @@ impl<'h> Dates<'h> {
     pub(crate) fn plan(&self, time: Time) -> Result<Plan, String> {
         // If the time of the first snapshot is unknown, only the entries after it can tell.
         let is_unknown = |base: &&Object| self.known.iter().all(|one| one.at != base.name.end().at);
-        let Some(base) = self.base_for(time).or(self.history.bases().first().filter(is_unknown))
+        let Some(base) = self.base_for(time).or(self.inventory.bases().first().filter(is_unknown))
         else {
-            return Err(match self.history.stretches().first() {
+            return Err(match self.inventory.stretches().first() {
                 Some(one) => format!("its history begins later, with {}", describe(&one.first)),
                 None => "there is no snapshot in it yet".to_owned(),
             });
         };
         let first = base.name.end();
-        let mut logs = self.history.pieces_after(first.at);
-        let last = self.history.end_after(base, &logs);
-        let later = self.known.iter().find(|one| one.time > time && one.source == Source::Piece);
+        let mut logs = self.inventory.log_objects_after(first.at);
+        let last = self.inventory.end_after(base, &logs);
+        let later =
+            self.known.iter().find(|one| one.time > time && one.source == Source::LogObject);
         let enough =
             later.and_then(|later| logs.iter().position(|log| log.name.end().at >= later.at));
         let end = self.dated(Stretch { first, last }, first.time).last;
         match enough {
             Some(enough) => logs.truncate(enough + 1),
             None if time <= end.time => {}
-            None => return Err(incomplete(self.history, &end)),
+            None => return Err(incomplete(self.inventory, &end)),
         }
         Ok(Plan { base: *base, logs })
     }
 }
 
-/// The times in the names of snapshots and pieces, in the order of the log.
-fn names(history: &History) -> Vec<Reading> {
-    let pieces = history.logs().iter().map(|log| Reading::of_name(log, Source::Piece));
-    let bases = history.bases().iter().map(|base| Reading::of_name(base, Source::Snapshot));
-    let mut names: Vec<Reading> = pieces.chain(bases).collect();
+/// The times in the names of snapshots and log objects, in the order of the log.
+fn names(inventory: &Inventory) -> Vec<Reading> {
+    let log_objects = inventory.logs().iter().map(|log| Reading::of_name(log, Source::LogObject));
+    let bases = inventory.bases().iter().map(|base| Reading::of_name(base, Source::Snapshot));
+    let mut names: Vec<Reading> = log_objects.chain(bases).collect();
     names.sort_by_key(|one| (one.at, one.source, one.time));
     names
 }
 
 /// The times at which, by the completion records, no entry after `at` was committed.
-fn recorded(history: &History, at: Position) -> impl Iterator<Item = Time> {
-    let records = history.completions().iter().map(|record| record.name.end());
+fn recorded(inventory: &Inventory, at: Position) -> impl Iterator<Item = Time> {
+    let records = inventory.completions().iter().map(|record| record.name.end());
     records.filter(move |record| record.at == at).map(|record| record.time)
 }
 
 /// Says why no time after `end` can be restored.
-fn incomplete(history: &History, end: &Moment) -> String {
-    let later = history.objects().map(|one| one.name.end()).filter(|one| one.at > end.at);
+fn incomplete(inventory: &Inventory, end: &Moment) -> String {
+    let later = inventory.objects().map(|one| one.name.end()).filter(|one| one.at > end.at);
     match later.min_by_key(|one| one.at) {
         Some(later) => format!("it has a gap between {} and {}", describe(end), describe(&later)),
         None => format!(
             "it is complete only up to {}, and later changes may be missing; its last state is {}",
             end.time,
-            history.flag_for(end)
+            inventory.flag_for(end)
         ),
     }
 }
 
-impl History {
-    /// Finds the entry that `time` stands for. Reads the pieces of the log around that time. `now`
+impl Inventory {
+    /// Finds the entry that `time` stands for. Reads the log objects around that time. `now`
     /// is the clock of the machine that restores.
     ///
     /// # Errors
-    /// A piece cannot be read, or the archive does not know the state at that time (laws 3 and 4).
-    pub fn locate(&self, time: Time, now: Time, read: &ReadPiece<'_>) -> Result<Located, String> {
+    /// A log object cannot be read, or the archive does not know the state at that time (laws 3 and 4).
+    pub fn locate(
+        &self,
+        time: Time,
+        now: Time,
+        read: &ReadLogObject<'_>,
+    ) -> Result<Located, String> {
         let dates = Dates::of(self);
         let Plan { base, logs: needed } = dates.plan(time)?;
         let first = base.name.end();
-        let mut logs = self.pieces_after(first.at);
+        let mut logs = self.log_objects_after(first.at);
         let earlier = dates.until(time).map_or(first.at, |one| one.at.max(first.at));
         let skipped = logs.partition_point(|log| log.name.end().at <= earlier);
         let from = logs[..skipped].last().unwrap_or(&base).name.end().at;
@@ -284,27 +291,27 @@ impl History {
     }
 }
 
-/// The times of the entries after `from`. Reads the first `needed` pieces, and goes on until an
-/// entry is later than `time`. One more piece may show that the clock was ahead there.
+/// The times of the entries after `from`. Reads the first `needed` log objects, and goes on until an
+/// entry is later than `time`. One more log object may show that the clock was ahead there.
 fn entries(
     logs: &[Object],
     needed: usize,
     mut from: Position,
     time: Time,
-    read: &ReadPiece<'_>,
+    read: &ReadLogObject<'_>,
 ) -> Result<Vec<Reading>, String> {
     let mut readings: Vec<Reading> = Vec::new();
     for (place, log) in logs.iter().enumerate() {
         let is_extra = place >= needed && readings.last().is_some_and(|last| last.time > time);
-        let piece = match read(log) {
-            // The state before a damaged piece can still be restored.
+        let log_object = match read(log) {
+            // The state before a damaged log object can still be restored.
             Err(_) if is_extra => break,
             read => read?,
         };
-        // A member may have replaced the piece by a longer one.
+        // A member may have replaced the log object by a longer one.
         let end = log.name.end().at;
         let indexes = from.index.next()..=end.index;
-        let new = piece.entries.iter().filter(|one| indexes.contains(&one.entry.at.index));
+        let new = log_object.entries.iter().filter(|one| indexes.contains(&one.entry.at.index));
         readings.extend(new.map(Reading::of_entry));
         from = end;
         if is_extra {

@@ -9,14 +9,14 @@ use holdfast_net::peer::Refusal;
 const PROVEN: Refusal = Refusal::Twin { is_proven: true };
 
 #[derive(Default)]
-pub(super) struct Twins {
+pub(super) struct Clones {
     /// The run and the URLs of the last twin. They are noted before the proof, because a twin gives the peer's
     /// URLs in place of its own once any member has refused it as proven.
     suspect: Option<(Incarnation, Vec<String>)>,
     proven_urls: Option<Vec<String>>,
 }
 
-impl Twins {
+impl Clones {
     /// Returns the reason to refuse a process. `unlisted` has its URLs if the member list has none of them.
     pub(super) fn judge(
         &mut self,

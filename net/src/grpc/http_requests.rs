@@ -4,11 +4,11 @@
 //! Not handled here: frames ([`crate::http2`]), and the content of pages.
 //!
 //! Laws: (1) one part waits in each direction, so the slower side sets the pace; (2) a connection has
-//! at most [`PAGES_MAX`] requests at the server, including those that its client has cancelled; (3) a
+//! at most [`HTTP_REQUESTS_MAX`] requests at the server, including those that its client has cancelled; (3) a
 //! request that is dropped before the end of its answer resets its stream.
 //!
 //! Worked example: a proxy sends `GET /health` between two puts on one connection. The services get
-//! the puts, and the server of pages gets a [`PageRequest`].
+//! the puts, and the server of pages gets a [`HttpRequest`].
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -21,27 +21,27 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::streams::SharedConnection;
-use crate::http2::{PageFields, PageHead, PageId, PagePart, Reason};
+use crate::http2::{HttpFields, HttpHead, HttpPart, HttpStreamId, Reason};
 
 /// The most requests of one connection. Further ones are refused, and their client may repeat them.
-pub const PAGES_MAX: usize = 1024;
+pub const HTTP_REQUESTS_MAX: usize = 1024;
 
 /// The most requests of one connection that hold a [turn](PageAnswer::turn).
 const TURNS_MAX: usize = 8;
 
-pub struct PageRequest {
+pub struct HttpRequest {
     /// Its method, path and fields.
-    pub head: PageHead,
+    pub head: HttpHead,
     /// The user that the client's certificate names.
     pub certified_user: Option<Arc<str>>,
     pub remote: Option<std::net::SocketAddr>,
-    pub body: PageBody,
-    pub answer: PageAnswer,
+    pub body: HttpBody,
+    pub answer: HttpAnswer,
 }
 
-pub struct PageBody(mpsc::Receiver<Option<Bytes>>);
+pub struct HttpBody(mpsc::Receiver<Option<Bytes>>);
 
-impl PageBody {
+impl HttpBody {
     /// The next bytes; `None` once, at the end.
     ///
     /// # Errors
@@ -52,8 +52,8 @@ impl PageBody {
 }
 
 /// An answer that has not begun.
-pub struct PageAnswer {
-    parts: mpsc::Sender<PagePart>,
+pub struct HttpAnswer {
+    parts: mpsc::Sender<HttpPart>,
     /// Tells the connection when the answer is dropped, also while its parts wait.
     _alive: oneshot::Sender<()>,
     _counted: Arc<()>,
@@ -61,9 +61,9 @@ pub struct PageAnswer {
 }
 
 /// An answer whose head is sent.
-pub struct PageWriter(PageAnswer);
+pub struct HttpWriter(HttpAnswer);
 
-impl PageAnswer {
+impl HttpAnswer {
     /// Returns when the stream is closed.
     pub fn closed(&self) -> impl Future<Output = ()> + use<> {
         let parts = self.parts.clone();
@@ -84,28 +84,28 @@ impl PageAnswer {
     ///
     /// # Errors
     /// The client has gone.
-    pub async fn begin(self, status: u16, fields: PageFields) -> io::Result<PageWriter> {
-        self.send(PagePart::Head(status, fields)).await?;
-        Ok(PageWriter(self))
+    pub async fn begin(self, status: u16, fields: HttpFields) -> io::Result<HttpWriter> {
+        self.send(HttpPart::Head(status, fields)).await?;
+        Ok(HttpWriter(self))
     }
 
-    async fn send(&self, part: PagePart) -> io::Result<()> {
+    async fn send(&self, part: HttpPart) -> io::Result<()> {
         self.parts.send(part).await.map_err(|_| gone())
     }
 }
 
-impl PageWriter {
+impl HttpWriter {
     /// Sends bytes of the body, when the earlier ones have left.
     ///
     /// # Errors
     /// The client has gone.
     pub async fn write(&self, data: Bytes) -> io::Result<()> {
-        self.0.send(PagePart::Data(data)).await
+        self.0.send(HttpPart::Data(data)).await
     }
 
     /// Ends the answer. Returns when all of it is in the connection's output, or the client has gone.
     pub async fn end(self) {
-        if self.0.send(PagePart::End).await.is_ok() {
+        if self.0.send(HttpPart::End).await.is_ok() {
             self.0.closed().await;
         }
     }
@@ -115,22 +115,22 @@ fn gone() -> io::Error {
     io::ErrorKind::ConnectionReset.into()
 }
 
-pub(super) type PageServer = Rc<dyn Fn(PageRequest)>;
+pub(super) type HttpServer = Rc<dyn Fn(HttpRequest)>;
 
 type Carrier = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The open pages of one connection.
-pub(super) struct Pages {
-    server: PageServer,
-    open: Vec<(PageId, Carrier)>,
+pub(super) struct HttpRequests {
+    server: HttpServer,
+    open: Vec<(HttpStreamId, Carrier)>,
     /// Each request at the server holds a copy.
     counted: Arc<()>,
     turns: Arc<Semaphore>,
 }
 
-impl Pages {
-    pub(super) fn new(server: PageServer) -> Pages {
-        Pages {
+impl HttpRequests {
+    pub(super) fn new(server: HttpServer) -> HttpRequests {
+        HttpRequests {
             server,
             open: Vec::new(),
             counted: Arc::default(),
@@ -150,22 +150,22 @@ impl Pages {
         shared: &Rc<SharedConnection>,
         user: Option<&Arc<str>>,
     ) {
-        let next = || shared.connection.borrow_mut().next_page();
-        while let Some((page, head)) = next() {
-            if Arc::strong_count(&self.counted) > PAGES_MAX {
-                shared.connection.borrow_mut().reset_page(page, Reason::RefusedStream);
+        let next = || shared.connection.borrow_mut().next_http_request();
+        while let Some((which, head)) = next() {
+            if Arc::strong_count(&self.counted) > HTTP_REQUESTS_MAX {
+                shared.connection.borrow_mut().reset_http(which, Reason::RefusedStream);
                 continue;
             }
             let ((request, body), (parts, answer)) = (mpsc::channel(1), mpsc::channel(1));
             let (_alive, dropped) = oneshot::channel();
-            let carrier = carry(shared.clone(), page, request, answer, dropped);
-            self.open.push((page, Box::pin(carrier)));
-            (self.server)(PageRequest {
+            let carrier = carry(shared.clone(), which, request, answer, dropped);
+            self.open.push((which, Box::pin(carrier)));
+            (self.server)(HttpRequest {
                 head: *head,
                 certified_user: user.cloned(),
                 remote: shared.remote,
-                body: PageBody(body),
-                answer: PageAnswer {
+                body: HttpBody(body),
+                answer: HttpAnswer {
                     parts,
                     _alive,
                     _counted: self.counted.clone(),
@@ -173,8 +173,9 @@ impl Pages {
                 },
             });
         }
-        self.open.retain_mut(|(page, carrier)| {
-            carrier.as_mut().poll(cx).is_pending() && shared.connection.borrow_mut().has_page(*page)
+        self.open.retain_mut(|(which, carrier)| {
+            carrier.as_mut().poll(cx).is_pending()
+                && shared.connection.borrow_mut().has_http(*which)
         });
     }
 }
@@ -182,15 +183,15 @@ impl Pages {
 /// Moves the parts of one page in both directions, until its server drops the answer.
 async fn carry(
     shared: Rc<SharedConnection>,
-    page: PageId,
+    which: HttpStreamId,
     request: mpsc::Sender<Option<Bytes>>,
-    mut answer: mpsc::Receiver<PagePart>,
+    mut answer: mpsc::Receiver<HttpPart>,
     dropped: oneshot::Receiver<()>,
 ) {
     let connection = || shared.connection.borrow_mut();
     let receive = async {
         while let Ok(room) = request.reserve().await {
-            let data = poll_fn(|_| connection().read_page(page)).await;
+            let data = poll_fn(|_| connection().read_http(which)).await;
             let is_end = data.is_none();
             room.send(data);
             if is_end {
@@ -200,12 +201,12 @@ async fn carry(
         pending::<()>().await;
     };
     let send = async {
-        let mut next = |cx: &mut Context<'_>| match connection().page_has_room(page) {
+        let mut next = |cx: &mut Context<'_>| match connection().http_has_room(which) {
             true => answer.poll_recv(cx),
             false => Poll::Pending,
         };
         while let Some(part) = poll_fn(&mut next).await {
-            connection().answer_page(page, part);
+            connection().answer_http(which, part);
         }
     };
     tokio::select! {
@@ -214,5 +215,5 @@ async fn carry(
         () = send => {}
         _ = dropped => {}
     }
-    connection().reset_page(page, Reason::Cancel);
+    connection().reset_http(which, Reason::Cancel);
 }

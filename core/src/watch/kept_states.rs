@@ -39,7 +39,7 @@ pub type SharedView = Arc<dyn View + Send + Sync>;
 
 /// The kept states, oldest first.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct KeptStates {
     states: VecDeque<Kept>,
     next_check: Instant,
 }
@@ -67,9 +67,9 @@ impl fmt::Debug for Kept {
     }
 }
 
-impl History {
-    pub fn new() -> History {
-        History { states: VecDeque::new(), next_check: Instant::NEVER }
+impl KeptStates {
+    pub fn new() -> KeptStates {
+        KeptStates { states: VecDeque::new(), next_check: Instant::NEVER }
     }
 
     /// Keeps a state that has all changes from `first` on, if there is room (law 2).
@@ -93,7 +93,7 @@ impl History {
         Some(&*kept.view)
     }
 
-    /// The state that [`History::read`] gives, for a reader that keeps it.
+    /// The state that [`KeptStates::read`] gives, for a reader that keeps it.
     pub fn share(&self, revision: Revision) -> Option<SharedView> {
         self.states.iter().find(|kept| kept.has(revision)).map(|kept| kept.view.clone())
     }

@@ -10,16 +10,16 @@ use holdfast_core::store::{Batch, Change, Mark, Record, Row, Table, View};
 use holdfast_core::support::rng::Rng;
 
 #[derive(Clone, Debug)]
-pub struct Twin {
+pub struct Model {
     pub mark: Mark,
     pub rows: BTreeMap<Vec<u8>, Row>,
     pub records: BTreeMap<RevSub, Record>,
     pub tables: BTreeMap<(Table, Vec<u8>), Bytes>,
 }
 
-impl Twin {
-    pub fn new() -> Twin {
-        Twin {
+impl Model {
+    pub fn new() -> Model {
+        Model {
             mark: Mark::EMPTY,
             rows: BTreeMap::new(),
             records: BTreeMap::new(),

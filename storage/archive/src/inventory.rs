@@ -1,17 +1,17 @@
 //! Finds the objects of one timeline that restore a moment, and the objects that are too old.
 //!
-//! A restore begins with a snapshot and applies the log after it. Pieces of the log may overlap,
-//! because a piece is first written small and then again with more entries, and because two members
+//! A restore begins with a snapshot and applies the log after it. Log objects may overlap,
+//! because a log object is first written small and then again with more entries, and because two members
 //! may write the archive for a while.
 //!
 //! Laws:
-//!  1. If several pieces have the next entry, the piece with the highest last term is used. The
+//!  1. If several log objects have the next entry, the log object with the highest last term is used. The
 //!     others may have entries that were never committed by a majority: Holdfast's first archives
 //!     had no timelines, and went on after `--force-new-cluster`.
 //!  2. The newest snapshot and everything after it are never too old.
-//!  3. The revision in a piece's name may be too low, if its writer had restarted since those
-//!     entries. So the log reaches the highest revision of any piece or snapshot on its way. If
-//!     the last piece on that way may have such a name, a restore looks for the revision in it.
+//!  3. The revision in a log object's name may be too low, if its writer had restarted since those
+//!     entries. So the log reaches the highest revision of any log object or snapshot on its way. If
+//!     the last log object on that way may have such a name, a restore looks for the revision in it.
 //!
 //! Worked example: there are snapshots after the entries 100 and 900, and the log from 101 to 1500.
 //! A restore of the state after entry 700 takes the first snapshot and 600 entries.
@@ -48,12 +48,12 @@ pub enum Target {
     Time(Time),
 }
 
-/// The objects that restore a moment: a snapshot, and the pieces of the log after it, in this
+/// The objects that restore a moment: a snapshot, and the log objects after it, in this
 /// order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub base: Object,
-    /// Pieces of the log. A piece may begin with entries that the piece before it also has.
+    /// Log objects. A log object may begin with entries that the log object before it also has.
     pub logs: Vec<Object>,
 }
 
@@ -95,7 +95,7 @@ pub struct Stretch {
 
 /// The objects of one timeline.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct Inventory {
     /// In the order of their last entries (term, then index), then of their times.
     bases: Vec<Object>,
     /// In the order of their first entries.
@@ -103,16 +103,16 @@ pub struct History {
     completions: Vec<Object>,
 }
 
-impl History {
+impl Inventory {
     /// Sorts the objects of one timeline, which may come in any order.
-    pub fn new(objects: impl IntoIterator<Item = Object>) -> History {
+    pub fn new(objects: impl IntoIterator<Item = Object>) -> Inventory {
         let is_base = |object: &Object| matches!(object.name.content, Content::Base(_));
         let is_log = |object: &Object| matches!(object.name.content, Content::Log { .. });
         let (mut logs, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_log);
         let (mut bases, completions): (Vec<_>, Vec<_>) = others.into_iter().partition(is_base);
         bases.sort_by_key(|base| (base.name.end().at, base.name.end().time));
         logs.sort_by_key(|log| (first_of(log), log.name.end().at));
-        History { bases, logs, completions }
+        Inventory { bases, logs, completions }
     }
 
     /// Whether nothing can be restored.
@@ -125,7 +125,7 @@ impl History {
         &self.bases
     }
 
-    /// The pieces of the log, in the order of their first entries.
+    /// The log objects, in the order of their first entries.
     pub fn logs(&self) -> &[Object] {
         &self.logs
     }
@@ -161,13 +161,13 @@ impl History {
         self.has_begun(target) && self.last().is_some_and(is_behind)
     }
 
-    /// The first piece of the log that ends after `end`, where the log without a gap ends.
+    /// The first log object that ends after `end`, where the log without a gap ends.
     /// Something between them is missing.
     fn first_after_gap(&self, end: &Moment) -> Option<&Object> {
         self.logs.iter().find(|log| log.name.end().at > end.at)
     }
 
-    /// The ends of the objects that no piece continues: the last one, and those before gaps.
+    /// The ends of the objects that no log object continues: the last one, and those before gaps.
     pub(crate) fn loose_ends(&self) -> Vec<Moment> {
         let mut reach = vec![Index(0)];
         for log in &self.logs {
@@ -180,7 +180,7 @@ impl History {
         self.objects().map(|object| object.name.end()).filter(is_loose).collect()
     }
 
-    /// Snapshots and pieces of the log.
+    /// Snapshots and log objects.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.bases.iter().chain(&self.logs)
     }
@@ -190,10 +190,10 @@ impl History {
         self.objects().map(|object| object.bytes).sum()
     }
 
-    /// The pieces of the log that follow an entry without a gap.
-    pub fn pieces_after(&self, at: Position) -> Vec<Object> {
+    /// The log objects that follow an entry without a gap.
+    pub fn log_objects_after(&self, at: Position) -> Vec<Object> {
         let mut chosen = Vec::new();
-        // Pieces that begin no later than the next entry. The one with the highest last entry is on
+        // Log objects that begin no later than the next entry. The one with the highest last entry is on
         // top.
         let mut usable = BinaryHeap::new();
         let (mut next, mut at) = (0, at);
@@ -205,7 +205,7 @@ impl History {
             }
             let best = loop {
                 match usable.pop() {
-                    // The piece ends in an earlier term, so it belongs to another history (law 1).
+                    // The log object ends in an earlier term, so it belongs to another history (law 1).
                     Some((end, _)) if end.term < at.term => break None,
                     Some((end, place)) if end.index > at.index => break Some((end, place)),
                     Some(_) => {}
@@ -220,7 +220,7 @@ impl History {
 
     /// The objects that lead from a snapshot to the next one, or to the end.
     pub fn between(&self, base: &Object, next: Option<&Object>) -> Plan {
-        let mut logs = self.pieces_after(base.name.end().at);
+        let mut logs = self.log_objects_after(base.name.end().at);
         if let Some(next) = next {
             let end = next.name.end().at.index;
             let enough = logs.iter().position(|log| log.name.end().at.index >= end);
@@ -232,7 +232,7 @@ impl History {
     /// The moment at which the log after the newest snapshot ends.
     pub fn end(&self) -> Option<Moment> {
         let base = self.bases.last()?;
-        Some(self.end_after(base, &self.pieces_after(base.name.end().at)))
+        Some(self.end_after(base, &self.log_objects_after(base.name.end().at)))
     }
 
     /// The moment at which `logs` end, which follow `base` without a gap (law 3).
@@ -265,7 +265,7 @@ impl History {
             match stretches.last_mut() {
                 Some(stretch) if first.at <= stretch.last.at => {}
                 _ => {
-                    let last = self.end_after(base, &self.pieces_after(first.at));
+                    let last = self.end_after(base, &self.log_objects_after(first.at));
                     stretches.push(Stretch { first, last });
                 }
             }
@@ -282,10 +282,10 @@ impl History {
 
     /// Whether the log after a snapshot reaches a moment.
     fn leads_to(&self, base: &Object, target: Target) -> bool {
-        reaches(&self.end_after(base, &self.pieces_after(base.name.end().at)), target)
+        reaches(&self.end_after(base, &self.log_objects_after(base.name.end().at)), target)
     }
 
-    /// The objects that restore a moment. For a time, [`History::locate`] also finds the entry. The
+    /// The objects that restore a moment. For a time, [`Inventory::locate`] also finds the entry. The
     /// log may turn out to end before a revision (law 3).
     ///
     /// # Errors
@@ -311,7 +311,7 @@ impl History {
         if reaches(&base.name.end(), target) {
             return Ok(Plan { base: *base, logs: Vec::new() });
         }
-        let mut logs = self.pieces_after(base.name.end().at);
+        let mut logs = self.log_objects_after(base.name.end().at);
         let end = self.end_after(base, &logs);
         match logs.iter().position(|log| reaches(&log.name.end(), target)) {
             Some(last) => logs.truncate(last + 1),
@@ -438,9 +438,9 @@ mod tests {
 
     #[test]
     fn the_worked_example() {
-        let history =
-            History::new([base(100, 1), base(900, 1), log(101, 800, 1), log(801, 1500, 1)]);
-        let plan = |target| history.plan(target).map(|plan| names(&plan));
+        let inventory =
+            Inventory::new([base(100, 1), base(900, 1), log(101, 800, 1), log(801, 1500, 1)]);
+        let plan = |target| inventory.plan(target).map(|plan| names(&plan));
         assert_eq!(plan(Target::Revision(Revision(7000))), Ok((100, vec![800])));
         assert_eq!(plan(Target::Revision(Revision(8010))), Ok((100, vec![800, 1500])));
         assert_eq!(plan(Target::Revision(Revision(9000))), Ok((100, vec![800, 1500])));
@@ -457,51 +457,51 @@ mod tests {
 
     #[test]
     fn a_moment_in_a_gap_is_refused() {
-        let history =
-            History::new([base(100, 1), log(101, 200, 1), base(300, 1), log(301, 400, 1)]);
-        let before = history.plan(Target::Time(Time(200_000))).expect("the gap begins behind it");
+        let inventory =
+            Inventory::new([base(100, 1), log(101, 200, 1), base(300, 1), log(301, 400, 1)]);
+        let before = inventory.plan(Target::Time(Time(200_000))).expect("the gap begins behind it");
         assert_eq!(names(&before), (100, vec![200]));
-        let lost = history.plan(Target::Time(Time(250_000))).expect_err("it is in the gap");
+        let lost = inventory.plan(Target::Time(Time(250_000))).expect_err("it is in the gap");
         assert!(lost.contains("between revision 2000") && lost.contains("revision 3000"), "{lost}");
-        let stretches = history.stretches();
+        let stretches = inventory.stretches();
         let ends: Vec<_> =
             stretches.iter().map(|one| (one.first.at.index.0, one.last.at.index.0)).collect();
         assert_eq!(ends, [(100, 200), (300, 400)]);
     }
 
     #[test]
-    fn a_piece_with_too_low_a_revision_hides_no_revision_of_a_snapshot() {
+    fn a_log_object_with_too_low_a_revision_hides_no_revision_of_a_snapshot() {
         let end = Moment { revision: Revision(1_200), ..moment(300, 1) };
         let late = object(Content::Log { first: Index(121), end });
-        let history = History::new([base(100, 1), log(101, 120, 1), late, base(200, 1)]);
-        let ends = |history: &History| -> Vec<i64> {
-            history.stretches().iter().map(|stretch| stretch.last.revision.0).collect()
+        let inventory = Inventory::new([base(100, 1), log(101, 120, 1), late, base(200, 1)]);
+        let ends = |inventory: &Inventory| -> Vec<i64> {
+            inventory.stretches().iter().map(|stretch| stretch.last.revision.0).collect()
         };
-        assert_eq!(ends(&history), [2_000]);
+        assert_eq!(ends(&inventory), [2_000]);
         let target = Target::Revision(Revision(1_500));
-        assert!(history.spans(target));
-        assert_eq!(history.plan(target).as_ref().map(names), Ok((100, vec![120, 300])));
-        let hidden = history.plan(Target::Revision(Revision(2_001)));
+        assert!(inventory.spans(target));
+        assert_eq!(inventory.plan(target).as_ref().map(names), Ok((100, vec![120, 300])));
+        let hidden = inventory.plan(Target::Revision(Revision(2_001)));
         assert_eq!(hidden.as_ref().map(names), Ok((200, vec![300])), "the last piece may have it");
-        let why = history.plan(Target::Time(Time(400_000))).expect_err("it ends earlier");
+        let why = inventory.plan(Target::Time(Time(400_000))).expect_err("it ends earlier");
         assert!(why.ends_with(&format!("--to-revision 2000{HIDDEN}")), "{why}");
-        assert_eq!(ends(&History::new([late, base(200, 1)])), [2_000], "it ends after its start");
+        assert_eq!(ends(&Inventory::new([late, base(200, 1)])), [2_000], "it ends after its start");
     }
 
     #[test]
-    fn a_revision_is_looked_for_in_a_piece_before_a_gap_that_repeats_a_revision() {
+    fn a_revision_is_looked_for_in_a_log_object_before_a_gap_that_repeats_a_revision() {
         let end = Moment { revision: Revision(1_200), ..moment(150, 1) };
         let late = object(Content::Log { first: Index(121), end });
         let plan = |last: Object| {
-            let history = History::new([base(100, 1), log(101, 120, 1), last, base(200, 1)]);
-            history.plan(Target::Revision(Revision(1_600))).as_ref().map(names).map_err(drop)
+            let inventory = Inventory::new([base(100, 1), log(101, 120, 1), last, base(200, 1)]);
+            inventory.plan(Target::Revision(Revision(1_600))).as_ref().map(names).map_err(drop)
         };
         assert_eq!(plan(late), Ok((100, vec![120, 150])));
         assert_eq!(plan(log(121, 150, 1)), Err(()), "the name of this piece is exact");
     }
 
     #[test]
-    fn the_advice_gives_no_upper_bound_if_the_last_piece_repeats_a_revision() {
+    fn the_advice_gives_no_upper_bound_if_the_last_log_object_repeats_a_revision() {
         let advice =
             |logs: &[Object]| Plan { base: base(100, 1), logs: logs.to_vec() }.revision_advice();
         let named = |first, last, revision| {
@@ -519,21 +519,24 @@ mod tests {
     }
 
     #[test]
-    fn pieces_may_overlap_and_come_twice() {
+    fn log_objects_may_overlap_and_come_twice() {
         let logs = [log(11, 20, 1), log(11, 30, 1), log(11, 30, 1), log(25, 60, 2), log(31, 40, 1)];
-        let history = History::new(logs.into_iter().chain([base(10, 1)]));
+        let inventory = Inventory::new(logs.into_iter().chain([base(10, 1)]));
         assert_eq!(
-            names(&history.plan(Target::Newest).expect("there is a base")),
+            names(&inventory.plan(Target::Newest).expect("there is a base")),
             (10, vec![30, 60])
         );
-        assert_eq!(history.end().map(|end| end.at), Some(Position::new(60, 2)));
+        assert_eq!(inventory.end().map(|end| end.at), Some(Position::new(60, 2)));
     }
 
     #[test]
     fn a_history_that_was_given_up_is_not_followed() {
         // Entries 41 to 50 of term 1 were lost with the majority. Term 2 went on from 40.
-        let history = History::new([base(10, 1), log(11, 50, 1), base(45, 2), log(46, 48, 2)]);
-        assert_eq!(names(&history.plan(Target::Newest).expect("there is a base")), (45, vec![48]));
+        let inventory = Inventory::new([base(10, 1), log(11, 50, 1), base(45, 2), log(46, 48, 2)]);
+        assert_eq!(
+            names(&inventory.plan(Target::Newest).expect("there is a base")),
+            (45, vec![48])
+        );
     }
 
     #[test]
@@ -546,9 +549,9 @@ mod tests {
             log(351, 400, 1),
             base(390, 1),
         ];
-        let history = History::new(all);
+        let inventory = Inventory::new(all);
         let expired = |age, bytes| {
-            let expired = history.expired(Retention { age, bytes }, Time(400_000));
+            let expired = inventory.expired(Retention { age, bytes }, Time(400_000));
             expired.iter().map(|object| object.name.end().at.index.0).collect::<Vec<_>>()
         };
         assert_eq!(expired(None, None), []);
