@@ -60,7 +60,7 @@ fn fill(rig: &mut Rig, keys: u64, lease: LeaseId) {
         rig.wait(last.expect("a batch")).expect("a put is not refused");
         rig.answers.clear();
     }
-    settle(rig);
+    run_until_idle(rig);
 }
 
 fn remove(rig: &mut Rig) -> i64 {
@@ -78,13 +78,13 @@ fn timed(rig: &mut Rig, what: &str, query: Query) -> AnswerBody {
     let call = rig.ask(query);
     let answer = rig.wait(call).expect("it is not refused");
     let took = begun.elapsed();
-    settle(rig);
+    run_until_idle(rig);
     rig.pieces.show(&format!("{what}, {took:.2?} until the answer"));
     answer.body
 }
 
 /// Runs turns until neither the driver nor the edge has work.
-fn settle(rig: &mut Rig) {
+fn run_until_idle(rig: &mut Rig) {
     while rig.is_busy() || rig.edge.deadline() <= rig.now() {
         rig.turn();
     }

@@ -124,7 +124,7 @@ fn compare(procedure: &Procedure, options: &Options) -> Result<(Verdict, String)
             fs::remove_dir_all(&folder).map_err(at(&folder))?;
         }
         let failure = Site::new(procedure, side, program, &folder)?.run().err();
-        let (own, remark) = judge(procedure, side, failure.as_ref());
+        let (own, remark) = verdict_on(procedure, side, failure.as_ref());
         if let Some(Failure { step, why, .. }) = &failure {
             let line = procedure.steps[*step].0;
             text += &format!("\n  {} fails in line {line}{remark}: {why}", side.name());
@@ -144,7 +144,11 @@ fn compare(procedure: &Procedure, options: &Options) -> Result<(Verdict, String)
 }
 
 /// Applies the laws to the result of one side. The text continues the line about that result.
-fn judge(procedure: &Procedure, side: Side, failure: Option<&Failure>) -> (Verdict, &'static str) {
+fn verdict_on(
+    procedure: &Procedure,
+    side: Side,
+    failure: Option<&Failure>,
+) -> (Verdict, &'static str) {
     let place = |is_it: fn(&Step) -> bool| procedure.steps.iter().position(|(_, step)| is_it(step));
     let differs = place(|step| matches!(step, Step::Differs));
     let weakness = place(|step| matches!(step, Step::EtcdMayFail));
@@ -174,7 +178,7 @@ mod tests {
         let procedure = table::parse(text, "It is a folder.").expect("it is valid").remove(0);
         let verdict = |side, step: Option<usize>| {
             let failure = step.map(|step| Failure { step, why: String::new(), lacks_tool: false });
-            judge(&procedure, side, failure.as_ref()).0 == Verdict::Passed
+            verdict_on(&procedure, side, failure.as_ref()).0 == Verdict::Passed
         };
         let steps = [Some(0), Some(2), Some(4), None];
         assert_eq!(steps.map(|step| verdict(Side::Etcd, step)), [false, false, true, true]);

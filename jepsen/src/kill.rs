@@ -37,7 +37,7 @@ use crate::dice::Dice;
 use crate::harness::{Cluster, Layout};
 use crate::proto::mvccpb::KeyValue;
 use history::{History, Totals};
-use verdict::{compare, judge};
+use verdict::{check, compare};
 use worker::{Shared, Worker};
 
 /// The longest time until a cluster must be healthy again.
@@ -176,7 +176,7 @@ impl Test<'_> {
         is_test(self.rounds, &self.shared.history.borrow().totals)?;
         self.kill(self.options.members);
         self.heal().await?;
-        self.judge().await
+        self.check_final_state().await
     }
 
     async fn rounds(&mut self, progress: &mut dyn FnMut(&str)) -> Result<(), String> {
@@ -302,7 +302,7 @@ impl Test<'_> {
         if broken.is_empty() { Ok(()) } else { Err(broken.join("\n")) }
     }
 
-    async fn judge(&mut self) -> Result<Report, String> {
+    async fn check_final_state(&mut self) -> Result<Report, String> {
         self.look()?;
         let mut client = Client::connect(&self.cluster.client_url(0)).await;
         let client = client.as_mut().map_err(|error| error.to_string())?;
@@ -313,7 +313,7 @@ impl Test<'_> {
         for at in 0..self.options.members {
             let pairs = self.pairs(at, revision).await?;
             match &first {
-                None => problems.extend(judge(&self.shared.history.borrow(), &pairs)),
+                None => problems.extend(check(&self.shared.history.borrow(), &pairs)),
                 Some(first) => {
                     let names = (self.cluster.layout.name(0), self.cluster.layout.name(at));
                     problems.extend(compare((&names.0, first), (&names.1, &pairs)));

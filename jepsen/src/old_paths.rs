@@ -29,3 +29,10 @@ run; without it, one below the system's folder for temporary files is used, and 
         }
     }
 }
+
+#[doc(hidden)]
+impl crate::twin::generate::Generator {
+    pub fn learn(&mut self, step: &crate::twin::script::step::Step, lines: &[String]) {
+        self.record_answer(step, lines);
+    }
+}

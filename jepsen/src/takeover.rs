@@ -167,16 +167,16 @@ fn play(plan: &Plan, options: &Options, folder: &Path) -> Result<String, String>
         (history, vec![moved, operator.site.read_logs(), revisions, objects])
     });
     drop(operator);
-    results.push(judge(Record { histories: vec![history], ..Record::default() }, folder));
+    results.push(check_record(Record { histories: vec![history], ..Record::default() }, folder));
     let has_passed = results.iter().all(Result::is_ok);
     let lines = results.into_iter().map(|it| it.unwrap_or_else(|why| format!("FAILED: {why}")));
     let report = Vec::from_iter(lines).join("\n");
     if has_passed { Ok(report) } else { Err(report) }
 }
 
-fn judge(mut record: Record, folder: &Path) -> Result<String, String> {
+fn check_record(mut record: Record, folder: &Path) -> Result<String, String> {
     fs::write(folder.join("history.txt"), page::history_as_text(&record)).map_err(at(folder))?;
-    record.judge();
+    record.run_checkers();
     if !record.anomalies.is_empty() {
         return Err(page::findings_as_text(&record).join("\n"));
     }

@@ -87,7 +87,7 @@ def build_tests() -> Iterator[Test]:
             yield Test(f"{world} seed {seed}", [str(PROGRAMS / world), "run", f"--seeds={seed}..{seed + 1}"], COPY)
 
 
-def judge(mutation: Mutation, tests: list[Test]) -> str:
+def verdict_on(mutation: Mutation, tests: list[Test]) -> str:
     reaching = sorted((test for test in tests if mutation.number in test.reached), key=lambda test: test.seconds)
     near = (COPY, COPY / mutation.file.split("/src/")[0])
     own = [test for test in reaching if test.folder in near]
@@ -114,7 +114,7 @@ def main() -> None:
     # Many tests wait for processes and clocks.
     with ThreadPoolExecutor(1 + (os.cpu_count() or 1)) as pool:
         list(pool.map(Test.measure, tests))
-        verdicts = Counter(pool.map(lambda mutation: judge(mutation, tests), mutations))
+        verdicts = Counter(pool.map(lambda mutation: verdict_on(mutation, tests), mutations))
     print(", ".join(f"{verdict}: {count}" for verdict, count in sorted(verdicts.items())) or "skipped: no mutation")
 
 

@@ -147,9 +147,9 @@ impl Cluster {
     }
 
     /// Takes back one cut of each of these links.
-    pub(crate) fn mend(&mut self, links: &[(usize, usize)]) {
+    pub(crate) fn undo_cuts(&mut self, links: &[(usize, usize)]) {
         for (from, to) in links {
-            self.network.link(*from, *to).mend();
+            self.network.link(*from, *to).undo_cut();
         }
     }
 

@@ -281,7 +281,7 @@ impl FaultHandler<'_> {
         let Some(active) = self.faults.active.remove(&place) else { return };
         let fault = self.faults.schedule[place];
         self.cx.say(|| format!("end of fault {fault}"));
-        self.cluster.mend(&active.cuts);
+        self.cluster.undo_cuts(&active.cuts);
         // A long cut ends connections. A short one only delays messages.
         if fault.lasts > Duration::from_secs(2) {
             for (from, to) in &active.cuts {
@@ -366,7 +366,7 @@ impl FaultHandler<'_> {
     fn copy(&mut self, place: usize) {
         let Some(active) = self.faults.active.get_mut(&place) else { return };
         let (member, cuts) = (active.member, std::mem::take(&mut active.cuts));
-        self.cluster.mend(&cuts);
+        self.cluster.undo_cuts(&cuts);
         self.copy_disk(member);
     }
 

@@ -26,3 +26,41 @@ pub mod workload {
         pub use crate::clients::workload::watch::{ReceivedEvent as Told, *};
     }
 }
+
+mod methods {
+    use holdfast_core::api::query::Query;
+
+    use crate::clients::history::lock::{Event, Lock};
+    use crate::clients::history::{OpId, Outcome};
+    use crate::clients::workload::lock::Contender;
+    use crate::clients::workload::users::Account;
+    use crate::hardware::network::Link;
+
+    #[doc(hidden)]
+    impl Lock {
+        pub fn learn(&mut self, event: Event) -> Result<(), String> {
+            self.add(event)
+        }
+    }
+
+    #[doc(hidden)]
+    impl Contender {
+        pub fn learn(&mut self, query: &Query, outcome: &Outcome) {
+            self.record_outcome(query, outcome);
+        }
+    }
+
+    #[doc(hidden)]
+    impl Account {
+        pub fn learn(&mut self, op: OpId, query: &Query, outcome: &Outcome) {
+            self.record_outcome(op, query, outcome);
+        }
+    }
+
+    #[doc(hidden)]
+    impl Link {
+        pub fn mend(&mut self) {
+            self.undo_cut();
+        }
+    }
+}

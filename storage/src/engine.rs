@@ -241,7 +241,7 @@ impl Engine {
     }
 
     /// Takes the messages that wait for other members. [`Engine::ship`], [`Engine::transfer`] and
-    /// [`Engine::tend`] take them, too. Call this after [`Engine::completed`].
+    /// [`Engine::tick`] take them, too. Call this after [`Engine::completed`].
     pub fn outgoing(&mut self, out: &mut Vec<(MemberId, Transfer)>) {
         out.append(&mut self.outbox);
     }

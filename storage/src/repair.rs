@@ -179,8 +179,8 @@ impl Repairs {
     }
 
     /// Call this once per period.
-    pub(crate) fn tend(&mut self) {
-        self.fetcher.tend();
+    pub(crate) fn tick(&mut self) {
+        self.fetcher.tick();
         self.checkpoint_pause.0 = self.checkpoint_pause.0.saturating_sub(1);
         self.is_due |= !self.fetcher.is_idle() || !self.files.is_empty();
     }

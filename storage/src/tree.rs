@@ -192,8 +192,8 @@ impl Tree {
     }
 
     /// Returns the memory of pages that were not needed lately. Call it about twice a second.
-    pub(crate) fn tend(&mut self) {
-        self.frames.tend();
+    pub(crate) fn free_unused_pages(&mut self) {
+        self.frames.free_unused_pages();
     }
 
     /// Loads the pages that [`Root::write_pages`] has emitted. `next_page` fills its buffer with

@@ -561,8 +561,8 @@ impl Wal {
 
     /// Call this every half second. It tries again what a full disk has prevented, and
     /// records the proofs that the last batches were durable.
-    pub fn tend(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
-        self.spares.tend();
+    pub fn tick(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        self.spares.tick();
         self.retry(ops);
         self.witness(ops);
         self.seal(ops);

@@ -189,7 +189,7 @@ impl<'a> Source<'a> {
                 pb::put_number(out, 2, u64::from(self.config.physical));
             }
             Request::Defragment | Request::Snapshot => {}
-            Request::Learn => self.learn(out),
+            Request::Learn => self.ask_for_revisions(out),
             Request::Watch { after } => self.watch(out, after),
         }
     }
@@ -270,7 +270,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    fn learn(&mut self, out: &mut Vec<u8>) {
+    fn ask_for_revisions(&mut self, out: &mut Vec<u8>) {
         pb::put_bytes(out, 1, &self.learn_from);
         pb::put_bytes(out, 2, &prefix_end(&self.config.prefix));
         pb::put_number(out, 3, LEARN_PAGE.max(self.config.keys / LEARN_PAGES));

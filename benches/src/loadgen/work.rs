@@ -253,7 +253,12 @@ impl<'a> Work<'a> {
 
     /// Checks whether the answer fits the request. Returns the number of changes that the request
     /// made.
-    fn judge(&mut self, asked: &Asked, got: Got, place: (usize, usize)) -> Result<u64, String> {
+    fn check_answer(
+        &mut self,
+        asked: &Asked,
+        got: Got,
+        place: (usize, usize),
+    ) -> Result<u64, String> {
         self.tally.revision = self.tally.revision.max(got.revision);
         let kind = asked.request.kind();
         let changes = match asked.request {
@@ -301,10 +306,16 @@ impl<'a> Work<'a> {
     }
 
     /// Counts a finished call, and starts the slot's next one.
-    fn settle(&mut self, conn: &mut Conn, slot: usize, asked: &Asked, end: Result<Got, String>) {
+    fn finish_call(
+        &mut self,
+        conn: &mut Conn,
+        slot: usize,
+        asked: &Asked,
+        end: Result<Got, String>,
+    ) {
         let now = now_ns();
         self.under_way -= 1;
-        match end.and_then(|got| self.judge(asked, got, (conn.number(), slot))) {
+        match end.and_then(|got| self.check_answer(asked, got, (conn.number(), slot))) {
             Ok(changes) => {
                 self.tally.acknowledged += 1;
                 if self.config.watchers > 0 && changes > 0 {
@@ -382,7 +393,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    fn learn(&mut self, message: &[u8]) {
+    fn record_revisions(&mut self, message: &[u8]) {
         for (field, value) in fields(message) {
             match field {
                 2 => {
@@ -429,7 +440,7 @@ impl Answers for Work<'_> {
                 self.slots[conn.number()][slot].watched = self.events(message, watched);
                 return;
             }
-            Kind::Learn => return self.learn(message),
+            Kind::Learn => return self.record_revisions(message),
             Kind::Snapshot => {
                 self.tally.streamed += pb::bytes_of(message, 3).len() as u64;
                 asked.answer = Some(Ok(Got::default()));
@@ -446,7 +457,7 @@ impl Answers for Work<'_> {
         if kind == Kind::KeepAlive {
             // One answer on a stream that stays open is the whole call.
             if let Some(asked) = state.asked.take() {
-                self.settle(conn, slot, &asked, got);
+                self.finish_call(conn, slot, &asked, got);
             }
         } else if asked.answer.is_some() {
             asked.answer = Some(Err("two answers to one call".to_owned()));
@@ -491,7 +502,7 @@ impl Answers for Work<'_> {
                 // The grant is only a preparation. The keep-alives are measured.
                 self.ask(conn, slot, Request::KeepAlive { lease: *lease }, now_ns());
             }
-            _ => self.settle(conn, slot, &asked, end),
+            _ => self.finish_call(conn, slot, &asked, end),
         }
     }
 }

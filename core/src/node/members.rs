@@ -187,11 +187,11 @@ impl Members {
         let force_new_entry = forced.last().map(|entry| entry.at.index);
         let mut members =
             Members { start, forced, forced_in, force_new_entry, ..Members::default() };
-        members.learn(config.member, machine::membership(view));
+        members.set_membership(config.member, machine::membership(view));
         members
     }
 
-    fn learn(&mut self, own: MemberId, known: Membership) {
+    fn set_membership(&mut self, own: MemberId, known: Membership) {
         let voters: Vec<MemberId> = known.voters().map(|voter| voter.id).collect();
         let is_one_of_two = voters.len() == 2 && voters.contains(&own);
         self.only_other_voter = voters.iter().copied().find(|id| is_one_of_two && *id != own);
@@ -445,7 +445,7 @@ impl Members {
             }
         }
         self.force_new_entry.take_if(|from| *from <= at.index);
-        self.learn(node.member, known);
+        self.set_membership(node.member, known);
         self.is_changed = true;
         self.must_check_version = true;
     }

@@ -243,7 +243,7 @@ impl Node {
     /// See [`Members::publish_start`](super::members::Members::publish_start).
     fn tick(&mut self, now: Instant, store: &impl Store, out: &mut Output) -> Result<(), Fault> {
         let node = NodeContext::new(now, &self.config, &self.raft);
-        self.raft.heed_refusal(self.fencing.disputes.is_removal_known_to_a_voter(&node));
+        self.raft.stand_aside_if_refused(self.fencing.disputes.is_removal_known_to_a_voter(&node));
         self.raft.tick();
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);
@@ -292,7 +292,13 @@ impl Node {
         if !self.may(Duty::ManageMembers) {
             return Ok(());
         }
-        self.replacements.tend(&node, &self.members, store, &mut self.proposer, &mut self.raft);
+        self.replacements.propose_next_change(
+            &node,
+            &self.members,
+            store,
+            &mut self.proposer,
+            &mut self.raft,
+        );
         self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
     }
 

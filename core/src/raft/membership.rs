@@ -168,7 +168,7 @@ impl Raft {
     }
 
     /// Follows law 2, once per tick. `is_refused` says whether a voter refuses this member as removed.
-    pub(crate) fn heed_refusal(&mut self, is_refused: bool) {
+    pub(crate) fn stand_aside_if_refused(&mut self, is_refused: bool) {
         let own = self.raw.id();
         let stands_aside = is_refused
             && self.stand_aside.ticks < STAND_ASIDE_TIMEOUTS * self.election_ticks

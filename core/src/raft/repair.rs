@@ -39,7 +39,7 @@ impl Raft {
     }
 
     /// A peer knows that this entry is committed.
-    pub(crate) fn learn_commit(&mut self, at: Position) {
+    pub(crate) fn advance_commit_to(&mut self, at: Position) {
         if self.has_entry(at) {
             self.raw.commit_to(at.index);
         }
@@ -88,7 +88,7 @@ impl Raft {
 
     /// Commits an entry of the log that a snapshot includes. Returns false if it is not durable yet.
     pub(crate) fn commit_if_durable(&mut self, at: Position) -> bool {
-        self.learn_commit(at);
+        self.advance_commit_to(at);
         self.raw.persisted() >= at.index
     }
 

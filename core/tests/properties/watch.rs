@@ -494,7 +494,7 @@ impl World {
     }
 
     /// Polls until no stream is ready. Then no watcher may miss anything.
-    fn settle(&mut self) {
+    fn poll_until_idle(&mut self) {
         while self.hub.is_announcing() {
             self.announce();
         }
@@ -532,9 +532,9 @@ fn live(options: Setting, steps: Vec<Step>) {
     for step in steps {
         world.step(step);
     }
-    world.settle();
+    world.poll_until_idle();
     world.step(Step::Publish);
-    world.settle();
+    world.poll_until_idle();
 }
 
 #[cfg(feature = "mutants")]

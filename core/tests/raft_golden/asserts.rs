@@ -212,14 +212,14 @@ fn a_read_index_that_comes_twice_confirms_no_later_reads() {
         ..RaftMessage::new(RaftKind::ReadIndex, asker, old, Term(0))
     };
     tell(&mut cluster.0, ask.clone());
-    cluster.0.settle();
+    cluster.0.run_until_idle();
     cluster.isolate(old);
     let read = cluster.0.ask(old, vec![Ask::ReadIndex])[0];
     tell(&mut cluster.0, ask);
     // A late answer to the first round: it was sent before the read arrived.
     let late = RaftMessage::new(RaftKind::HeartbeatResponse, other, old, term);
     tell(&mut cluster.0, RaftMessage { context, ..late });
-    cluster.0.settle();
+    cluster.0.run_until_idle();
     let answered = cluster.0.answers.iter().any(|(id, _)| *id == read);
     assert!(!answered, "nobody has confirmed since the read came that {old} still leads");
 }
@@ -244,7 +244,7 @@ fn a_snapshot_is_shipped_in_the_term_that_its_sender_led() {
     tell(&mut cluster.0, RaftMessage::new(RaftKind::HeartbeatResponse, behind, leader, term));
     let later = Term(term.0 + 1);
     tell(&mut cluster.0, RaftMessage::new(RaftKind::AppendResponse, other, leader, later));
-    cluster.0.settle();
+    cluster.0.run_until_idle();
     assert_eq!(cluster.status(leader).role, Role::Follower);
     let ships = &cluster.0.slots[&leader].disk.held_ships;
     assert_eq!(ships.iter().map(|ship| ship.term).collect::<Vec<_>>(), [term]);

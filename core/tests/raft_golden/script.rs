@@ -111,7 +111,7 @@ impl Script {
                 world.answers.clear();
             }
         }
-        world.settle();
+        world.run_until_idle();
         Ok(())
     }
 
@@ -265,7 +265,7 @@ impl Script {
             ("fence", how) => {
                 let misplacement = (how == Some(&"on")).then(|| "the folder is gone".to_owned());
                 world.give(id, Input::Folder { misplacement });
-                world.settle();
+                world.run_until_idle();
             }
             ("copy", _) => {
                 let slot = world.slots.get_mut(&id).ok_or("no such member")?;
@@ -328,7 +328,7 @@ impl Script {
             }
             _ => return Err("what of it?".to_owned()),
         }
-        world.settle();
+        world.run_until_idle();
         Ok(())
     }
 

@@ -136,13 +136,13 @@ impl World {
             for (_, slot) in self.slots.iter_mut().filter(|(id, _)| some(**id)) {
                 slot.now = slot.now + STEP;
             }
-            self.settle();
+            self.run_until_idle();
             left = left.saturating_sub(STEP);
         }
     }
 
     /// Gives the members turns until none has anything to do at this time.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let busy: Vec<MemberId> =
                 self.slots.iter().filter(|(_, slot)| slot.is_due()).map(|(id, _)| *id).collect();
@@ -161,7 +161,7 @@ impl World {
         for _ in 0..count {
             self.turn(id);
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Sends requests to a member. The cluster then works until it is at rest, but no time passes.
@@ -177,7 +177,7 @@ impl World {
             slot.inbox.push_back(Input::Request(Request { id, identity, ask, deadline }));
             ids.push(id);
         }
-        self.settle();
+        self.run_until_idle();
         ids
     }
 
@@ -185,7 +185,7 @@ impl World {
     pub fn tell_space(&mut self, id: MemberId, full: bool) {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         slot.inbox.push_back(Input::Space { full });
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Starts a new run of a member from its durable data, and connects it to all others.
@@ -219,7 +219,7 @@ impl World {
             self.greet(id, peer);
             self.greet(peer, id);
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Starts a new member, or an old one with a new disk, from the first state of the cluster.
@@ -244,14 +244,14 @@ impl World {
         self.cut.extend([(a, b), (b, a)]);
         self.give(a, Input::Disconnected { peer: b });
         self.give(b, Input::Disconnected { peer: a });
-        self.settle();
+        self.run_until_idle();
     }
 
     pub fn heal(&mut self) {
         for (a, b) in std::mem::take(&mut self.cut) {
             self.greet(a, b);
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     pub fn is_cut(&self, a: MemberId, b: MemberId) -> bool {
@@ -335,7 +335,7 @@ impl World {
 
     fn disconnected(&mut self, gone: MemberId) {
         self.gone(gone);
-        self.settle();
+        self.run_until_idle();
     }
 
     fn gone(&mut self, gone: MemberId) {
@@ -349,19 +349,19 @@ impl World {
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.give(id, Input::Ended { peer: gone });
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     /// One member believes that the process of another one has ended.
     pub fn refused_to(&mut self, gone: MemberId, id: MemberId) {
         self.give(id, Input::Ended { peer: gone });
-        self.settle();
+        self.run_until_idle();
     }
 
     /// A peer refuses a member's connection, because that member was removed.
     pub fn expel(&mut self, peer: MemberId, removed: MemberId) {
         self.give(removed, Input::Refused { peer, why: PeerRefusal::Removed });
-        self.settle();
+        self.run_until_idle();
     }
 
     fn turn(&mut self, id: MemberId) {

@@ -41,7 +41,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Lets all checkers judge each history.
-    pub fn judge(&mut self) {
+    pub fn run_checkers(&mut self) {
         for history in &self.histories {
             for checker in CHECKERS {
                 let verdict = (checker.check)(history);
@@ -83,7 +83,7 @@ pub(super) fn play(
         let round = Round { plan, injector, dice, clients: None, record: Record::default() };
         Ok::<_, String>(super::event_loop()?.block_on(round.run(length)))
     })?;
-    record.judge();
+    record.run_checkers();
     Ok(record)
 }
 

@@ -30,7 +30,7 @@ impl Expected {
     }
 
     /// Checks what a client has read. Every later read must show the same prefix.
-    pub fn settle(&mut self, found: &[Pair]) -> Result<(), String> {
+    pub fn check_read(&mut self, found: &[Pair]) -> Result<(), String> {
         let right = found.iter().zip(&self.puts).take_while(|(found, put)| found == put).count();
         let (count, least, most) = (found.len(), self.least, self.puts.len());
         if right < count || count < least {
@@ -76,7 +76,7 @@ mod tests {
         let puts = Vec::from_iter((0..4).map(|_| next_pair(8)));
         let is_right = |places: &[usize]| {
             let found = Vec::from_iter(places.iter().map(|at| puts[*at].clone()));
-            Expected { puts: puts[..3].to_vec(), least: 2 }.settle(&found).is_ok()
+            Expected { puts: puts[..3].to_vec(), least: 2 }.check_read(&found).is_ok()
         };
         assert!(is_right(&[0, 1]) && is_right(&[0, 1, 2]));
         assert!(!is_right(&[0]) && !is_right(&[0, 2]) && !is_right(&[0, 1, 2, 3]));

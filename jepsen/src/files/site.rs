@@ -154,7 +154,7 @@ impl Members {
     fn check(&mut self) -> Result<(), String> {
         for at in self.cluster.started() {
             let (found, name) = (self.insist(at, keys::read)?, self.cluster.layout.name(at));
-            self.expected.settle(&found).map_err(|why| format!("{name} {why}"))?;
+            self.expected.check_read(&found).map_err(|why| format!("{name} {why}"))?;
         }
         Ok(())
     }

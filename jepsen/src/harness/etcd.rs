@@ -72,7 +72,7 @@ impl Etcd {
 
     /// Makes each voter write an entry that changes nothing. Its log then has all earlier entries,
     /// and says that they are committed.
-    pub fn settle(&self) {
+    pub fn persist_commit_index(&self) {
         for at in self.voters() {
             let nothing = json!({ "key": base64("no such key") });
             until("etcd writes", || self.root(at).call("kv/deleterange", nothing.clone()).ok());
@@ -142,7 +142,7 @@ impl Etcd {
             self.stop(at);
             self.launch(at, &[]);
         }
-        self.settle();
+        self.persist_commit_index();
     }
 
     /// Removes a voter that is not the last one.
@@ -154,7 +154,7 @@ impl Etcd {
             root.call("cluster/member/remove", json!({ "ID": id })).ok().map(drop)
         });
         self.kill(at);
-        self.settle();
+        self.persist_commit_index();
     }
 
     /// Adds a learner that never starts. etcd refuses a second one.
@@ -177,7 +177,7 @@ impl Etcd {
         self.remove_learners();
         self.stop_all();
         self.launch(at, &["--force-new-cluster".into()]);
-        self.settle();
+        self.persist_commit_index();
     }
 
     /// Replaces the cluster by a new one, which is restored from a member's database. Returns
@@ -197,7 +197,7 @@ impl Etcd {
     }
 
     fn stop_all(&mut self) {
-        self.settle();
+        self.persist_commit_index();
         self.voters().into_iter().for_each(|at| drop(self.stop(at)));
     }
 

@@ -27,8 +27,11 @@ use crate::proto::mvccpb::KeyValue;
 /// The most problems that are reported. One is enough to fail the test.
 const PROBLEMS_MAX: usize = 20;
 
+#[doc(hidden)]
+pub use check as judge;
+
 /// Checks the pairs that a member has at the end. They must be in the order of their keys.
-pub fn judge(history: &History, pairs: &[KeyValue]) -> Vec<String> {
+pub fn check(history: &History, pairs: &[KeyValue]) -> Vec<String> {
     let by_key: BTreeMap<&[u8], &KeyValue> =
         pairs.iter().map(|pair| (&pair.key[..], pair)).collect();
     let mut problems = unknown_keys(history, pairs);
@@ -43,7 +46,7 @@ pub fn judge(history: &History, pairs: &[KeyValue]) -> Vec<String> {
     }
     for register in 0..history.registers {
         let pair = by_key.get(&register_key(register)[..]).copied();
-        problems.extend(judge_register(history, register, pair));
+        problems.extend(check_register(history, register, pair));
     }
     let mut revisions = BTreeMap::new();
     for pair in pairs {
@@ -97,7 +100,7 @@ fn unknown_keys(history: &History, pairs: &[KeyValue]) -> Vec<String> {
     strange.map(|pair| format!("nobody wrote {}", shown(pair))).collect()
 }
 
-fn judge_register(history: &History, register: usize, pair: Option<&KeyValue>) -> Vec<String> {
+fn check_register(history: &History, register: usize, pair: Option<&KeyValue>) -> Vec<String> {
     let mut problems = Vec::new();
     let mut line = BTreeSet::new();
     let mut at = pair.map(|pair| (pair.mod_revision, swap_of(&pair.value)));
@@ -172,7 +175,7 @@ mod tests {
     }
 
     fn only_problem(history: &History, pairs: &[KeyValue]) -> String {
-        let problems = judge(history, pairs);
+        let problems = check(history, pairs);
         assert_eq!(problems.len(), 1, "{problems:?}");
         problems[0].clone()
     }
@@ -181,9 +184,9 @@ mod tests {
     fn what_was_acknowledged_is_right() {
         let (history, mut pairs) = world();
         assert!(history.broken.is_empty(), "{:?}", history.broken);
-        assert_eq!(judge(&history, &pairs), Vec::<String>::new());
+        assert_eq!(check(&history, &pairs), Vec::<String>::new());
         pairs.push(pair(single_key(0, 2), single_value(0, 2), 7));
-        assert_eq!(judge(&history, &pairs), Vec::<String>::new(), "an unknown put may be there");
+        assert_eq!(check(&history, &pairs), Vec::<String>::new(), "an unknown put may be there");
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl Operator {
     /// Checks the cluster after the clients have stopped.
     pub fn check_end(&mut self) -> Result<(), String> {
         let (way, program) = if self.goes_back { ("back", "etcd") } else { ("next", "holdfast") };
-        let status = self.settle(way)?;
+        let status = self.wait_until_ready(way)?;
         if self.members.len() != 3 || self.members.values().any(|it| it["program"] != program) {
             return Err(format!("the cluster has not three members of {program}: {status}"));
         }
@@ -114,10 +114,10 @@ impl Operator {
     fn walk(&mut self, way: &str, program: &str, last: &str) -> Result<(), String> {
         let mut due = DUE.to_vec();
         for _ in 0..STEPS_MAX {
-            let mut status = self.settle(way)?;
+            let mut status = self.wait_until_ready(way)?;
             while let Some(victim) = self.due_victim(&mut due) {
                 self.crash(&[victim])?;
-                status = self.settle(way)?;
+                status = self.wait_until_ready(way)?;
             }
             let step = text(&status[way]["step"]);
             if step == last {
@@ -166,7 +166,7 @@ impl Operator {
             patiently(|| self.terminal.ctl("takeover next --confirm-switch"))?;
         }
         self.crash(self.leader().as_slice())?;
-        let status = self.settle("next")?;
+        let status = self.wait_until_ready("next")?;
         let has_switched = status["next"]["step"] == "done" && status["back"]["step"] == "refused";
         has_switched.then_some(()).ok_or(format!("the switch has not happened: {status}"))
     }
@@ -186,7 +186,7 @@ impl Operator {
         patiently(|| self.terminal.ctl(r#"member promote "$ID""#))?;
         self.terminal.variables.insert("ETCDCTL_ENDPOINTS", self.site.client_urls(0..3));
         patiently(|| self.terminal.ctl(r#"member remove "$SPARE_ID""#))?;
-        self.settle("next").map(drop)
+        self.wait_until_ready("next").map(drop)
     }
 
     /// Runs a command, and kills the victims meanwhile. Returns the output if the command succeeds.
@@ -259,7 +259,7 @@ impl Operator {
     }
 
     /// Waits until all members answer and a step is possible. Returns the status.
-    fn settle(&mut self, way: &str) -> Result<Value, String> {
+    fn wait_until_ready(&mut self, way: &str) -> Result<Value, String> {
         patiently(|| {
             let status = self.status()?;
             if let Err(ended) =

@@ -206,7 +206,7 @@ impl Generator {
     }
 
     /// Learns from etcd's answer.
-    pub fn learn(&mut self, step: &Step, lines: &[String]) {
+    pub fn record_answer(&mut self, step: &Step, lines: &[String]) {
         let known = &mut self.draw.known;
         for line in lines {
             if let Some(revision) = field(line, "header{revision:") {
@@ -219,9 +219,9 @@ impl Generator {
         {
             known.compacted = known.compacted.max(revision);
         }
-        self.users.learn(step, lines);
-        self.contest.learn(step, lines);
-        lease::learn(&mut self.draw, step, lines);
+        self.users.record_tokens(step, lines);
+        self.contest.record_leaders(step, lines);
+        lease::count_leases(&mut self.draw, step, lines);
         if let Some(next) = lines.first().and_then(|answer| follow_up(step, answer)) {
             self.queue.push_front(next);
         }

@@ -64,7 +64,7 @@ pub async fn compare(
         let Some(step) = source.next(nth) else { break };
         let mut theirs = reference.run(&step, REFERENCE, None).await?;
         if let Source::Drawn(generator, _) = &mut source {
-            generator.learn(&step, &theirs);
+            generator.record_answer(&step, &theirs);
         }
         let mut answered = ours.run(&step, OURS, Some(theirs.len())).await?;
         if step.act == Act::Gather && theirs != answered {
@@ -73,7 +73,7 @@ pub async fn compare(
         }
         match theirs != answered && is_hash_of_no_key(reference, &theirs, &answered).await? {
             true => *outcome.listed.entry("hash-of-no-key").or_default() += 1,
-            false => judge(&mut outcome, nth + 1, &step, &theirs, answered),
+            false => compare_answers(&mut outcome, nth + 1, &step, &theirs, answered),
         }
         outcome.entries.push(Entry { remarks: Vec::new(), step, lines: theirs });
         if outcome.differences.len() >= most {
@@ -124,7 +124,13 @@ fn call_of(line: &str) -> &str {
     line.split_once(": ").map_or(line, |(call, _)| call)
 }
 
-fn judge(outcome: &mut Outcome, at: usize, step: &Step, theirs: &[String], ours: Vec<String>) {
+fn compare_answers(
+    outcome: &mut Outcome,
+    at: usize,
+    step: &Step,
+    theirs: &[String],
+    ours: Vec<String>,
+) {
     if theirs == ours {
         return;
     }
@@ -156,7 +162,7 @@ pub async fn replay(side: &mut ClusterClient, script: &Script) -> Result<Outcome
     let mut outcome = Outcome::default();
     for (nth, entry) in script.entries.iter().enumerate() {
         let ours = side.run(&entry.step, OURS, Some(entry.lines.len())).await?;
-        judge(&mut outcome, nth + 1, &entry.step, &entry.lines, ours);
+        compare_answers(&mut outcome, nth + 1, &entry.step, &entry.lines, ours);
     }
     Ok(outcome)
 }

@@ -272,7 +272,7 @@ impl Connection {
         } else {
             self.rest.extend_from_slice(bytes);
         }
-        self.settle();
+        self.restore_invariants();
     }
 
     /// Handles frames while the output has room, and keeps the rest.
@@ -295,7 +295,7 @@ impl Connection {
         self.unpark();
         self.resume_streams();
         self.pack();
-        self.settle();
+        self.restore_invariants();
         self.is_resumable()
     }
 
@@ -347,7 +347,7 @@ impl Connection {
         self.out.advance(count);
         self.sharing.earn(count);
         self.pump();
-        self.settle();
+        self.restore_invariants();
     }
 
     /// Whether to read from the socket. While a client does not take its answers, nothing is read
@@ -541,7 +541,7 @@ impl Connection {
 
     /// Runs after every change: returns received bytes to the window, and ends a drained
     /// connection.
-    fn settle(&mut self) {
+    fn restore_invariants(&mut self) {
         if self.end.is_none() && self.returns_window() {
             let by = std::mem::take(&mut self.recv_unreturned);
             self.recv_window += i64::from(by);

@@ -45,7 +45,7 @@ fn an_error_carries_its_code_and_text() {
 fn calls_that_come_together_are_one_batch() {
     run(async {
         let (world, mut sender) = connected().await;
-        settle().await;
+        run_until_idle().await;
         let mut responses = Vec::new();
         for number in 0..100u32 {
             let response = ask(&mut sender, PUT, &[], &number.to_be_bytes());
@@ -166,7 +166,7 @@ fn a_stream_goes_both_ways_and_survives_a_half_close() {
 
         let (_response, mut send) = open(&mut sender, KEEP_ALIVE, &[]);
         send.send_data(Bytes::new(), true).expect("the stream is open");
-        settle().await;
+        run_until_idle().await;
         let last = world.script.borrow().events.last().cloned();
         assert!(matches!(last, Some(FromClient::HalfClosed { .. })), "{last:?}");
         assert_eq!(world.streams.open(), 1, "a half-closed stream stays open");
@@ -181,7 +181,7 @@ fn of_a_call_that_is_answered_nothing_more_is_told() {
         let all = [&framed(b"bye")[..], &framed(b"too late")[..]].concat();
         send.send_data(all.into(), true).expect("the stream is open");
         assert_eq!(answer(response).await.code, 0);
-        settle().await;
+        run_until_idle().await;
         let script = world.script.borrow();
         assert_eq!(script.events.len(), 2, "the call and its first message: {:?}", script.events);
         assert_eq!(world.streams.open(), 0);
@@ -194,16 +194,16 @@ fn a_client_that_gives_up_is_told_to_the_services_once() {
         let (world, mut sender) = connected().await;
         let unary = ask(&mut sender, RANGE, &[], b"x");
         let (_stream, mut keep_alive) = open(&mut sender, KEEP_ALIVE, &[]);
-        settle().await;
+        run_until_idle().await;
         assert_eq!((world.streams.open(), world.script.borrow().cancelled()), (2, 0));
         drop(unary);
-        settle().await;
+        run_until_idle().await;
         assert_eq!((world.streams.open(), world.script.borrow().cancelled()), (1, 1));
         keep_alive.send_reset(h2::Reason::CANCEL);
-        settle().await;
+        run_until_idle().await;
         assert_eq!((world.streams.open(), world.script.borrow().cancelled()), (0, 2));
         world.script.borrow_mut().release();
-        settle().await;
+        run_until_idle().await;
         assert_eq!(world.script.borrow().cancelled(), 2);
     });
 }
@@ -216,10 +216,10 @@ fn an_answered_call_is_not_cancelled_though_its_client_reads_nothing() {
         send.send_data(framed(b"one"), false).expect("the stream is open");
         let recv = response.await.expect("the head needs no window").into_body();
         send.send_data(framed(b"bye"), true).expect("the stream is open");
-        settle().await;
+        run_until_idle().await;
         assert_eq!(world.streams.open(), 0, "the services gave their last reply");
         drop((recv, send));
-        settle().await;
+        run_until_idle().await;
         assert_eq!(world.script.borrow().cancelled(), 0);
     });
 }
@@ -233,7 +233,7 @@ fn a_client_that_was_slow_gets_every_answer() {
         for _ in 0..100 {
             send.send_data(message.clone(), false).expect("the stream is open");
         }
-        settle().await;
+        run_until_idle().await;
         let read = world.script.borrow().events.len();
         assert!(read < 60, "{read} messages were read before an answer was");
         let mut recv = response.await.expect("the head comes").into_body();
@@ -254,10 +254,10 @@ fn a_lost_connection_cancels_its_calls() {
             let response = ask(&mut sender, RANGE, &[], b"x");
             calls.push(response);
         }
-        settle().await;
+        run_until_idle().await;
         assert_eq!(world.streams.open(), 10);
         world.server.abort();
-        settle().await;
+        run_until_idle().await;
         assert_eq!((world.streams.open(), world.script.borrow().cancelled()), (0, 10));
         assert_eq!(world.streams.connections(), 0);
     });
@@ -289,7 +289,7 @@ fn a_late_answer_to_a_slow_client_loses_nothing() {
     run(async {
         let (world, mut sender) = connected().await;
         let response = ask(&mut sender, RANGE, &[], b"x");
-        settle().await;
+        run_until_idle().await;
         world.script.borrow_mut().release();
         assert_eq!(answer(response).await, ok(b"late"));
     });
@@ -300,13 +300,13 @@ fn draining_finishes_open_calls_and_takes_no_more() {
     run(async {
         let (world, mut sender) = connected().await;
         let response = ask(&mut sender, RANGE, &[], b"x");
-        settle().await;
+        run_until_idle().await;
         world.streams.drain();
-        settle().await;
+        run_until_idle().await;
         assert!(!world.server.is_finished(), "a call is open");
         world.script.borrow_mut().release();
         assert_eq!(answer(response).await, ok(b"late"));
-        settle().await;
+        run_until_idle().await;
         assert!(sender.ready().await.is_err(), "the client was told to go");
         assert!(world.server.await.expect("the task ends by itself").is_ok());
     });
@@ -318,7 +318,7 @@ fn draining_ends_in_bounded_time() {
         let (world, mut sender) =
             connected_with(|options| options.drain_timeout = Duration::from_secs(3)).await;
         let response = ask(&mut sender, RANGE, &[], b"x");
-        settle().await;
+        run_until_idle().await;
         let begin = tokio::time::Instant::now();
         world.streams.drain();
         assert_eq!(answer(response).await, ended(14, "etcdserver: server stopped"));

@@ -93,7 +93,7 @@ fn arbitrary_frames_do_no_harm() {
                 bytes.extend((0..length).map(|_| random(256) as u8));
             }
             io.write_all(&bytes).await.expect("the pipe takes it");
-            settle().await;
+            run_until_idle().await;
             drop(io);
             // For any frames, the task ends without a panic and leaves nothing behind.
             let _ = world.server.await.expect("no panic");
@@ -117,10 +117,10 @@ fn a_slow_reader_stops_its_stream_and_then_gets_everything() {
         let (world, mut sender) = connected().await;
         let (response, _send) = open(&mut sender, "/etcdserverpb.Watch/Watch", &[]);
         let mut recv = response.await.expect("the head comes").into_body();
-        settle().await;
+        run_until_idle().await;
         let stopped = world.script.borrow().flood_bytes;
         assert!(stopped <= (1 << 20) + (600 << 10), "{stopped} bytes for a client that reads none");
-        settle().await;
+        run_until_idle().await;
         assert_eq!(world.script.borrow().flood_bytes, stopped);
         // Another call on the connection does not have to wait.
         assert_eq!(unary(&mut sender, PUT, &[], b"x").await.code, 0);
@@ -156,7 +156,7 @@ fn a_client_that_asks_and_never_reads_is_stopped() {
                 Ok(false) | Err(_) => break,
             }
             send.send_data(message.clone(), false).expect("the stream is open");
-            settle().await;
+            run_until_idle().await;
         }
         let script = world.script.borrow();
         let bytes: usize = script

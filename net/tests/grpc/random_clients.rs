@@ -159,7 +159,7 @@ proptest! {
             for call in calls {
                 call.await.expect("the call comes out as planned");
             }
-            settle().await;
+            run_until_idle().await;
             assert_eq!(world.streams.open(), 0);
             drop(sender);
             world.server.await.expect("no panic").expect("the client left in order");

@@ -307,7 +307,7 @@ pub async fn unary(
 }
 
 /// Lets the other tasks run until they have nothing left to do.
-pub async fn settle() {
+pub async fn run_until_idle() {
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }

@@ -68,7 +68,7 @@ impl Archive {
 
     /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
     /// deadline may be earlier afterwards.
-    pub fn tend(&mut self, now: Instant, driver: &mut Driver) {
+    pub fn start_due_work(&mut self, now: Instant, driver: &mut Driver) {
         self.applied(now, &mut driver.output.applied);
         let durable = driver.node().durable_last().index;
         let first = driver.wal().first_index().unwrap_or(durable.next());
@@ -130,7 +130,7 @@ impl Archive {
         }
     }
 
-    /// A step of [`Archive::tend`]: takes the applied entries out of `entries`. Each comes with the
+    /// A step of [`Archive::start_due_work`]: takes the applied entries out of `entries`. Each comes with the
     /// newest revision after it.
     pub fn applied(&mut self, now: Instant, entries: &mut Vec<(Entry, Revision)>) {
         if entries.is_empty() {
@@ -142,11 +142,11 @@ impl Archive {
         }
     }
 
-    /// A step of [`Archive::tend`]: starts the orders that are due. `state` returns the published
+    /// A step of [`Archive::start_due_work`]: starts the orders that are due. `state` returns the published
     /// state, and the log is durable up to `durable`.
     ///
     /// A caller without a [`Driver`] calls [`Archive::applied`] and this method after each turn,
-    /// and never `tend`. Then the entries wait in memory, and no completion records are written.
+    /// and never `start_due_work`. Then the entries wait in memory, and no completion records are written.
     pub fn turned(
         &mut self,
         now: Instant,
@@ -194,7 +194,7 @@ impl Archive {
         }
     }
 
-    /// The time at which the driver must call [`Archive::tend`], even if it has no other work.
+    /// The time at which the driver must call [`Archive::start_due_work`], even if it has no other work.
     pub fn deadline(&self) -> Instant {
         self.archiver.deadline()
     }

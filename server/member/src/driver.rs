@@ -170,18 +170,18 @@ impl Driver {
         }
         if now >= self.next_retry {
             self.next_retry = now + RETRY;
-            let events = self.engine.tend(&mut self.transfers, &mut self.ops);
-            self.learn(now, events)?;
+            let events = self.engine.tick(&mut self.transfers, &mut self.ops);
+            self.pass_engine_events(now, events)?;
             if self.postponed && self.engine.takes_checkpoint() {
                 self.postponed = false;
                 self.step(now, Input::CheckpointPostponed);
             }
             self.wal.set_state_bytes(self.engine.kept_bytes());
-            self.wal.tend(&mut self.ops);
-            self.tend_repairs(now);
+            self.wal.tick(&mut self.ops);
+            self.tick_repairs(now);
             self.keep_log_for_etcd(now);
         }
-        self.mend(now);
+        self.continue_repairs(now);
         while let Some(to) = self.shipment_pauses.take_due(now) {
             self.step(now, Input::Shipped { to, complete: false });
         }
@@ -325,7 +325,7 @@ impl Driver {
             Message::Transfer(transfer) => {
                 let (ops, transfers) = (&mut self.ops, &mut self.transfers);
                 let events = self.engine.transfer(from, transfer, ops, transfers);
-                self.learn(now, events)?;
+                self.pass_engine_events(now, events)?;
             }
             Message::Repair(Repair::AskRecords { .. }) if !self.node.may(Duty::LendRecords) => {}
             Message::Repair(message @ (Repair::AskRecords { .. } | Repair::Records { .. })) => {
@@ -355,14 +355,14 @@ impl Driver {
             Owner::Engine | Owner::Cache | Owner::Check => {
                 let events = self.engine.completed(token.number, result, &mut self.ops);
                 self.engine.outgoing(&mut self.transfers);
-                self.learn(now, events)?;
+                self.pass_engine_events(now, events)?;
             }
         }
         Ok(())
     }
 
     /// Passes the engine's events to the core.
-    fn learn(&mut self, now: Instant, events: Vec<EngineEvent>) -> Result<(), Fault> {
+    fn pass_engine_events(&mut self, now: Instant, events: Vec<EngineEvent>) -> Result<(), Fault> {
         for event in events {
             match event {
                 EngineEvent::Checkpointed { at } => {

@@ -67,7 +67,7 @@ pub trait Surroundings {
     fn send_answers(&mut self);
 
     /// Lends the archive, if the member has one.
-    fn with_archive(&mut self, tend: impl FnOnce(&mut Archive));
+    fn with_archive(&mut self, advance: impl FnOnce(&mut Archive));
 }
 
 /// Hands out the results of a turn that has succeeded. Disk and peers come first, because their
@@ -89,7 +89,7 @@ pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surr
     around.after_routing(output, &edge_warnings);
     around.send_answers();
     if may_archive(driver) {
-        around.with_archive(|archive| archive.tend(now, driver));
+        around.with_archive(|archive| archive.start_due_work(now, driver));
     }
 }
 
@@ -246,7 +246,7 @@ impl<R: Runtime> Surroundings for LoopTurn<'_, R> {
     fn carry_out(&mut self, driver: &mut Driver) -> Instant {
         let DriverLoop { peers, runtime, .. } = self.parts;
         if driver.output.orders.iter().any(|order| matches!(order, DriverOrder::Membership(_))) {
-            peers.learn_genesis(&driver.engine().snapshot());
+            peers.adopt_genesis(&driver.engine().snapshot());
         }
         peers.etcd().inspect(|links| links.after_turn(driver));
         self.parts.carry_out(&mut driver.output.orders, self.writes);
@@ -279,9 +279,9 @@ impl<R: Runtime> Surroundings for LoopTurn<'_, R> {
         self.parts.sessions.borrow_mut().deliver();
     }
 
-    fn with_archive(&mut self, tend: impl FnOnce(&mut Archive)) {
+    fn with_archive(&mut self, advance: impl FnOnce(&mut Archive)) {
         if let Some(archive) = &self.parts.archive {
-            tend(&mut archive.borrow_mut());
+            advance(&mut archive.borrow_mut());
         }
     }
 }

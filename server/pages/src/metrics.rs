@@ -337,9 +337,9 @@ impl Metrics {
         let is_connected =
             |peer: MemberId| self.peers().is_some_and(|peers| peers.is_connected(peer));
         for fact in facts {
-            self.leadership.learn(self.member, fact, &is_connected);
-            self.work.learn(status.role, fact);
-            self.damage.learn(fact);
+            self.leadership.record(self.member, fact, &is_connected);
+            self.work.count_fact(status.role, fact);
+            self.damage.record(fact);
             match fact {
                 Fact::LeaderChanged { leader, .. } => {
                     let before = self.leader.replace(*leader);
@@ -348,7 +348,7 @@ impl Metrics {
                 Fact::ProposalsFailed { commands } => self.failed.add(*commands as u64),
                 Fact::LeaseExpired { .. } => self.lease_expired.add(1),
                 Fact::LeaseRenewed { .. } => self.lease_renewed.add(1),
-                Fact::Replacement(event) => self.replacements.learn(event),
+                Fact::Replacement(event) => self.replacements.count(event),
                 Fact::BecameRole { .. }
                 | Fact::Committed { .. }
                 | Fact::Applied { .. }

@@ -290,7 +290,7 @@ impl DataDir {
         // No file is moved through a link before it is known whose log the link leads to.
         let is_linked = folder.join("wal").is_symlink();
         if is_linked {
-            log::settle(folder, wal_dir)?;
+            log::link_to_log(folder, wal_dir)?;
         }
         if state == State::InMember {
             let opened =
@@ -301,7 +301,7 @@ impl DataDir {
             if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
                 log::succeed(folder, wal_dir)?;
             }
-            log::settle(folder, wal_dir)?;
+            log::link_to_log(folder, wal_dir)?;
         }
         // The member starts on a full disk, too. The next start tries again.
         if let Err(error) = log::tying(folder).and_then(|tying| steps::run(&tying)) {
@@ -379,7 +379,7 @@ impl DataDir {
         let layout = &self.layout;
         let (member, side) = (layout.member.display(), layout.side.display());
         // `member` takes its id from the log, so a wrong log must be noticed before the move.
-        log::settle(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
+        log::link_to_log(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
         let error = if layout.side_is_apart() {
             format!("{side} is on a file system of its own: mount or link that as {member}")
         } else {

@@ -14,7 +14,7 @@ use holdfast_core::id::Revision;
 use holdfast_member::auth::Credential;
 use holdfast_sim::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use holdfast_sim::clients::wire::{answer, multi_step, request};
-use holdfast_sim::clients::workload::{KnownRevisions, learn_leases};
+use holdfast_sim::clients::workload::{KnownRevisions, share_leases};
 use holdfast_sim::config::{RngPurpose, place_of};
 use holdfast_sim::laws::Seen;
 use holdfast_sim::shared::is_write;
@@ -88,7 +88,7 @@ pub(crate) async fn run(world: &World, client: usize) {
         let call =
             Call { client, user: User::of(world, client), multi_step, patience: work.patience };
         let (op, answered) = call.make(world, open, query.clone()).await;
-        if learn(world, client, op, &query, answered) == Outcome::Unknown {
+        if deliver_result(world, client, op, &query, answered) == Outcome::Unknown {
             channel = None;
         }
         let pause = world.clients.borrow_mut()[client].think(work);
@@ -97,12 +97,18 @@ pub(crate) async fn run(world: &World, client: usize) {
 }
 
 /// Tells a client the result of its request.
-fn learn(world: &World, client: usize, op: OpId, query: &Query, answered: Answered) -> Outcome {
+fn deliver_result(
+    world: &World,
+    client: usize,
+    op: OpId,
+    query: &Query,
+    answered: Answered,
+) -> Outcome {
     let hosts = world.hosts.len();
     let clients = &mut *world.clients.borrow_mut();
     match &answered {
         Ok(answer) => {
-            learn_leases(clients, client, &answer.body, query);
+            share_leases(clients, client, &answer.body, query);
             clients[client].wander(hosts);
         }
         Err(Rejection::NotSupportedForLearner) => clients[client].move_on(hosts),
@@ -113,8 +119,8 @@ fn learn(world: &World, client: usize, op: OpId, query: &Query, answered: Answer
     if outcome == Outcome::Unknown {
         own.gave_up(hosts, query);
     }
-    own.lock.learn(query, &outcome);
-    own.account.iter_mut().for_each(|account| account.learn(op, query, &outcome));
+    own.lock.record_outcome(query, &outcome);
+    own.account.iter_mut().for_each(|account| account.record_outcome(op, query, &outcome));
     outcome
 }
 

@@ -79,13 +79,13 @@ async fn run_process(number: usize) {
         }
         Ok(()) => world.broke("P1", format!("h{number} stops, and nobody has told it to")),
         Err(_) if has_lost_power => world.count(|counts| counts.recoveries_cut += 1),
-        Err(failure) => judge(&world, host, &failure),
+        Err(failure) => check_exit(&world, host, &failure),
     }
     end_process(&world, host, has_lost_power, RESTART);
 }
 
 /// Checks that the faults of the run explain why a process has ended.
-fn judge(world: &World, host: &Host, failure: &Failure) {
+fn check_exit(world: &World, host: &Host, failure: &Failure) {
     let (Failure::InUse(fault) | Failure::Refused(fault) | Failure::Halted(fault)) = failure;
     let number = host.number;
     world.note(format_args!("h{number} ends: {fault}"));

@@ -30,7 +30,7 @@ const GRACE: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// Installs and retires the machine of one host, for ever.
-pub(crate) async fn tend(world: &World, host: &Host) {
+pub(crate) async fn operate(world: &World, host: &Host) {
     let is_removed = || host.id().is_some_and(|id| world.model().removed().contains(&id));
     loop {
         sleep(TICK * 10).await;

@@ -200,7 +200,7 @@ async fn conduct(faults: Vec<Fault>, mask: Mask) {
         spawn_local(async move { clients::watches::run(&world(), number, &client).await });
     }
     for host in 0..work.places {
-        spawn_local(async move { operator::tend(&world(), &world().hosts[host]).await });
+        spawn_local(async move { operator::operate(&world(), &world().hosts[host]).await });
     }
     let alone = Rc::default();
     // madsim draws the order of all tasks from one generator. A masked fault keeps its task, so that the
@@ -222,7 +222,7 @@ async fn conduct(faults: Vec<Fault>, mask: Mask) {
     }
     serve_behind_firewall(&world).await;
     heal(&world, mask == Mask::default()).await;
-    settle(&world, &watchers).await;
+    end_clients(&world, &watchers).await;
     world.phase.set(Phase::Over);
 }
 
@@ -305,7 +305,7 @@ fn common_leader(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-async fn settle(world: &World, watchers: &[Rc<RefCell<WatchClient>>]) {
+async fn end_clients(world: &World, watchers: &[Rc<RefCell<WatchClient>>]) {
     world.note("the clients end");
     world.phase.set(Phase::Settle);
     world.see(&Seen::Quiet);

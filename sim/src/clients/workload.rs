@@ -197,7 +197,7 @@ impl Client {
 
 /// Tells the clients what the answer to one of them says about leases.
 #[doc(hidden)]
-pub fn learn_leases(clients: &mut [Client], client: usize, body: &AnswerBody, query: &Query) {
+pub fn share_leases(clients: &mut [Client], client: usize, body: &AnswerBody, query: &Query) {
     match (body, query) {
         (AnswerBody::LeaseGrant { id, .. }, _) => clients[client].granted(id.0),
         (AnswerBody::LeaseKeepAlive { id, ttl: 0 }, _) => clients[client].lease_gone(id.0),

@@ -1,7 +1,7 @@
 //! Runs the shipped reception of client connections, which decides whether a connection is greeted.
 //!
 //! The server's start and loop tell the reception when a member is ready, and when it has withdrawn.
-//! This world has neither, so [`Reception::tend`] does that.
+//! This world has neither, so [`Reception::hand_over_connections`] does that.
 //!
 //! Leaves out TLS and HTTP/1. The connections of a seed's main run do not pass through it.
 //!
@@ -72,7 +72,7 @@ impl Reception {
     }
 
     /// Follows the state of the member, and gives accepted connections to its edges.
-    pub(crate) fn tend(&mut self, member: usize, edges: &mut Edges, now: Moment) {
+    pub(crate) fn hand_over_connections(&mut self, member: usize, edges: &mut Edges, now: Moment) {
         let Endpoint::Grpc(first) = &mut edges.first else { return };
         self.ready.follow(&first.with_edge(|edge| edge.status()));
         if !self.ready.is_ready() {

@@ -183,7 +183,7 @@ impl FaultHandler<'_> {
             let own = |link: &(usize, usize)| link.0 == member || link.1 == member;
             let (kept, others) = std::mem::take(&mut copy.cuts).into_iter().partition(own);
             copy.cuts = kept;
-            self.cluster.mend(&others);
+            self.cluster.undo_cuts(&others);
         }
         let on = matches!(self.faults.schedule[place].kind, FaultKind::BadDisk { .. });
         self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on });
@@ -254,7 +254,7 @@ impl FaultHandler<'_> {
             return;
         };
         let (cuts, early) = (std::mem::take(&mut copy.cuts), std::mem::take(&mut copy.early));
-        self.cluster.mend(&cuts);
+        self.cluster.undo_cuts(&cuts);
         self.cx.counts.reminded += 1;
         if let Some(leader) =
             self.leader_of(None).filter(|_| early && self.cx.phase() == Phase::Chaos)
@@ -268,7 +268,7 @@ impl FaultHandler<'_> {
     /// Ends the fault. The member is like all others again.
     fn forget_copy(&mut self) {
         if let Some(copy) = self.faults.older_copy.take() {
-            self.cluster.mend(&copy.cuts);
+            self.cluster.undo_cuts(&copy.cuts);
         }
     }
 }

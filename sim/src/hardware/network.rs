@@ -96,13 +96,13 @@ impl Link {
         [Some(first), doubled.then(|| first.after(again))]
     }
 
-    /// Cuts the link. It stays cut until `mend` was called as often as `cut`.
+    /// Cuts the link. It stays cut until `undo_cut` was called as often as `cut`.
     pub fn cut(&mut self) {
         self.cuts += 1;
     }
 
     /// Reverses one `cut`.
-    pub fn mend(&mut self) {
+    pub fn undo_cut(&mut self) {
         self.cuts = self.cuts.saturating_sub(1);
     }
 
@@ -229,9 +229,9 @@ mod tests {
         let mut link = link(|_| ());
         link.cut();
         link.cut();
-        link.mend();
+        link.undo_cut();
         assert_eq!(link.send(Moment(0), 10), [None, None]);
-        link.mend();
+        link.undo_cut();
         assert!(link.send(Moment(0), 10)[0].is_some());
     }
 

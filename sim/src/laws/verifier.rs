@@ -115,7 +115,7 @@ impl Verifier {
     }
 
     /// W0: a member may end a watcher for damage only if it has had some since the stream was opened.
-    pub fn judge_watch_end(
+    pub fn check_watch_end(
         &self,
         member: usize,
         opened: Moment,

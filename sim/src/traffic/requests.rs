@@ -13,7 +13,7 @@ use holdfast_storage::snapshot::Snapshot;
 use super::{Traffic, TrafficHandler};
 use crate::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use crate::clients::workload::users::Account;
-use crate::clients::workload::{KnownRevisions, learn_leases};
+use crate::clients::workload::{KnownRevisions, share_leases};
 use crate::cluster::endpoint::Endpoint;
 use crate::cluster::slot::Slot;
 use crate::context::Context;
@@ -119,7 +119,7 @@ impl TrafficHandler<'_> {
         }
         match &answered {
             Ok(answer) => {
-                learn_leases(&mut self.traffic.clients, client, &answer.body, &query);
+                share_leases(&mut self.traffic.clients, client, &answer.body, &query);
                 self.traffic.clients[client].wander(self.cluster.len());
             }
             Err(rejection) => {
@@ -166,9 +166,9 @@ impl TrafficHandler<'_> {
         self.cx.see(&Seen::Returned { op });
         let record = self.cx.history().record(op);
         let client = record.client;
-        self.traffic.clients[client].lock.learn(&record.query, &record.outcome);
+        self.traffic.clients[client].lock.record_outcome(&record.query, &record.outcome);
         if let Some(account) = &mut self.traffic.clients[client].account {
-            account.learn(op, &record.query, &record.outcome);
+            account.record_outcome(op, &record.query, &record.outcome);
         }
         if let Outcome::Rejected(_) = &record.outcome {
             // A refusal through the log also shows that the cluster works.

@@ -174,7 +174,7 @@ impl TrafficHandler<'_> {
         }
         let member = self.traffic.watchers[client].member;
         let opened = self.traffic.streams[client].opened;
-        if let Err(breach) = self.cx.verifier.judge_watch_end(member, opened, response) {
+        if let Err(breach) = self.cx.verifier.check_watch_end(member, opened, response) {
             self.cx.broke("W0", breach);
         }
         let mut notices = Vec::new();

@@ -272,7 +272,7 @@ impl Run {
             self.check_changes()?;
             let now = self.now();
             for (links, _) in self.cuts.extract_if(.., |(_, until)| *until <= now) {
-                self.scenario.world.cluster.mend(&links);
+                self.scenario.world.cluster.undo_cuts(&links);
             }
             for mut applicant in std::mem::take(&mut self.applicants) {
                 if applicant.next_round > now || !self.ask(&mut applicant)? {

@@ -113,7 +113,7 @@ impl Scenario {
         let links = self.cut_all_links_of(follower);
         let last = self.put_many_values(leader, "missed", PUTS)?;
         self.slow_down_links_of(follower);
-        self.world.cluster.mend(&links);
+        self.world.cluster.undo_cuts(&links);
         let mut meter = self.meter(follower);
         self.read_steadily(leader, reads, &mut meter);
         self.await_key(&meter, &last, PUTS * VALUE_BYTES)
@@ -147,7 +147,7 @@ impl Scenario {
                 self.restart_from_checkpoint(member)?;
             }
         }
-        self.world.cluster.mend(&links);
+        self.world.cluster.undo_cuts(&links);
         let meter = self.meter(follower);
         self.await_key(&meter, &last, 3 * VALUE_BYTES)
     }

@@ -201,7 +201,7 @@ impl Run {
             if std::mem::replace(of, slot.process_number) != slot.process_number {
                 *reception = Reception::default();
             }
-            reception.tend(member, &mut process.edges, now);
+            reception.hand_over_connections(member, &mut process.edges, now);
             for (_, socket) in dialled.extract_if(.., |(to, _)| *to == member) {
                 reception.receive(socket, &mut process.edges);
             }

@@ -204,9 +204,9 @@ impl Surroundings for SimTurn<'_> {
         traffic.deliver(&cluster[self.member], &mut self.edges.first, self.now, cx);
     }
 
-    fn with_archive(&mut self, tend: impl FnOnce(&mut Archive)) {
+    fn with_archive(&mut self, advance: impl FnOnce(&mut Archive)) {
         if let Some(archive) = self.archive {
-            tend(archive);
+            advance(archive);
         }
     }
 }

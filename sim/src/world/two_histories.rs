@@ -106,7 +106,7 @@ impl Scenario {
             let row = state.row(b"alone").ok_or("m0 loses a key")?;
             written = format!("revisions {} to {}", row.created.0, row.modified.main.0);
         }
-        self.world.cluster.mend(&links);
+        self.world.cluster.undo_cuts(&links);
         let has_halted = |scenario: &Scenario| scenario.world.cluster[0].halt.is_some();
         self.wait(CONTACT, "the old copy m0 to stop", has_halted)?;
         let fault = self.world.cluster[0].halt.clone().expect("it has halted");
@@ -194,14 +194,14 @@ impl Scenario {
         self.force(0)?;
         let is_early = self.world.cx.chance.chance(50);
         if is_early {
-            self.world.cluster.mend(&links);
+            self.world.cluster.undo_cuts(&links);
             self.stay_apart(0, 3)?;
         }
         self.add_voter(0, 4)?;
         self.write(4, "new")?;
         self.world.faults().crash(0, true, STEP);
         if !is_early {
-            self.world.cluster.mend(&links);
+            self.world.cluster.undo_cuts(&links);
         }
         self.stay_apart(0, 3)?;
         self.write(0, "last")?;

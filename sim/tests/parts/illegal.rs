@@ -46,7 +46,7 @@ fn every_illegal_history_of_a_lock_is_rejected_at_its_last_event() {
         let events =
             lock::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let mut lock = Lock::default();
-        let learnt = events.iter().position(|event| lock.learn(*event).is_err());
+        let learnt = events.iter().position(|event| lock.add(*event).is_err());
         assert_eq!(learnt, Some(events.len() - 1), "{}", path.display());
     }
 }

@@ -33,7 +33,7 @@ struct Log<'d> {
 }
 
 impl Log<'_> {
-    fn settle(&mut self) {
+    fn perform_all(&mut self) {
         while let Some((token, op)) = self.ops.pop() {
             let result = self.disk.perform(op);
             self.wal.completed(token.number, result, &mut self.ops).expect("the disk works");
@@ -47,7 +47,7 @@ impl Log<'_> {
             let hard_state = HardState { term: Term(1), vote: None, commit: Index(index) };
             let append = Append { seq: self.wal.next_seq(), hard_state, entries: vec![entry] };
             self.wal.append(append, &mut self.ops);
-            self.settle();
+            self.perform_all();
         }
     }
 }
@@ -70,7 +70,7 @@ fn a_segment_that_was_given_up_does_not_come_back() {
         let (wal, _) = recovered.expect("the log is whole");
         let mut log = Log { disk: &disk, wal, ops: Vec::new() };
         log.wal.purge(Index(40), &mut log.ops);
-        log.settle();
+        log.perform_all();
         disk.crash();
 
         let recovered = Wal::recover(&disk, identity(3), OPTIONS, Position::new(40, 1));

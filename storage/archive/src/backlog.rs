@@ -158,7 +158,7 @@ impl Backlog {
     }
 
     /// Takes consecutive entries from the log, to find the anchor after the last one.
-    pub(crate) fn learn(&mut self, entries: &[Entry]) {
+    pub(crate) fn advance_anchor(&mut self, entries: &[Entry]) {
         match (entries.iter().rev().find_map(Anchor::of), entries.last()) {
             (Some(anchor), Some(last)) => self.remember(last.at.index, Read::Anchor(Some(anchor))),
             _ => entries.iter().for_each(|entry| self.remember(entry.at.index, Read::NoCommands)),

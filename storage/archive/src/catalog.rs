@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_cluster_that_has_started_empty_neither_hides_nor_removes_the_timeline_before() {
-        let judge = |revision, births: &[u64]| {
+        let verdict = |revision, births: &[u64]| {
             let second = objects(2, 2, (revision, revision + 5), (Time::DAY, 2 * Time::DAY));
             let owners = births.iter().map(|birth| Owner { timeline: Timeline(2), birth: *birth });
             let owners = owners.chain([Owner { timeline: Timeline(1), birth: 1 }]).collect();
@@ -281,18 +281,22 @@ mod tests {
             (catalog.hidden_by(Timeline(2), Target::Newest), expired.len())
         };
         for revision in [1, 4, 50] {
-            assert_eq!(judge(revision, &[2]), (Some(Timeline(1)), 0), "it begins with r{revision}");
+            assert_eq!(
+                verdict(revision, &[2]),
+                (Some(Timeline(1)), 0),
+                "it begins with r{revision}"
+            );
         }
-        assert_eq!(judge(4, &[1, 2]), (None, 2), "a member was rolled back");
-        assert_eq!(judge(4, &[2, 0xffff_ff01_0000_0004]), (None, 2), "it was restored");
+        assert_eq!(verdict(4, &[1, 2]), (None, 2), "a member was rolled back");
+        assert_eq!(verdict(4, &[2, 0xffff_ff01_0000_0004]), (None, 2), "it was restored");
         let forced = 0xffff_ff02_0000_0004;
         assert_eq!(
-            judge(4, &[2, forced]),
+            verdict(4, &[2, forced]),
             (Some(Timeline(1)), 0),
             "it began empty, and was forced"
         );
-        assert_eq!(judge(4, &[1, forced]), (None, 2), "one of its members was forced");
-        assert_eq!(judge(1_000_000_004, &[2]), (None, 0), "an earlier release has restored it");
+        assert_eq!(verdict(4, &[1, forced]), (None, 2), "one of its members was forced");
+        assert_eq!(verdict(1_000_000_004, &[2]), (None, 0), "an earlier release has restored it");
     }
 
     #[test]

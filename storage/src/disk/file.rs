@@ -87,7 +87,7 @@ impl FileDisk {
         let unopened = |error| named("open the directory", dir, &error);
         let tree = OpenTree::new(OpenFolder::open(dir).map_err(unopened)?);
         let lock = lock(&tree.root)?;
-        folders.settle(dir).map_err(|error| named("sync the directory", dir, &error))?;
+        folders.sync_inherited(dir).map_err(|error| named("sync the directory", dir, &error))?;
         let log_apart = take_log(&tree)?;
         tree.root.keep_cleaners_out();
         // The folder may be a link. Its first use reports an error.

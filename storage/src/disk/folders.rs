@@ -7,7 +7,7 @@
 //!
 //! Laws:
 //!  1. A folder made here is durable, and so is every folder above it that had to be made.
-//!  2. After [`Folders::settle`], the changes of a killed process are durable.
+//!  2. After [`Folders::sync_inherited`], the changes of a killed process are durable.
 //!  3. Files outside the disk are written by [`write_file`] and renamed by [`rename_file`], which
 //!     make their names durable, too.
 //!  4. A file system that answers EINVAL cannot sync folders. The process warns once, and goes on.
@@ -113,18 +113,18 @@ impl Folders {
 
     /// Makes unsynced changes of an earlier process durable: the names in `folder`, the names in
     /// its `data` and `wal`, and its own name. Other folders may belong to another user.
-    pub fn settle(&self, folder: &Path) -> io::Result<()> {
+    pub fn sync_inherited(&self, folder: &Path) -> io::Result<()> {
         for path in ["data", "wal"].map(|name| folder.join(name)) {
             if path.is_dir() {
                 self.sync(&path)?;
             }
         }
         self.sync(folder)?;
-        self.settle_name(folder)
+        self.sync_own_name(folder)
     }
 
     /// Makes only the folder's own name durable.
-    fn settle_name(&self, folder: &Path) -> io::Result<()> {
+    fn sync_own_name(&self, folder: &Path) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
         match self.try_sync(above(folder)).map_err(|error| error.kind()) {
             // The folder above may belong to another user, or its file system may have nothing to
@@ -168,7 +168,7 @@ fn above(folder: &Path) -> &Path {
 pub fn make_folder(folder: &Path) -> io::Result<()> {
     let folders = Folders::new(FileOptions::default());
     match folder.is_dir() {
-        true => folders.settle_name(folder),
+        true => folders.sync_own_name(folder),
         false => folders.make(folder),
     }
 }

@@ -26,7 +26,7 @@ use crate::state_files::superblock::Superblock;
 use crate::transfer::{Context, FilePosition, Staged};
 use crate::values::Values;
 
-/// Stale chunks of records that each call of [`Engine::tend`] frees, even if nothing is written.
+/// Stale chunks of records that each call of [`Engine::tick`] frees, even if nothing is written.
 const STALE_CHUNKS: usize = 16;
 
 pub(super) const INSTALLING: &str = "cannot install a snapshot";
@@ -95,21 +95,21 @@ impl Engine {
     /// period, and gives up after too many probes. It also submits a waiting superblock
     /// again, gives up snapshots that the log has overtaken, frees memory and files that readers
     /// have released, and begins to fill a cache that they miss.
-    pub fn tend(
+    pub fn tick(
         &mut self,
         out: &mut Vec<(MemberId, Transfer)>,
         ops: &mut Vec<(Token, DiskOp)>,
     ) -> Vec<EngineEvent> {
-        self.state.tend(STALE_CHUNKS);
+        self.state.free_idle_memory(STALE_CHUNKS);
         self.try_again();
-        self.repairs.tend();
+        self.repairs.tick();
         if !self.lacks_state()
             && let Some(from) = self.warming.maybe_begin(&self.published, self.sizes)
         {
             self.warm(from, ops);
         }
         self.sender.retry(&mut self.outbox, &mut self.events);
-        self.receiver.tend(self.state.mark().applied, &mut self.operations);
+        self.receiver.abandon_if_stale(self.state.mark().applied, &mut self.operations);
         self.pump(ops);
         self.outgoing(out);
         self.take_events()

@@ -1,6 +1,6 @@
 //! The engine's interface for repairs and for the scrubber ([`crate::repair`]).
 //!
-//! Worked example: the driver calls [`Engine::mend`] in each turn. Without damage the call returns
+//! Worked example: the driver calls [`Engine::continue_repairs`] in each turn. Without damage the call returns
 //! `None` after a look at two flags.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ impl Engine {
     }
 
     /// Continues all repairs, if anything has happened that concerns them.
-    pub fn mend(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> Option<RepairOutput> {
+    pub fn continue_repairs(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> Option<RepairOutput> {
         if !self.must_mend() {
             return None;
         }
@@ -38,7 +38,7 @@ impl Engine {
         Some(out)
     }
 
-    /// Handles a peer's question for records, or its answer. [`Engine::mend`] must follow.
+    /// Handles a peer's question for records, or its answer. [`Engine::continue_repairs`] must follow.
     pub fn repair_message(&mut self, from: MemberId, message: Repair) {
         self.with_repairs(|repairs, context| repairs.message(from, message, context));
     }

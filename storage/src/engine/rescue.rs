@@ -52,7 +52,7 @@ pub(super) struct Remains {
 }
 
 impl Engine {
-    /// Like [`Engine::open`], but also opens a damaged state. [`Engine::mend`] reports the damage.
+    /// Like [`Engine::open`], but also opens a damaged state. [`Engine::continue_repairs`] reports the damage.
     /// `log_reaches` says whether the member's log can continue a state with this last entry.
     ///
     /// # Errors

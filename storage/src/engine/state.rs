@@ -95,9 +95,9 @@ impl State {
     }
 
     /// Frees memory while nothing is written: this many stale chunks, and unused pages of the tree.
-    pub(super) fn tend(&mut self, chunks: usize) {
+    pub(super) fn free_idle_memory(&mut self, chunks: usize) {
         self.free_stale(chunks);
-        self.tree.tend();
+        self.tree.free_unused_pages();
     }
 
     /// Frees all chunks of records that are in files, except those that a reader holds.

@@ -144,7 +144,7 @@ impl Fetcher {
     }
 
     /// Call this once per period.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn tick(&mut self) {
         for gap in &mut self.gaps {
             gap.phase = match gap.phase {
                 Phase::Pausing(left) => Phase::Pausing(left.saturating_sub(1)),

@@ -200,7 +200,7 @@ impl Receiver {
 
     /// Gives up a snapshot that this member's log has overtaken, or that nobody sends any more (law
     /// 3). Its sender may never end the transfer.
-    pub(crate) fn tend(&mut self, applied: Position, operations: &mut OperationQueue) {
+    pub(crate) fn abandon_if_stale(&mut self, applied: Position, operations: &mut OperationQueue) {
         self.quiet = self.quiet.saturating_add(1);
         let is_complete =
             self.incoming.as_ref().is_some_and(|one| !matches!(one.phase, Phase::Receiving));

@@ -64,7 +64,7 @@ impl Tree {
         for tail in tails {
             chain::retire(&mut self.frames, tail);
         }
-        self.settle(&path, -i64::from(live));
+        self.add_to_counts(&path, -i64::from(live));
         self.page_mut(leaf.frame).remove(leaf.at);
         self.top.keys -= 1;
         self.shrink(&mut path);
@@ -99,7 +99,7 @@ impl Tree {
     }
 
     /// Adds to the live counts of the branches on the path (law 1).
-    fn settle(&mut self, path: &Path, delta: i64) {
+    fn add_to_counts(&mut self, path: &Path, delta: i64) {
         self.top.live = self.top.live.wrapping_add_signed(delta);
         if delta == 0 {
             return;
@@ -117,7 +117,7 @@ impl Tree {
         let same_size = entry.value.len() == stored.bytes().len();
         let (old_value, key_tail) = (entry.value_tail(), entry.key_tail());
         self.retire_chain(old_value);
-        self.settle(path, i64::from(stored.flags & LIVE != 0) - i64::from(was_live));
+        self.add_to_counts(path, i64::from(stored.flags & LIVE != 0) - i64::from(was_live));
         if same_size {
             self.page_mut(leaf.frame).overwrite(leaf.at, stored.flags, stored.bytes());
         } else {
@@ -129,7 +129,7 @@ impl Tree {
     fn add(&mut self, path: &mut Path, key: &[u8], stored: &Stored<'_>) {
         let tail = (key.len() > KEY_INLINE_MAX)
             .then(|| chain::store(&mut self.frames, &key[inline_key(key).len()..]));
-        self.settle(path, i64::from(stored.flags & LIVE != 0));
+        self.add_to_counts(path, i64::from(stored.flags & LIVE != 0));
         self.top.keys += 1;
         self.insert_item(path, key, stored, tail);
     }

@@ -17,7 +17,7 @@
 //!  4. Maps are never moved, and never unmapped while a pin or the writer exists.
 //!  5. The memory of free frames returns to the system while they outnumber the writer's frames by
 //!     more than [`SPARE_FRAMES`]. A checkpoint frees fewer, and the next one needs them again. Frames
-//!     that nobody has needed for [`IDLE_CALLS`] calls of [`Frames::tend`] return, too.
+//!     that nobody has needed for [`IDLE_CALLS`] calls of [`Frames::free_unused_pages`] return, too.
 //!
 //! Readers on other threads rely on a consequence of these laws: while a pin of epoch `p` exists,
 //! no byte of a frame reachable from its root is written. Such a frame was handed out at or before
@@ -119,7 +119,7 @@ pub(super) struct Frames {
     free: Vec<Frame>,
     /// The number of frames at the beginning of `free` whose memory was returned to the system.
     returned: usize,
-    /// The least length of `free` in the present and in the last period, and the calls of `tend` in the
+    /// The least length of `free` in the present and in the last period, and the calls of `free_unused_pages` in the
     /// present one. Frames are taken from the end, so those before both lengths were not needed.
     least_free: [usize; 2],
     tended: usize,
@@ -247,7 +247,7 @@ impl Frames {
     }
 
     /// Follows law 5 while nothing is published. Call it about twice a second.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn free_unused_pages(&mut self) {
         self.sweep();
         self.tended += 1;
         if self.tended == IDLE_CALLS {
@@ -376,7 +376,7 @@ const TOUCH_FRAMES: usize = 16;
 /// Free frames that always keep their memory: 16 MiB.
 const SPARE_FRAMES: usize = 4096;
 
-/// The calls of [`Frames::tend`] in a period of law 5, and how many times each returns frames.
+/// The calls of [`Frames::free_unused_pages`] in a period of law 5, and how many times each returns frames.
 const IDLE_CALLS: usize = 20;
 const RETURNS_PER_CALL: usize = 8;
 

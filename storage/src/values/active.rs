@@ -110,7 +110,7 @@ impl ActiveRun {
             let chunk = Arc::new(Chunk { slots: (0..len).map(|_| OnceLock::new()).collect() });
             self.chunk_counted = self.counted;
             let entries = Arc::make_mut(&mut self.chunks);
-            let each = entries.last_mut().map_or(1, |full| full.learn(record.at));
+            let each = entries.last_mut().map_or(1, |full| full.update_estimate(record.at));
             entries.push(ChunkEntry { base: self.end, first: record.at, len, each, chunk });
         }
         let entry = self.chunks.last().expect("a chunk with room was made if there was none");
@@ -271,7 +271,7 @@ impl ChunkEntry {
 
     /// Updates `each` when the chunk is full, and returns it. `next` is the revision of the first
     /// record behind the chunk.
-    fn learn(&mut self, next: RevSub) -> i64 {
+    fn update_estimate(&mut self, next: RevSub) -> i64 {
         let mains = next.main.0 - self.first.main.0;
         let records = self.len as i64;
         if mains > 0 {

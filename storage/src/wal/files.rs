@@ -92,7 +92,7 @@ impl Wal {
                 ));
             }
         }
-        self.settle_flights(ops);
+        self.retire_durable_batches(ops);
     }
 
     pub(super) fn retired(&mut self, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {

@@ -209,11 +209,11 @@ impl Wal {
             }
         }
         self.flights[at].done = true;
-        self.settle_flights(ops);
+        self.retire_durable_batches(ops);
     }
 
     /// Settles the batches that can settle (law 2).
-    pub(super) fn settle_flights(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+    pub(super) fn retire_durable_batches(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         while let Some(flight) = self.flights.front_mut().filter(|flight| flight.done) {
             let (batch, first) =
                 (Reached::of(&flight.header, flight.sequence), flight.first_number);
@@ -227,7 +227,7 @@ impl Wal {
                 return;
             }
             let flight = self.flights.pop_front().expect("there is one");
-            self.settle(&flight);
+            self.retire_batch(&flight);
         }
     }
 
@@ -237,7 +237,7 @@ impl Wal {
     }
 
     /// Handles a batch that is durable, like all batches before it (law 2).
-    fn settle(&mut self, flight: &Flight) {
+    fn retire_batch(&mut self, flight: &Flight) {
         let header = &flight.header;
         if header.seq != self.synced || header.flags != 0 {
             self.witness.newest = Reached::of(header, flight.sequence);

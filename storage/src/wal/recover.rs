@@ -172,7 +172,7 @@ impl<'a> Recovery<'a> {
     ) -> Result<(Recovery<'a>, LogRange), Fault> {
         options.check()?;
         let mut recovery = Recovery::read(disk, identity, options, after)?;
-        let judgement = recovery.judge()?;
+        let judgement = recovery.find_valid_range()?;
         recovery.note_cut(&judgement);
         Ok((recovery, judgement))
     }
@@ -276,7 +276,7 @@ impl<'a> Recovery<'a> {
         strays
     }
 
-    fn judge(&mut self) -> Result<LogRange, Fault> {
+    fn find_valid_range(&mut self) -> Result<LogRange, Fault> {
         let batches = self.batches()?;
         let newest = batches.last_key_value();
         let newest = newest.map(|(number, at)| &self.live[*at].found[number].header);

@@ -31,7 +31,7 @@ use crate::disk::DiskOp;
 /// The largest number of spares. Old segments beyond it are removed.
 pub const READY_MAX: usize = 2;
 
-/// The calls of [`Spares::tend`] over which writes are counted.
+/// The calls of [`Spares::tick`] over which writes are counted.
 const COUNTED_PERIODS: u32 = 20;
 
 /// A file that is or will be a spare.
@@ -102,7 +102,7 @@ impl Spares {
     }
 
     /// Call this every half second.
-    pub fn tend(&mut self) {
+    pub fn tick(&mut self) {
         if self.periods == 0 {
             self.written_bytes = Some(0);
         }

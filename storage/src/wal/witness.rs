@@ -425,7 +425,7 @@ impl Wal {
             }
         }
         self.witness.naming = None;
-        self.settle_flights(ops);
+        self.retire_durable_batches(ops);
         self.name(reached, ops);
     }
 }

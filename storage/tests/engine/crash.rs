@@ -100,7 +100,7 @@ fn a_full_disk_at_any_order_abandons_the_checkpoint_and_nothing_else() {
         }
         let events = rig.fail_one(ErrorKind::StorageFull, rng);
         assert!(matches!(events[..], [EngineEvent::CheckpointFailed { .. }]), "{events:?}");
-        assert!(rig.settle().is_empty());
+        assert!(rig.perform_all().is_empty());
         rig.assert_equal();
         let disk = rig.disk.crash(Vec::new(), rng);
         let engine = Engine::open(Arc::new(disk), identity(1), options(1)).unwrap();

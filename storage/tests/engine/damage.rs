@@ -101,7 +101,7 @@ fn a_block_that_is_read_again_is_whole_only_if_the_medium_has_it() {
         disk.damage(&file, |bytes| bytes.clone_from(medium));
         disk.cached.lock().unwrap().insert(file.clone(), cache.clone());
         let (mut ops, mut wants_checkpoint) = (Vec::new(), false);
-        while let Some(out) = engine.mend(&mut ops) {
+        while let Some(out) = engine.continue_repairs(&mut ops) {
             wants_checkpoint |= out.wants_checkpoint;
             while let Some((token, op)) = ops.pop() {
                 engine.completed(token.number, disk.perform(op), &mut ops);

@@ -51,8 +51,8 @@ fn an_engine_opens_on_a_full_disk_and_keeps_both_states_until_there_is_room() {
         newer.assert_equal(&rig.engine);
         assert_eq!(rig.disk.names(), files, "both states can still come back");
         assert!(!rig.begin_checkpoint(), "no other superblock may be written now");
-        assert!(rig.tend(&mut Vec::new()).is_empty());
-        assert!(rig.settle().is_empty(), "there is still no room");
+        assert!(rig.tick(&mut Vec::new()).is_empty());
+        assert!(rig.perform_all().is_empty(), "there is still no room");
         if rng.chance(50) {
             // Whichever state a power cut leaves, it is complete.
             rig.disk.set_full(false);
@@ -60,8 +60,8 @@ fn an_engine_opens_on_a_full_disk_and_keeps_both_states_until_there_is_room() {
             continue;
         }
         rig.disk.set_full(false);
-        assert!(rig.tend(&mut Vec::new()).is_empty());
-        assert!(rig.settle().is_empty());
+        assert!(rig.tick(&mut Vec::new()).is_empty());
+        assert!(rig.perform_all().is_empty());
         rig.assert_no_leftovers();
         (rig.model, rig.published, rig.durable) = (newer.clone(), newer.clone(), newer);
         rig.begun.clear();
@@ -81,7 +81,7 @@ fn an_engine_that_has_opened_on_a_full_disk_can_discard_both_states() {
 
     assert!(rig.discard_state());
     rig.disk.set_full(false);
-    assert_eq!(rig.settle(), []);
+    assert_eq!(rig.perform_all(), []);
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
     let names = rig.disk.names();
     assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
@@ -101,7 +101,7 @@ fn a_crash_while_two_states_are_discarded_leaves_a_whole_state_or_none() {
             rig.ops.clear();
             rig.engine = rig.open(seed);
         }
-        assert_eq!(rig.settle(), []);
+        assert_eq!(rig.perform_all(), []);
         assert!(rig.engine.waits_for_room() && rig.discard_state());
         while !rig.ops.is_empty() {
             rig.complete_one();
@@ -134,12 +134,12 @@ fn a_superblock_waits_for_room() {
     let rng = &mut Rng::new(1);
     let mut rig = at_the_superblock(rng);
     rig.disk.set_full(true);
-    assert!(rig.settle().is_empty());
+    assert!(rig.perform_all().is_empty());
     assert!(!rig.begin_checkpoint(), "the one before is not over");
     rig.disk.set_full(false);
-    assert!(rig.tend(&mut Vec::new()).is_empty());
+    assert!(rig.tick(&mut Vec::new()).is_empty());
     let at = rig.published.mark.applied;
-    assert_eq!(rig.settle(), [EngineEvent::Checkpointed { at }]);
+    assert_eq!(rig.perform_all(), [EngineEvent::Checkpointed { at }]);
     rig.assert_no_leftovers();
     rig.crash(rng);
 }

@@ -57,12 +57,12 @@ fn lacking(blocks: usize) -> Rig {
 }
 
 /// The messages that the member sends until it has to wait.
-fn mend(rig: &mut Rig) -> Vec<Repair> {
+fn sent_repairs(rig: &mut Rig) -> Vec<Repair> {
     let (mut ops, mut sent) = (Vec::new(), Vec::new());
-    while let Some(out) = rig.engine.mend(&mut ops) {
+    while let Some(out) = rig.engine.continue_repairs(&mut ops) {
         sent.extend(out.messages.into_iter().map(|(_, message)| message));
         rig.ops.extend(ops.drain(..));
-        rig.settle();
+        rig.perform_all();
     }
     sent
 }
@@ -81,7 +81,7 @@ fn sixteen_questions_are_answered_at_a_time_again_and_again() {
             rig.engine
                 .repair_message(PEER, Repair::AskRecords { number, from: at(2), below: at(3) });
         }
-        assert_eq!(mend(&mut rig).len() as u64, asked.min(16), "{asked} questions");
+        assert_eq!(sent_repairs(&mut rig).len() as u64, asked.min(16), "{asked} questions");
     }
 }
 
@@ -93,7 +93,7 @@ fn an_answer_ends_with_the_record_that_brings_it_to_a_mebibyte() {
         let mut rig = holding(5, bytes);
         rig.engine
             .repair_message(PEER, Repair::AskRecords { number: 1, from: at(2), below: at(9) });
-        let sent = mend(&mut rig);
+        let sent = sent_repairs(&mut rig);
         let [Repair::Records { answer, .. }] = &sent[..] else { panic!("one answer") };
         assert_eq!(answer.below, at(below));
         assert!(answer.records.iter().map(|record| record.at).eq((2..below).map(at)));
@@ -104,7 +104,7 @@ fn an_answer_ends_with_the_record_that_brings_it_to_a_mebibyte() {
 fn eight_gaps_are_fetched_at_a_time_until_none_is_left() {
     let mut rig = lacking(17);
     for expected in [8, 8, 1, 0] {
-        let questions = mend(&mut rig);
+        let questions = sent_repairs(&mut rig);
         assert_eq!(questions.len(), expected);
         for question in questions {
             let Repair::AskRecords { number, from, below } = question else { panic!("a question") };
@@ -129,11 +129,11 @@ fn only_a_sound_answer_to_the_question_fills_a_gap() {
     ];
     for (what, peer, flip, mains, below) in cases {
         let mut rig = lacking(1);
-        let [Repair::AskRecords { number, .. }] = mend(&mut rig)[..] else {
+        let [Repair::AskRecords { number, .. }] = sent_repairs(&mut rig)[..] else {
             panic!("one question")
         };
         rig.engine.repair_message(peer, answer(number ^ flip, mains.iter().copied(), at(below)));
-        assert!(mend(&mut rig).is_empty(), "{what}: the peer is not asked again at once");
+        assert!(sent_repairs(&mut rig).is_empty(), "{what}: the peer is not asked again at once");
         assert_eq!(rig.engine.damage().lacks_values, what != "sound", "{what}");
     }
 }
@@ -142,13 +142,13 @@ fn only_a_sound_answer_to_the_question_fills_a_gap() {
 fn a_peer_is_asked_again_only_if_it_answers_a_probe_first() {
     for is_lost in [false, true] {
         let mut rig = lacking(1);
-        let [Repair::AskRecords { mut number, .. }] = mend(&mut rig)[..] else {
+        let [Repair::AskRecords { mut number, .. }] = sent_repairs(&mut rig)[..] else {
             panic!("one question")
         };
         let mut probes = Vec::new();
         while probes.len() < 3 {
-            rig.tend(&mut Vec::new());
-            for message in mend(&mut rig) {
+            rig.tick(&mut Vec::new());
+            for message in sent_repairs(&mut rig) {
                 let Repair::AskRecords { number, from, below } = message else { panic!("a probe") };
                 assert_eq!(from, below, "a probe asks for no records");
                 probes.push(number);
@@ -158,7 +158,7 @@ fn a_peer_is_asked_again_only_if_it_answers_a_probe_first() {
             let mut asked = Vec::new();
             for probe in probes {
                 rig.engine.repair_message(PEER, answer(probe, [], at(2)));
-                asked.extend(mend(&mut rig));
+                asked.extend(sent_repairs(&mut rig));
             }
             let [Repair::AskRecords { number: again, below, .. }] = asked[..] else {
                 panic!("one question for three answers")
@@ -167,7 +167,7 @@ fn a_peer_is_asked_again_only_if_it_answers_a_probe_first() {
             number = again;
         }
         rig.engine.repair_message(PEER, answer(number, 2..5, at(5)));
-        mend(&mut rig);
+        sent_repairs(&mut rig);
         assert!(!rig.engine.damage().lacks_values);
     }
 }

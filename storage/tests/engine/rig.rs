@@ -186,15 +186,15 @@ impl Rig {
         events
     }
 
-    pub fn tend(&mut self, out: &mut Vec<(MemberId, Transfer)>) -> Vec<EngineEvent> {
+    pub fn tick(&mut self, out: &mut Vec<(MemberId, Transfer)>) -> Vec<EngineEvent> {
         let mut ops = Vec::new();
-        let events = self.engine.tend(out, &mut ops);
+        let events = self.engine.tick(out, &mut ops);
         self.ops.extend(ops);
         events
     }
 
     /// Performs all waiting operations, and those that follow from them.
-    pub fn settle(&mut self) -> Vec<EngineEvent> {
+    pub fn perform_all(&mut self) -> Vec<EngineEvent> {
         let mut events = Vec::new();
         while !self.ops.is_empty() {
             events.extend(self.complete_one());
@@ -212,7 +212,7 @@ impl Rig {
     pub fn save(&mut self, reclaim: Reclaim) {
         self.publish();
         assert!(self.begin(reclaim));
-        let events = self.settle();
+        let events = self.perform_all();
         assert_eq!(events, [EngineEvent::Checkpointed { at: self.model.mark.applied }]);
     }
 

@@ -84,7 +84,7 @@ impl Pair {
             _ => {
                 let mut events = Vec::new();
                 for rig in &mut self.rigs {
-                    events.extend(rig.tend(&mut self.link));
+                    events.extend(rig.tick(&mut self.link));
                 }
                 self.note(events);
             }
@@ -160,7 +160,7 @@ impl Pair {
         let mut ops = Vec::new();
         receiver.engine.install(&meta, &mut ops);
         receiver.ops.extend(ops);
-        let events = receiver.settle();
+        let events = receiver.perform_all();
         assert!(events.contains(&EngineEvent::Installed { meta, mark }), "{events:?}");
         self.receiver_is(self.rigs[0].durable.clone());
     }
@@ -250,7 +250,7 @@ fn the_sender_keeps_the_files_it_sends_and_not_longer() {
             pair.deliver(to, message);
         }
     }
-    pair.rigs[0].settle();
+    pair.rigs[0].perform_all();
     pair.rigs[0].checkpoint();
     assert_eq!(manifests(&pair), 1);
 }
@@ -347,8 +347,8 @@ fn a_transfer_that_the_log_has_overtaken_leaves_nothing() {
         receiver.absorb(rng);
     }
     receiver.checkpoint();
-    assert_eq!(receiver.tend(&mut Vec::new()), []);
-    receiver.settle();
+    assert_eq!(receiver.tick(&mut Vec::new()), []);
+    receiver.perform_all();
     receiver.assert_no_leftovers();
 }
 
@@ -412,7 +412,7 @@ fn a_discarded_snapshot_leaves_nothing() {
     let mut ops = Vec::new();
     receiver.engine.discard(pair.staged.as_ref().expect("staged").at, &mut ops);
     receiver.ops.extend(ops);
-    receiver.settle();
+    receiver.perform_all();
     receiver.assert_no_leftovers();
     receiver.model.assert_equal(&receiver.engine);
 }
@@ -434,7 +434,7 @@ fn damaged_pieces_are_found_before_anything_is_staged() {
             assert_eq!((&pair.staged, pair.shipped), (&None, Some(false)), "seed {seed}");
             assert!(pair.refused <= 1, "it is said once");
             reported += pair.refused;
-            pair.rigs[1].settle();
+            pair.rigs[1].perform_all();
             pair.rigs[1].assert_no_leftovers();
         }
         assert_eq!(pair.rigs[1].engine.fault(), None);
@@ -498,7 +498,7 @@ fn nonsense_from_a_peer_is_refused_and_harms_nothing() {
         let refused = |event: &EngineEvent| matches!(event, EngineEvent::SnapshotRefused { .. });
         assert!(events.iter().all(refused), "{events:?} in round {round}");
     }
-    rig.settle();
+    rig.perform_all();
     rig.assert_equal();
     rig.absorb(rng);
     rig.checkpoint();
@@ -564,7 +564,7 @@ fn an_offer_of_names_that_this_member_uses_harms_none_of_them() {
         let (mut ops, mut out) = (Vec::new(), Vec::new());
         rig.engine.transfer(RECEIVER, offer, &mut ops, &mut out);
         rig.ops.extend(ops);
-        assert!(rig.settle().is_empty());
+        assert!(rig.perform_all().is_empty());
         rig.engine.outgoing(&mut out);
         assert_eq!(out.last(), Some(&(RECEIVER, Transfer::Stop { number: 1 })));
         assert_eq!(rig.disk.names(), before);
@@ -582,7 +582,7 @@ fn a_doubled_answer_is_not_answered_twice() {
     };
     let have = Transfer::Have { number, file: 0, offset: 0 };
     pair.deliver(SENDER, have.clone());
-    pair.rigs[0].settle();
+    pair.rigs[0].perform_all();
     pair.rigs[0].engine.outgoing(&mut pair.link);
     assert!(matches!(pair.link.pop(), Some((_, Transfer::Chunk { file: 0, offset: 0, .. }))));
     pair.deliver(SENDER, have);
@@ -598,7 +598,7 @@ fn a_silent_peer_ends_the_transfer() {
     pair.ship(5);
     let (mut out, mut events) = (Vec::new(), Vec::new());
     for _ in 0..100 {
-        events.extend(pair.rigs[0].tend(&mut out));
+        events.extend(pair.rigs[0].tick(&mut out));
     }
     assert_eq!(events, [EngineEvent::Shipped { to: RECEIVER, complete: false }]);
     assert!(out.len() > 3 && out.iter().all(|(_, m)| matches!(m, Transfer::Offer { .. })));
@@ -685,7 +685,7 @@ fn an_engine_that_installs_or_has_failed_takes_no_snapshot() {
 fn a_silent_sender_counts_as_gone_unless_the_disk_works_or_the_snapshot_is_complete() {
     let periods = |rig: &mut Rig| {
         [(); 4].map(|()| {
-            rig.tend(&mut Vec::new());
+            rig.tick(&mut Vec::new());
             rig.engine.is_receiving()
         })
     };
@@ -696,7 +696,7 @@ fn a_silent_sender_counts_as_gone_unless_the_disk_works_or_the_snapshot_is_compl
     let (_, offer) = pair.link.remove(0);
     pair.deliver(RECEIVER, offer.clone());
     assert_eq!(periods(&mut pair.rigs[1]), [true; 4], "the first file is being created");
-    pair.rigs[1].settle();
+    pair.rigs[1].perform_all();
     pair.deliver(RECEIVER, offer);
     assert_eq!(periods(&mut pair.rigs[1]), [true, true, true, false]);
     pair.run_until_staged(rng);

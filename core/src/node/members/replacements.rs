@@ -153,7 +153,7 @@ impl Replacements {
     }
 
     /// Once per heartbeat: proposes the next change, if one is due.
-    pub fn tend(
+    pub fn propose_next_change(
         &mut self,
         node: &NodeContext<'_>,
         members: &Members,

@@ -248,7 +248,7 @@ impl RepairHandler<'_> {
                 self.raft.continue_log(entries);
             }
         }
-        answers.values().for_each(|answer| self.raft.learn_commit(answer.commit));
+        answers.values().for_each(|answer| self.raft.advance_commit_to(answer.commit));
         let last = self.raft.last();
         let has_no_more =
             |voter: &MemberId| answers.get(voter).is_some_and(|told| told.tail <= last);

@@ -210,7 +210,7 @@ impl Member {
             memory: Memory::default(),
             summary,
         };
-        member.settle(Input::Wake, &mut Reaction::default());
+        member.run_until_idle(Input::Wake, &mut Reaction::default());
         member.summarize(true);
         member
     }
@@ -218,7 +218,7 @@ impl Member {
     pub fn react(&mut self, event: &Event) -> Reaction {
         let (mut reaction, before) = (Reaction::default(), self.summary.status);
         let input = self.input(event.clone(), &mut reaction);
-        self.settle(input, &mut reaction);
+        self.run_until_idle(input, &mut reaction);
         let Status { applied, last, .. } = self.node.status();
         let has_changed = (before.applied, before.last) != (applied, last);
         self.summarize(has_changed || matches!(event, Event::Meet(_) | Event::Refused(..)));
@@ -276,7 +276,7 @@ impl Member {
     }
 
     /// Runs turns until the node has nothing more to do at this time.
-    fn settle(&mut self, input: Input, reaction: &mut Reaction) {
+    fn run_until_idle(&mut self, input: Input, reaction: &mut Reaction) {
         let mut inbox = VecDeque::from([input]);
         for _ in 0..TURNS_MAX {
             let mut out = Output::default();

@@ -79,7 +79,7 @@ impl Users {
     }
 
     /// Remembers tokens.
-    pub fn learn(&mut self, step: &Step, lines: &[String]) {
+    pub fn record_tokens(&mut self, step: &Step, lines: &[String]) {
         let is_login = step.method() == Some("Auth.Authenticate");
         if !is_login || !lines.first().is_some_and(|line| line.starts_with("ok")) {
             return;

@@ -99,7 +99,7 @@ impl Contest {
     }
 
     /// Remembers the leaders in an answer.
-    pub fn learn(&mut self, _: &Step, lines: &[String]) {
+    pub fn record_leaders(&mut self, _: &Step, lines: &[String]) {
         for line in lines {
             if let Some(at) = line.find("leader{")
                 && let Some(end) = line[at..].find('}')

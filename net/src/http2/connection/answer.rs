@@ -87,7 +87,7 @@ impl Connection {
                 Taken::Yes
             }
         };
-        self.settle();
+        self.restore_invariants();
         taken
     }
 

@@ -154,7 +154,7 @@ impl Connection {
         if self.clock.cut.is_some_and(|cut| cut <= now) {
             self.cut();
         }
-        self.settle();
+        self.restore_invariants();
     }
 
     fn expire(&mut self) {

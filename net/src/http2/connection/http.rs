@@ -79,7 +79,7 @@ impl Connection {
         let data = std::mem::replace(&mut stream.held, rest);
         self.recv_unreturned += data.len() as u32;
         self.return_window(which.slot, data.len() as u32);
-        self.settle();
+        self.restore_invariants();
         Poll::Ready(Some(data.into()))
     }
 
@@ -109,7 +109,7 @@ impl Connection {
             }
         }
         self.pings.forgive();
-        self.settle();
+        self.restore_invariants();
     }
 
     /// Gives up a page.
@@ -117,7 +117,7 @@ impl Connection {
         if self.has_http(which) {
             frame::put_reset(&mut self.out.bytes, which.id, reason);
             self.close(which.slot, true);
-            self.settle();
+            self.restore_invariants();
         }
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn check(chain: &[&Certificate]) -> Result<(), String> {
     for (at, authority) in chain.iter().enumerate() {
         let Some(constraints) = &authority.constraints else { continue };
         for name in chain[..at].iter().flat_map(|below| &below.alternatives) {
-            let why = match constraints.judge(name) {
+            let why = match constraints.verdict_on(name) {
                 None => "cannot be matched against constraints",
                 Some(Verdict { is_permitted: false, .. }) => "is not permitted by any constraint",
                 Some(Verdict { is_excluded: true, .. }) => "is excluded by a constraint",
@@ -95,13 +95,13 @@ impl NameConstraints {
     }
 
     /// `None` if the name has no valid domain.
-    fn judge(&self, name: &Name) -> Option<Verdict> {
+    fn verdict_on(&self, name: &Name) -> Option<Verdict> {
         match name {
-            Name::Host(host) => self.judge_domain(HOST, host, None),
-            Name::Uri(uri) => self.judge_domain(URI, &domain_of_uri(uri)?, None),
+            Name::Host(host) => self.verdict_on_domain(HOST, host, None),
+            Name::Uri(uri) => self.verdict_on_domain(URI, &domain_of_uri(uri)?, None),
             Name::Mail(mail) => {
                 let mailbox = Mailbox::of(mail)?;
-                self.judge_domain(MAIL, &mailbox.domain, Some(&mailbox))
+                self.verdict_on_domain(MAIL, &mailbox.domain, Some(&mailbox))
             }
             Name::Address(address) => Some(Verdict {
                 is_permitted: self.permitted.permit_address(address),
@@ -110,7 +110,7 @@ impl NameConstraints {
         }
     }
 
-    fn judge_domain(&self, tag: u8, name: &str, mailbox: Option<&Mailbox>) -> Option<Verdict> {
+    fn verdict_on_domain(&self, tag: u8, name: &str, mailbox: Option<&Mailbox>) -> Option<Verdict> {
         let NameConstraints { permitted, excluded, .. } = self;
         let is_in = |list: &Subtrees| {
             mailbox.is_some_and(|mailbox| list.mailboxes.contains(mailbox))

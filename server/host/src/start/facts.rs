@@ -123,7 +123,7 @@ pub(super) struct Elections {
 }
 
 impl Elections {
-    pub fn learn(&self, own: Own, fact: &Fact) {
+    pub fn log_fact(&self, own: Own, fact: &Fact) {
         let me = Hex(own.member.0);
         match *fact {
             Fact::BecameRole { role, term: Term(term) } => {
@@ -172,7 +172,7 @@ pub(super) struct Compactions {
 }
 
 impl Compactions {
-    pub fn learn(&self, fact: &Fact, state: &dyn View) {
+    pub fn record(&self, fact: &Fact, state: &dyn View) {
         match *fact {
             Fact::Compacted { .. } => self.has_begun.set(true),
             // After a snapshot is installed, this fact has the revision -1 if nothing was ever compacted.

@@ -56,7 +56,7 @@ impl Observer for MemberObserver {
         self.metrics.observe(status, facts);
         for fact in facts {
             facts::log(self.own, fact);
-            self.elections.learn(self.own, fact);
+            self.elections.log_fact(self.own, fact);
             match fact {
                 Fact::LeaderChanged { leader, .. } => self.control.set_leader(*leader),
                 Fact::Found(found) => self.advised.log(found),
@@ -66,7 +66,7 @@ impl Observer for MemberObserver {
     }
 
     fn after_turn(&self, driver: &Driver) {
-        driver.output.facts.iter().for_each(|fact| self.compactions.learn(fact, driver.engine()));
+        driver.output.facts.iter().for_each(|fact| self.compactions.record(fact, driver.engine()));
     }
 
     fn published(&self, now: Instant, revision: Revision, events: &[Event]) {

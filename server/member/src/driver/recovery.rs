@@ -128,7 +128,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
 /// # Errors
 /// The copy lacks a file of its state, or the disk fails.
 #[doc(hidden)]
-pub fn settle_copy(
+pub fn complete_copied_log(
     disk: &Arc<dyn Disk>,
     identity: WalIdentity,
     options: &EngineOptions,

@@ -101,10 +101,10 @@ impl Driver {
     }
 
     /// Continues the repairs, and reports their state. Called in each turn.
-    pub(super) fn mend(&mut self, now: Instant) {
+    pub(super) fn continue_repairs(&mut self, now: Instant) {
         self.output.facts.append(&mut self.repairs.found);
         let mut has_mended = false;
-        if let Some(mut out) = self.engine.mend(&mut self.ops) {
+        if let Some(mut out) = self.engine.continue_repairs(&mut self.ops) {
             self.output.facts.append(&mut out.facts);
             let send = |(to, message)| DriverOrder::Send { to, message: Message::Repair(message) };
             self.output.orders.extend(out.messages.into_iter().map(send));
@@ -163,7 +163,7 @@ impl Driver {
         self.output.facts.push(Fact::Damaged { place: fault.place, cause: fault.cause });
     }
 
-    pub(super) fn tend_repairs(&mut self, now: Instant) {
+    pub(super) fn tick_repairs(&mut self, now: Instant) {
         let (upto, places) = &mut self.repairs.log;
         // A leader may have replaced the damaged entries by fewer ones.
         *upto = self.wal.last().index.min(*upto);

@@ -368,7 +368,7 @@ impl Reads {
             self.in_readers.remove(&reading.call);
             match reading.is_unwanted() {
                 true => self.discard(*reading),
-                false => self.settle(*reading, answers),
+                false => self.dispatch(*reading, answers),
             }
         }
         self.back = back;
@@ -612,7 +612,7 @@ impl Reads {
         let reading = Reading::new(call, source.clone(), work, Rejection::NoAnswerMemory);
         if is_hash {
             self.slice.reads().spend(1, 0);
-            self.settle(reading, answers);
+            self.dispatch(reading, answers);
         } else {
             self.advance(reading, answers);
         }
@@ -627,10 +627,10 @@ impl Reads {
     fn advance(&mut self, mut reading: Reading, answers: &mut Answers) {
         let step = self.slice.step().without_waiting();
         self.slice.reads().lend(step, |piece| reading.step(piece));
-        self.settle(reading, answers);
+        self.dispatch(reading, answers);
     }
 
-    fn settle(&mut self, mut reading: Reading, answers: &mut Answers) {
+    fn dispatch(&mut self, mut reading: Reading, answers: &mut Answers) {
         self.ages_at = self.ages_at.min(self.now + self.ageing_period);
         match reading.state {
             State::Going(_) => self.submit(reading),

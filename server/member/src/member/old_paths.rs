@@ -17,6 +17,7 @@ use holdfast_net::runtime::Runtime;
 use holdfast_storage::snapshot::Snapshot;
 use tokio::sync::oneshot;
 
+use crate::archive::Archive;
 use crate::auth::Credential;
 use crate::backup::Backup;
 use crate::driver::{Driver, DriverInput};
@@ -82,5 +83,12 @@ impl Logs<'_> {
     ) -> Result<Position, String> {
         let replayed = self.replay((limits, at, true), state, store, progress);
         replayed.map(|(last, ..)| last).map_err(|error| error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl Archive {
+    pub fn tend(&mut self, now: Instant, driver: &mut Driver) {
+        self.start_due_work(now, driver);
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Clones {
 
 impl Clones {
     /// Returns the reason to refuse a process. `unlisted` has its URLs if the member list has none of them.
-    pub(super) fn judge(
+    pub(super) fn refusal_of(
         &mut self,
         objection: Option<Refusal>,
         run: Incarnation,

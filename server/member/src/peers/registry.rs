@@ -63,7 +63,7 @@ impl Peers {
     }
 
     /// Takes the cluster's first members from a state, if the member has started without its own.
-    pub(crate) fn learn_genesis(&self, state: &dyn holdfast_core::store::View) {
+    pub(crate) fn adopt_genesis(&self, state: &dyn holdfast_core::store::View) {
         if self.genesis.borrow().is_empty() {
             self.genesis
                 .replace(holdfast_core::machine::initial_members(state).unwrap_or_default());
@@ -162,7 +162,11 @@ impl Peers {
             return objection;
         };
         let is_listed = urls.iter().any(|url| member.peer_urls.contains(url));
-        queue.clones.borrow_mut().judge(objection, link.peer_run(), (!is_listed).then_some(urls))
+        queue.clones.borrow_mut().refusal_of(
+            objection,
+            link.peer_run(),
+            (!is_listed).then_some(urls),
+        )
     }
 
     /// Tells the core if a peer has closed a connection because it refuses this member or this process.

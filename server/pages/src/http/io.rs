@@ -44,7 +44,7 @@ struct WriteTimeout {
 
 impl WriteTimeout {
     /// Returns the result of a write, or an error if the writes have made no progress for too long.
-    fn judge<V>(
+    fn fail_if_stalled<V>(
         &mut self,
         context: &mut Context<'_>,
         written: Poll<io::Result<V>>,
@@ -186,17 +186,17 @@ impl<T: AsyncWrite + Unpin> rt::Write for HyperConnection<T> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.line.borrow_mut().io).poll_write(context, bytes);
-        self.stall.judge(context, written)
+        self.stall.fail_if_stalled(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.line.borrow_mut().io).poll_flush(context);
-        self.stall.judge(context, flushed)
+        self.stall.fail_if_stalled(context, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let shut = Pin::new(&mut self.line.borrow_mut().io).poll_shutdown(context);
-        self.stall.judge(context, shut)
+        self.stall.fail_if_stalled(context, shut)
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    pub fn learn(&self, fact: &Fact) {
+    pub fn record(&self, fact: &Fact) {
         let note = |kind| self.events.add(json!({ "kind": kind, "text": fact.to_string() }));
         match fact {
             Fact::Damaged { .. } => {

@@ -61,7 +61,7 @@ pub struct Leadership {
 
 impl Leadership {
     /// Takes a fact. `is_connected` says whether a peer is connected.
-    pub fn learn(&self, own: MemberId, fact: &Fact, is_connected: &dyn Fn(MemberId) -> bool) {
+    pub fn record(&self, own: MemberId, fact: &Fact, is_connected: &dyn Fn(MemberId) -> bool) {
         match fact {
             Fact::LeaderChanged { leader: Some(leader), term } => {
                 let former = self.leader.replace(Some(*leader));
@@ -84,13 +84,18 @@ impl Leadership {
                     let lost = if *term == old_term { &self.lost_majority } else { &self.followed };
                     lost.add(1);
                 }
-                self.judge(own, (before, *role), is_connected);
+                self.record_cause(own, (before, *role), is_connected);
             }
             _ => {}
         }
     }
 
-    fn judge(&self, own: MemberId, roles: (Role, Role), is_connected: &dyn Fn(MemberId) -> bool) {
+    fn record_cause(
+        &self,
+        own: MemberId,
+        roles: (Role, Role),
+        is_connected: &dyn Fn(MemberId) -> bool,
+    ) {
         match (roles, self.leader.get()) {
             ((_, Role::PreCandidate | Role::Candidate), None) => self.why.set(Why::Start),
             ((_, Role::PreCandidate), Some(leader)) if leader == own => self.why.set(Why::OwnLoss),
@@ -152,8 +157,8 @@ mod tests {
         ];
         for (reason, before, connected, facts) in cases {
             let leadership = Leadership::default();
-            before.iter().for_each(|before| leadership.learn(OWN, &leader(*before), &|_| true));
-            facts.iter().for_each(|fact| leadership.learn(OWN, fact, &|_| connected));
+            before.iter().for_each(|before| leadership.record(OWN, &leader(*before), &|_| true));
+            facts.iter().for_each(|fact| leadership.record(OWN, fact, &|_| connected));
             let mut text = String::new();
             leadership.render(&mut Exposition::new(&mut text));
             let counted = text.lines().filter(|line| line.starts_with("holdfast_elections"));
@@ -172,7 +177,7 @@ mod tests {
             role(Role::Follower, 4),
             Fact::LeadershipOffered { to: MemberId(2), term: Term(4) },
         ];
-        facts.iter().for_each(|fact| leadership.learn(OWN, fact, &|_| true));
+        facts.iter().for_each(|fact| leadership.record(OWN, fact, &|_| true));
         let counts = [&leadership.lost_majority, &leadership.followed, &leadership.offers];
         assert_eq!(counts.map(Counter::get), [1, 1, 1]);
     }

@@ -13,7 +13,7 @@ pub struct Replacements {
 }
 
 impl Replacements {
-    pub fn learn(&self, event: &Replacement) {
+    pub fn count(&self, event: &Replacement) {
         match event {
             Replacement::Begun { .. } => self.begun.add(1),
             Replacement::Finished { .. } => self.finished.add(1),

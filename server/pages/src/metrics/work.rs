@@ -90,7 +90,7 @@ impl Work {
     }
 
     /// Counts a fact of the turn that [`Work::measure`] gets next.
-    pub fn learn(&self, role: Role, fact: &Fact) {
+    pub fn count_fact(&self, role: Role, fact: &Fact) {
         match fact {
             Fact::Compacted { revision, before } => {
                 self.compacted.add(u64::try_from(revision.0 - before.0.max(0)).unwrap_or(0));
@@ -222,10 +222,13 @@ mod tests {
         let status = |saving| Status { role: Role::Leader, saving, ..Status::default() };
         work.measure(&status(false), &turn(10, 13, true), heartbeat);
         work.measure(&status(true), &turn(200, 350, true), heartbeat);
-        work.learn(Role::Leader, &Fact::Compacted { revision: Revision(9), before: Revision(-1) });
+        work.count_fact(
+            Role::Leader,
+            &Fact::Compacted { revision: Revision(9), before: Revision(-1) },
+        );
         work.measure(&status(true), &turn(500, 501, false), heartbeat);
         work.measure(&status(true), &turn(700, 701, false), None);
-        work.learn(Role::Leader, &Fact::CompactionFinished { revision: Revision(9) });
+        work.count_fact(Role::Leader, &Fact::CompactionFinished { revision: Revision(9) });
         work.measure(&status(false), &turn(800, 801, false), heartbeat);
         for (series, wanted) in [
             ("etcd_disk_backend_commit_duration_seconds_count", 2.0),
@@ -246,9 +249,9 @@ mod tests {
         let work = Work::default();
         let change = MemberChange::Promote { id: MemberId(2) };
         let done = Fact::MembersChanged { at: Position::new(1, 1), change: change.clone() };
-        work.learn(Role::Leader, &done);
-        work.learn(Role::Follower, &done);
-        work.learn(Role::Leader, &Fact::ChangeRefused { change, reason: "80 of 100".into() });
+        work.count_fact(Role::Leader, &done);
+        work.count_fact(Role::Follower, &done);
+        work.count_fact(Role::Leader, &Fact::ChangeRefused { change, reason: "80 of 100".into() });
         assert_eq!(value(&work, "etcd_server_learner_promote_successes"), 1.0);
         let failures = "etcd_server_learner_promote_failures{Reason=\"etcdserver: can only promote a \
                         learner member which is in sync with leader\"}";

@@ -24,7 +24,7 @@ impl Case {
         let scratch = Scratch::in_memory("layout");
         let layout = Layout::of(&scratch.path().join("dir"));
         let wal_dir = wal_dir.map(|name| scratch.path().join(name));
-        log::settle(&layout.side, wal_dir.as_deref()).expect("is linked");
+        log::link_to_log(&layout.side, wal_dir.as_deref()).expect("is linked");
         let case = Case { scratch, layout, wal_dir };
         case.fill("holdfast", "old");
         case

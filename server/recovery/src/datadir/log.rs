@@ -220,7 +220,7 @@ pub fn refuse_unusable(wal_dir: &Path) -> Result<(), Cause> {
 ///
 /// # Errors
 /// The log is elsewhere or in use, or the directory cannot be used.
-pub(super) fn settle(folder: &Path, wal_dir: Option<&Path>) -> Result<(), Obstacle> {
+pub(super) fn link_to_log(folder: &Path, wal_dir: Option<&Path>) -> Result<(), Obstacle> {
     let (link, place) = (folder.join("wal"), link::place(folder));
     let is_link = |path: &Path| {
         path.ends_with("wal") && path.parent().is_some_and(|above| are_same(above, folder))
@@ -407,8 +407,8 @@ mod tests {
     use crate::scratch::Scratch;
     use holdfast_storage::disk::rename_file;
 
-    fn settle(folder: &Path, wal_dir: Option<&Path>) -> Result<(), String> {
-        super::settle(folder, wal_dir).map_err(|obstacle| match obstacle {
+    fn link_to_log(folder: &Path, wal_dir: Option<&Path>) -> Result<(), String> {
+        super::link_to_log(folder, wal_dir).map_err(|obstacle| match obstacle {
             Obstacle::OfLog(cause) => cause.text,
             other => panic!("{other:?}"),
         })
@@ -419,18 +419,18 @@ mod tests {
         let scratch = Scratch::new("wal-dir");
         let [data, fast, other] =
             ["data/holdfast", "fast/wal", "other"].map(|name| scratch.path().join(name));
-        settle(&data, Some(&fast)).expect("is linked");
+        link_to_log(&data, Some(&fast)).expect("is linked");
         assert_eq!(fs::read_link(data.join("wal")).expect("is a link"), fast);
-        settle(&data, Some(&fast)).expect("is where it was");
-        let refused = settle(&data, None).expect_err("the flag is missing");
+        link_to_log(&data, Some(&fast)).expect("is where it was");
+        let refused = link_to_log(&data, None).expect_err("the flag is missing");
         assert!(
             refused.ends_with(&format!("start with --wal-dir={}", fast.display())),
             "{refused}"
         );
-        let refused = settle(&data, Some(&other)).expect_err("is elsewhere");
+        let refused = link_to_log(&data, Some(&other)).expect_err("is elsewhere");
         assert!(refused.contains("Start with the log where it is, or stop"), "{refused}");
         fs::remove_file(fast.join(MARK)).expect("is there");
-        let refused = settle(&data, Some(&fast)).expect_err("an empty mount point");
+        let refused = link_to_log(&data, Some(&fast)).expect_err("an empty mount point");
         assert!(refused.ends_with("is its disk mounted?"), "{refused}");
     }
 
@@ -438,15 +438,15 @@ mod tests {
     fn a_log_that_was_begun_inside_stays_there() {
         let scratch = Scratch::new("wal-inside");
         let (data, fast) = (scratch.path().join("holdfast"), scratch.path().join("fast"));
-        settle(&data, None).expect("there is nothing to do");
+        link_to_log(&data, None).expect("there is nothing to do");
         assert!(!data.exists());
         fs::create_dir_all(data.join("wal")).expect("is made");
-        settle(&data, Some(&data.join("wal"))).expect("is where it is without the flag");
+        link_to_log(&data, Some(&data.join("wal"))).expect("is where it is without the flag");
         scratch.write("holdfast/wal/0000000000000001.seg", "x");
-        let refused = settle(&data, Some(&fast)).expect_err("there is a log");
+        let refused = link_to_log(&data, Some(&fast)).expect_err("there is a log");
         assert!(refused.contains("Start with the log where it is"), "{refused}");
         fs::remove_file(data.join("wal/0000000000000001.seg")).expect("is there");
-        settle(&data, Some(&fast)).expect("an empty folder is no log");
+        link_to_log(&data, Some(&fast)).expect("an empty folder is no log");
     }
 
     /// Does what the refusal says, for a log inside of the data directory, and then for one
@@ -460,16 +460,16 @@ mod tests {
         let mut place = data.join("wal");
         for name in ["fast", "faster"] {
             let next = scratch.path().join(name);
-            let refused = settle(&data, Some(&next)).expect_err("the log is elsewhere");
+            let refused = link_to_log(&data, Some(&next)).expect_err("the log is elsewhere");
             assert!(refused.contains("move all files of"), "{refused}");
             fs::create_dir_all(&next).expect("is made");
             for file in fs::read_dir(&place).expect("is read") {
                 let file = file.expect("is read");
                 rename_file(&file.path(), &next.join(file.file_name())).expect("is moved");
             }
-            settle(&data, Some(&next)).expect("is found");
+            link_to_log(&data, Some(&next)).expect("is found");
             assert_eq!(fs::read_link(data.join("wal")).expect("is a link"), next);
-            settle(&data, Some(&next)).expect("is where it was");
+            link_to_log(&data, Some(&next)).expect("is where it was");
             place = next;
         }
     }
@@ -479,9 +479,9 @@ mod tests {
         let scratch = Scratch::new("wal-neighbour");
         let [one, other] = ["one/holdfast", "other/holdfast"].map(|name| scratch.path().join(name));
         let log = scratch.path().join("fast");
-        settle(&one, Some(&log)).expect("is linked");
+        link_to_log(&one, Some(&log)).expect("is linked");
         scratch.write("other/holdfast/data/superblock", "x");
-        let refused = settle(&other, Some(&log)).expect_err("has another member's log");
+        let refused = link_to_log(&other, Some(&log)).expect_err("has another member's log");
         assert!(refused.contains("has the log of the data directory"), "{refused}");
         assert!(!other.join("wal").exists());
     }
@@ -501,7 +501,8 @@ mod tests {
     fn another_member_s_log_is_refused() {
         let scratch = Scratch::new("wal-taken");
         scratch.write("fast/0000000000000001.seg", "x");
-        let refused = settle(&scratch.path().join("holdfast"), Some(&scratch.path().join("fast")));
+        let refused =
+            link_to_log(&scratch.path().join("holdfast"), Some(&scratch.path().join("fast")));
         let refused = refused.expect_err("there is a log");
         assert!(
             refused.ends_with("holds 0000000000000001.seg already: choose an empty directory"),

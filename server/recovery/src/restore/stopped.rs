@@ -29,7 +29,7 @@ use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::store::{Fault, Store, View};
 use holdfast_member::backup::making::Making;
-use holdfast_member::driver::recovery::settle_copy;
+use holdfast_member::driver::recovery::complete_copied_log;
 use holdfast_member::identity;
 use holdfast_storage::disk::{Disk, shows_damage};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Inspection, ValueCache};
@@ -281,7 +281,7 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     let whose = log_identity(identity);
     if check_id(folder).is_ok()
         && let Some(RecoveryNote::Copy { last, tail: Some(tail), .. }) =
-            settle_copy(&disk, whose, &engine_options()).map_err(text)?
+            complete_copied_log(&disk, whose, &engine_options()).map_err(text)?
     {
         eprintln!("Warning: this copy ends at {last}, and its original had entries up to {tail}.");
     }

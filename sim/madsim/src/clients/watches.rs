@@ -78,7 +78,7 @@ fn receive(
     let (member, events) = (channel.member, response.events.len() as u64);
     world.note(format_args!("m{member} sends {events} events at {}", response.revision));
     world.count(|counts| counts.watch_events += events);
-    let verdict = world.verifier.borrow().judge_watch_end(member, opened, response);
+    let verdict = world.verifier.borrow().check_watch_end(member, opened, response);
     if let Err(breach) = verdict {
         world.broke("W0", breach);
     }

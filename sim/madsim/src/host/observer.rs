@@ -164,7 +164,7 @@ impl SimObserver {
         for command in commands {
             let (id, who, op) = (command.id, &command.identity, &command.op);
             let is_own_change = match op {
-                Op::Member(change) if who.is_system() => self.judge_own_change(change),
+                Op::Member(change) if who.is_system() => self.check_own_change(change),
                 _ => false,
             };
             let mut verifier = world.verifier.borrow_mut();
@@ -177,7 +177,7 @@ impl SimObserver {
 
     /// Checks a change of the membership that no client has asked for. Returns whether it belongs to the
     /// replacement of a member that has lost its disk. R8 judges the other changes.
-    fn judge_own_change(&self, change: &MemberChange) -> bool {
+    fn check_own_change(&self, change: &MemberChange) -> bool {
         let world = &self.world;
         let is_lost = |host: &Host| host.state.borrow().is_wiped;
         let is_replacement = match change {

@@ -51,7 +51,7 @@ impl Lock {
     ///
     /// # Errors
     /// A description of the broken law.
-    pub fn learn(&mut self, event: Event) -> Result<(), String> {
+    pub fn add(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Lives { lease, until } => {
                 let promised = self.promised.entry(lease).or_default();
@@ -138,7 +138,7 @@ mod tests {
             wrote 14 15";
         let mut lock = Lock::default();
         for event in parse(text).expect("it is well formed") {
-            lock.learn(event).expect("it is legal");
+            lock.add(event).expect("it is legal");
         }
     }
 }

@@ -78,7 +78,7 @@ impl Contender {
     }
 
     /// The client learns the outcome of its request.
-    pub fn learn(&mut self, query: &Query, outcome: &Outcome) {
+    pub fn record_outcome(&mut self, query: &Query, outcome: &Outcome) {
         match result_of(query, outcome) {
             Some(LockResult::Holds { token, .. }) => self.token = Some(token),
             Some(LockResult::Lost) => (self.lease, self.token) = (None, None),

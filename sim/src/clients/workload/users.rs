@@ -103,7 +103,7 @@ impl Account {
     }
 
     /// The client learns the outcome of its request.
-    pub fn learn(&mut self, op: OpId, query: &Query, outcome: &Outcome) {
+    pub fn record_outcome(&mut self, op: OpId, query: &Query, outcome: &Outcome) {
         let setting_up = self.setup.last().is_some_and(|next| *query == Query::Auth(next.clone()));
         let decided = matches!(outcome, Outcome::Answered(_) | Outcome::Rejected(_));
         if setting_up && decided {

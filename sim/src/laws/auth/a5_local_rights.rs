@@ -37,7 +37,7 @@ impl Checker for LocalRights {
                 Ok(())
             }
             Seen::Returned { op } => match self.asked.remove(op) {
-                Some(span) => self.judge(scene, *op, span),
+                Some(span) => self.check_rights(scene, *op, span),
                 None => Ok(()),
             },
             _ => Ok(()),
@@ -87,7 +87,12 @@ fn may(model: &Model, steps: usize, user: &str, query: &Query) -> bool {
 }
 
 impl LocalRights {
-    fn judge(&self, scene: &Scene<'_>, op: OpId, span: PossibleStates) -> Result<(), String> {
+    fn check_rights(
+        &self,
+        scene: &Scene<'_>,
+        op: OpId,
+        span: PossibleStates,
+    ) -> Result<(), String> {
         let record = scene.history.record(op);
         let user = record.user.as_deref().unwrap_or_default();
         let allowed = match &record.outcome {

@@ -54,7 +54,7 @@ impl Checker for Logins {
                 let Query::Auth(AuthQuery::Authenticate { name, password }) = &record.query else {
                     return Ok(());
                 };
-                self.judge(scene, record, name, password)
+                self.check_login(scene, record, name, password)
                     .map_err(|what| format!("request {} of client {}: {what}", op.0, record.client))
             }
             _ => Ok(()),
@@ -91,7 +91,7 @@ impl Logins {
         once(then).chain(all[later..].iter().map(|(_, password)| password))
     }
 
-    fn judge(
+    fn check_login(
         &self,
         scene: &Scene<'_>,
         record: &Record,

@@ -156,7 +156,7 @@ impl Checker for TokensEnd {
                 // If a call consists of several requests, its token may end between two of them.
                 let taken = taken.filter(|taken| *taken || !record.multi_step);
                 return self
-                    .judge(scene, &begun, taken)
+                    .check_token(scene, &begun, taken)
                     .map_err(|what| format!("request {} ({:?}): {what}", op.0, record.query));
             }
             Seen::WatchAsked { spec, stream, member, login, .. } => {
@@ -176,7 +176,7 @@ impl Checker for TokensEnd {
                 let refused = matches!(notice, Notice::Refused(why) if why.ends_with(refusal));
                 self.end(scene, &begun);
                 return self
-                    .judge(scene, &begun, Some(!refused))
+                    .check_token(scene, &begun, Some(!refused))
                     .map_err(|what| format!("watcher {:?}: {what}", spec.id));
             }
             _ => {}
@@ -284,7 +284,12 @@ impl TokensEnd {
 
     /// Checks whether the token was rightly accepted or refused. `taken` is `None` if that is
     /// unknown.
-    fn judge(&mut self, scene: &Scene<'_>, of: &Use, taken: Option<bool>) -> Result<(), String> {
+    fn check_token(
+        &mut self,
+        scene: &Scene<'_>,
+        of: &Use,
+        taken: Option<bool>,
+    ) -> Result<(), String> {
         let Some(taken) = taken else { return Ok(()) };
         let (first, last) = self.newest.close(scene, of.span).into_inner();
         if !scene.model.users_between(first, last).all(|users| users.enabled()) {

@@ -78,7 +78,7 @@ impl Checker for NamedState {
             Seen::Returned { op } => {
                 let Some(span) = self.asked.remove(op) else { return Ok(()) };
                 let record = scene.history.record(*op);
-                return self.judge(scene, record, span).map_err(|what| {
+                return self.check_state(scene, record, span).map_err(|what| {
                     format!("request {} to member {}: {what}", op.0, record.member)
                 });
             }
@@ -116,7 +116,7 @@ impl NamedState {
         self.leases.push((steps, before ^ mark(&lease_status(id))));
     }
 
-    fn judge(
+    fn check_state(
         &self,
         scene: &Scene<'_>,
         record: &Record,

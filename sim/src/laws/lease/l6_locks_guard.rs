@@ -32,8 +32,8 @@ impl Checker for LocksGuard {
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Committed { op, .. } => match op {
-                Op::LeaseGrant { id: lease, .. } => self.0.learn(Event::Ended { lease: lease.0 }),
-                Op::LeaseRevoke { id: lease } => self.0.learn(Event::Ended { lease: lease.0 }),
+                Op::LeaseGrant { id: lease, .. } => self.0.add(Event::Ended { lease: lease.0 }),
+                Op::LeaseRevoke { id: lease } => self.0.add(Event::Ended { lease: lease.0 }),
                 Op::DeleteRange(delete) => self.ended(lease_of(&delete.keys.start)),
                 Op::Txn(txn) => match wish_of(txn) {
                     Some(LockCall::Resign(lease, _)) => self.ended(Some(lease)),
@@ -44,7 +44,7 @@ impl Checker for LocksGuard {
             Seen::Returned { op } => {
                 let record = scene.history.record(*op);
                 if let Some((lease, until)) = l1_not_early::promise(scene, record) {
-                    self.0.learn(Event::Lives { lease: lease.0, until: until.0 })?;
+                    self.0.add(Event::Lives { lease: lease.0, until: until.0 })?;
                 }
                 let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
                 if let Some(wish) = wish(&record.query).filter(|_| record.multi_step) {
@@ -61,7 +61,7 @@ impl Checker for LocksGuard {
                     Some(LockResult::Waits | LockResult::Lost) | None => return Ok(()),
                 };
                 scene.compared();
-                self.0.learn(event)
+                self.0.add(event)
             }
             _ => Ok(()),
         }
@@ -71,7 +71,7 @@ impl Checker for LocksGuard {
 impl LocksGuard {
     /// The key of a lease may be removed, so its client may have lost the lock.
     fn ended(&mut self, lease: Option<LeaseId>) -> Result<(), String> {
-        lease.map_or(Ok(()), |lease| self.0.learn(Event::Ended { lease: lease.0 }))
+        lease.map_or(Ok(()), |lease| self.0.add(Event::Ended { lease: lease.0 }))
     }
 
     /// Checks the answer of the service Lock or Election.
@@ -85,7 +85,7 @@ impl LocksGuard {
         match wish {
             LockCall::Lock(lease) => match first(at, oldest()) {
                 Some(owner) if owner.key == key(lease) => {
-                    self.0.learn(Event::Holds { lease: lease.0, token: owner.created, now })
+                    self.0.add(Event::Holds { lease: lease.0, token: owner.created, now })
                 }
                 owner => Err(format!("lease {lease} is given the lock at {at}, held by {owner:?}")),
             },
@@ -96,7 +96,7 @@ impl LocksGuard {
                     Some(older) if older.created < token.0 => Err(format!(
                         "lease {lease} is elected with the key of {token}, before {older:?}"
                     )),
-                    _ => self.0.learn(Event::Holds { lease: lease.0, token: token.0, now }),
+                    _ => self.0.add(Event::Holds { lease: lease.0, token: token.0, now }),
                 }
             }
             LockCall::Unlock(lease) => match own(lease) {

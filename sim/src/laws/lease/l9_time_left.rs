@@ -149,7 +149,7 @@ impl TimeLeft {
             ));
         }
         match left {
-            Some(left) => self.judge(scene, record, id, left, promised),
+            Some(left) => self.check_time_left(scene, record, id, left, promised),
             None => {
                 life.promised = life.promised.max(Some(record.invoked));
                 Ok(())
@@ -165,7 +165,7 @@ impl TimeLeft {
         possible.next().filter(|_| possible.next().is_none())
     }
 
-    fn judge(
+    fn check_time_left(
         &mut self,
         scene: &Scene<'_>,
         record: &Record,

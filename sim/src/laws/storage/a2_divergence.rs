@@ -64,7 +64,7 @@ impl Checker for Divergence {
             }
             Seen::Settled => {
                 scene.compared();
-                return self.judge();
+                return self.check_warnings();
             }
             _ => {}
         }
@@ -89,7 +89,7 @@ impl Divergence {
         Ok(())
     }
 
-    fn judge(&self) -> Result<(), String> {
+    fn check_warnings(&self) -> Result<(), String> {
         if let (Some((member, text)), None) = (&self.warned, self.differ) {
             return Err(format!("member {member} warns, and all states were equal: {text}"));
         }

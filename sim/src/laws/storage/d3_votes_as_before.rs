@@ -57,7 +57,7 @@ impl VotesAsBefore {
         let term = message.term;
         let log = match message.kind {
             RaftKind::AppendResponse => {
-                self.settle(scene, member);
+                self.update_acknowledged(scene, member);
                 let last = self.acknowledged.entry(member).or_default();
                 *last = Position { term, index: message.log.index }.max(*last);
                 return Ok(());
@@ -72,7 +72,7 @@ impl VotesAsBefore {
             _ => return Ok(()),
         };
         scene.compared();
-        match self.settle(scene, member) {
+        match self.update_acknowledged(scene, member) {
             owed if log < owed && owed.term < term => Err(format!(
                 "member {member} has acknowledged {owed}, and votes in {term} for a log that ends at {log}"
             )),
@@ -82,7 +82,7 @@ impl VotesAsBefore {
 
     /// The last committed entry that a member has acknowledged. A committed entry of the leader's own
     /// term is in that leader's log, so an acknowledgement of a later index includes it.
-    fn settle(&mut self, scene: &Scene<'_>, member: usize) -> Position {
+    fn update_acknowledged(&mut self, scene: &Scene<'_>, member: usize) -> Position {
         let last = self.acknowledged.get(&member).copied().unwrap_or_default();
         let committed = &scene.log[..scene.log.partition_point(|entry| entry.at <= last)];
         let entry = committed.last().map(|entry| entry.at).filter(|at| at.term == last.term);

@@ -72,7 +72,7 @@ impl SimArchive {
     }
 
     /// Checks that the state after the entry `last` is one that clients can have seen at `time`.
-    pub(super) fn judge_time(
+    pub(super) fn check_time(
         &self,
         time: Time,
         last: Position,
@@ -117,7 +117,7 @@ impl SimArchive {
         cx: &Context,
     ) -> Result<Result<(), String>, String> {
         match inventory.locate(time, now, &|log: &Object| log_object(objects, log)) {
-            Ok(found) => self.judge_time(time, found.last, cx).map(Ok),
+            Ok(found) => self.check_time(time, found.last, cx).map(Ok),
             Err(why) => Ok(Err(why)),
         }
     }

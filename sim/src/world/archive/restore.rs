@@ -143,7 +143,7 @@ impl SimArchive {
             Target::Time(time) => {
                 let now = self.clocks.at(cx.now());
                 let found = inventory.locate(time, now, &|log| log_object(objects, log))?;
-                self.judge_time(time, found.last, cx)?;
+                self.check_time(time, found.last, cx)?;
                 Ok((found.plan, Until::Entry(found.last.index)))
             }
         }

@@ -113,7 +113,7 @@ fn a_tail_that_a_leader_has_named_survives_a_restart() {
     scenario.run_for(Duration::from_secs(1));
     assert_eq!(scenario.tail(member), tail);
 
-    scenario.world.cluster.mend(&cuts);
+    scenario.world.cluster.undo_cuts(&cuts);
     scenario.must_heal().expect("the leader sends the entries");
     scenario.run_for(Duration::from_secs(1));
     let files = scenario.world.cluster[member].disk.files();

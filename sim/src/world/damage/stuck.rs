@@ -47,7 +47,7 @@ fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
     scenario.run_for(SECOND / 10);
     scenario.world.faults().crash(member, false, SECOND * 5);
     scenario.damage_all(member, ".seg", Damage::Deleted);
-    scenario.world.cluster.mend(&cuts);
+    scenario.world.cluster.undo_cuts(&cuts);
 
     scenario.run_for(SECOND * 6);
     scenario.write(leader, "after").expect("one of them leads");
@@ -80,7 +80,7 @@ fn a_member_that_is_being_removed_does_not_commit_a_command_in_place_of_one_that
     scenario.run_for(SECOND / 2);
     assert_eq!(scenario.world.cx.model().members().len(), 2);
     assert!(!scenario.has(leader, "behind"));
-    scenario.world.cluster.mend(&cuts);
+    scenario.world.cluster.undo_cuts(&cuts);
     scenario.wait(PATIENCE, "the command", |it| it.has(stays, "behind")).expect("it has waited");
     scenario.laws_hold().expect("no law is broken");
 }

@@ -159,13 +159,13 @@ impl Operator<'_> {
                 Op::Member(change) if step.verdict.is_ok() => Some(change.clone()),
                 _ => None,
             });
-            Vec::from_iter(changes).iter().try_for_each(|change| self.judge(change))?;
+            Vec::from_iter(changes).iter().try_for_each(|change| self.verdict_on(change))?;
         }
         Ok(())
     }
 
     /// Law 1, for a committed change.
-    fn judge(&mut self, change: &MemberChange) -> Verdict {
+    fn verdict_on(&mut self, change: &MemberChange) -> Verdict {
         let member = place_of(change.id()).expect("the operator names only members");
         let before = self.voters();
         match change {

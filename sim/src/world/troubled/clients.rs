@@ -125,12 +125,12 @@ impl Load<'_> {
             let client = rng.below(2) as usize;
             self.run.clients[client].call(query, now, PROMPT);
             self.run.pause(THINK);
-            self.judge_calls();
-            self.judge_watches();
+            self.check_calls();
+            self.check_watches();
         }
     }
 
-    fn judge_calls(&mut self) {
+    fn check_calls(&mut self) {
         let all = self.run.clients.iter_mut().flat_map(|client| client.finished.drain(..));
         for Finished { query, asked, result } in all.collect::<Vec<_>>() {
             let is_put = matches!(query, Query::Write(_));
@@ -148,7 +148,7 @@ impl Load<'_> {
         }
     }
 
-    fn judge_watches(&mut self) {
+    fn check_watches(&mut self) {
         while let Some(&(at, revision)) = self.acknowledged.front()
             && self.run.now() >= at.max(self.judged_from).after(PROMPT)
         {

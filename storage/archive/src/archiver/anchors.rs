@@ -42,7 +42,7 @@ impl Archiver {
         }
         match entries.as_deref() {
             Ok(read @ [entry]) if self.backlog.at(index) == Some(entry.at) => {
-                self.backlog.learn(read);
+                self.backlog.advance_anchor(read);
             }
             _ => self.backlog.give_up(index),
         }

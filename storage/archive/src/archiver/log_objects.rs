@@ -101,7 +101,7 @@ impl Archiver {
         let revision = note.map_or(self.archived.revision, |note| note.revision);
         let bytes: u64 = entries.iter().map(|entry| (entry.data.len() + ENTRY_HEAD) as u64).sum();
         let link = self.backlog.anchor(before.index).ok().flatten().map_or(Link::Unknown, Link::To);
-        self.backlog.learn(&entries);
+        self.backlog.advance_anchor(&entries);
         let mut entries = self.dated(entries);
         let last = entries.last().expect("the note is among them");
         let end = Moment { at: last.entry.at, revision, time: last.time };

@@ -84,7 +84,7 @@ impl Ring {
         for piece in pieces {
             self.push(Tag { slot, piece });
         }
-        self.settle(slot, ended);
+        self.end_if_done(slot, ended);
     }
 
     /// Passes all waiting pieces to the kernel, in one system call.
@@ -118,7 +118,7 @@ impl Ring {
                 self.push(Tag { slot: tag.slot, piece });
             }
             self.spread_doubt(tag.slot);
-            self.settle(tag.slot, ended);
+            self.end_if_done(tag.slot, ended);
         }
         self.send(ended);
     }
@@ -194,12 +194,12 @@ impl Ring {
         for tag in std::mem::take(&mut self.unsent) {
             let flight = self.flights[tag.slot].as_mut().expect("a piece keeps its flight (law 1)");
             flight.withdrawn(errno.into());
-            self.settle(tag.slot, ended);
+            self.end_if_done(tag.slot, ended);
         }
     }
 
     /// Ends the operation in a slot if the kernel has none of its pieces.
-    fn settle(&mut self, slot: usize, ended: &mut Vec<Completion>) {
+    fn end_if_done(&mut self, slot: usize, ended: &mut Vec<Completion>) {
         ended.extend(self.flights[slot].take_if(|flight| flight.is_idle()).map(Flight::end));
     }
 }

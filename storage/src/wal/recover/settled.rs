@@ -34,7 +34,7 @@ pub fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
     while let (Some(mut scan), Some(next)) = (files.next(), files.peek()) {
         if is_linked(&scan, next) && scan.found.values().all(|found| is_past(found, proven, after))
         {
-            scan.found.values_mut().for_each(settle);
+            scan.found.values_mut().for_each(accept_unread);
             settled.insert(scan.sequence, scan);
         }
     }
@@ -68,7 +68,7 @@ fn is_past(found: &Found, proven: u64, after: Index) -> bool {
 }
 
 /// Accepts a batch without reading it. All its entries have the same term.
-fn settle(found: &mut Found) {
+fn accept_unread(found: &mut Found) {
     found.body = Body::Whole;
     if found.header.count > 0 {
         found.runs = vec![Position { index: found.header.first, term: found.header.last_term }];

@@ -19,7 +19,7 @@ fn written() -> (World, FileName, Header) {
         Some((file.clone(), Header::decode(&parts[0].1)?))
     });
     let (file, header) = found.expect("the batch waits");
-    world.settle();
+    world.perform_all();
     (world, file, header)
 }
 
@@ -69,7 +69,7 @@ fn a_batch_is_read_only_if_its_header_fits_its_place_and_its_records() {
 fn a_read_has_one_entry_and_further_ones_within_its_bounds() {
     let mut world = written().0;
     world.append(vec![entry(4, 1, 1)], hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     for (below, bytes, last) in
         [(5, 0, 1), (5, 199, 1), (5, 200, 2), (5, 300, 3), (5, 301, 4), (3, 301, 2)]
     {
@@ -99,7 +99,7 @@ fn the_copies_of_the_witness_are_written_in_turn_and_together_only_into_a_short_
         world.wal.rewrite_witness(Some(len), &mut world.waiting);
         let [(_, DiskOp::Write { parts, .. })] = &world.waiting[..] else { panic!("one write") };
         let copies: Vec<u64> = parts.iter().map(|(offset, _)| offset / block).collect();
-        world.settle();
+        world.perform_all();
         copies
     };
     for len in [0, block, 2 * block - 1] {
@@ -121,7 +121,7 @@ fn a_batch_that_no_segment_has_counts_as_torn_only_if_a_later_one_shows() {
     for has_later in [false, true] {
         let mut world = written().0;
         let first = (4..40).find(|index| {
-            world.settle();
+            world.perform_all();
             world.append(vec![entry(*index, 1, 100)], hard_state(1, 0, 0));
             world.waiting.iter().any(|(_, op)| begins_segment(op))
         });

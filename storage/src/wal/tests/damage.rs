@@ -20,7 +20,7 @@ fn lived(sealed: bool) -> World {
     let mut world = World::new(SMALL, 2);
     for index in 1..=100 {
         world.append(vec![entry(index, 1, 2_000)], hard_state(1, 1, index - 1));
-        world.settle();
+        world.perform_all();
         if index == 60 {
             world.after = Position::new(50, 1);
             world.wal.purge(Index(50), &mut world.waiting);
@@ -28,10 +28,10 @@ fn lived(sealed: bool) -> World {
     }
     world.append(vec![entry(100, 2, 300), entry(101, 2, 9_000)], hard_state(2, 2, 99));
     world.append(vec![entry(102, 2, 4_500)], hard_state(2, 2, 99));
-    world.settle();
+    world.perform_all();
     if sealed {
         assert!(world.wal.seal(&mut world.waiting));
-        world.settle();
+        world.perform_all();
     }
     world
 }

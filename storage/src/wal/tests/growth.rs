@@ -10,7 +10,7 @@ const LARGEST: u64 = 512 << 10;
 
 fn world() -> World {
     let mut world = World::growing(MemoryDisk::new(), FIRST..=LARGEST, 2);
-    world.wal.tend(&mut world.waiting);
+    world.wal.tick(&mut world.waiting);
     world
 }
 
@@ -18,16 +18,16 @@ fn world() -> World {
 fn write(world: &mut World, entries: usize, periods: usize) {
     for _ in 0..entries {
         world.append(vec![entry(world.state().last() + 1, 1, 100)], hard_state(1, 0, 0));
-        world.settle();
-        (0..periods).for_each(|_| world.wal.tend(&mut world.waiting));
-        world.settle();
+        world.perform_all();
+        (0..periods).for_each(|_| world.wal.tick(&mut world.waiting));
+        world.perform_all();
     }
 }
 
 fn checkpoint(world: &mut World) {
     world.after = Position::new(world.state().last(), 1);
     world.wal.purge(world.after.index, &mut world.waiting);
-    world.settle();
+    world.perform_all();
 }
 
 /// The lengths of all segments and spares, in the order of their creation.

@@ -23,7 +23,7 @@ fn with_entries(count: u64) -> World {
     let mut world = World::new(SMALL, 2);
     for index in 1..=count {
         append(&mut world, index);
-        world.settle();
+        world.perform_all();
     }
     world
 }
@@ -140,10 +140,10 @@ fn a_segment_that_ends_among_its_last_descriptors_shows_the_loss_of_the_next_fil
         let mut world = World::new(1 << 20, 2);
         for index in 1..batches {
             append(&mut world, index);
-            world.settle();
+            world.perform_all();
         }
         world.append(vec![entry(batches, 1, 800_000)], hard_state(1, 1, 0));
-        world.settle();
+        world.perform_all();
         let mut image = world.disk.image();
         image.retain(|file, _| ![file_name(2), Witness::file()].contains(file));
         reopen(&world, image).expect_err("the last entry is lost");
@@ -161,7 +161,7 @@ fn a_zeroed_end_is_refused_once_the_end_was_noted() {
     let mut world = with_entries(5);
     world.wal.witness(&mut world.waiting);
     world.wal.seal(&mut world.waiting);
-    world.settle();
+    world.perform_all();
     // The data area begins at block 6, with the log's own first batch. The seal is in block 12.
     for block in 6..=12 {
         let mut image = world.disk.image();
@@ -190,7 +190,7 @@ fn the_witness_costs_one_write_for_each_segment_or_vote_and_none_while_the_log_i
         world.wal.witness(&mut world.waiting);
         world.wal.seal(&mut world.waiting);
         assert_eq!(world.waiting.iter().filter(|(_, op)| is_witness(op)).count(), expected);
-        world.settle();
+        world.perform_all();
     }
 }
 
@@ -200,13 +200,13 @@ fn the_witness_notes_the_newest_durable_batch_that_is_no_seal() {
     let mut world = with_entries(3);
     append(&mut world, 4);
     assert_eq!(world.wal.to_witness(), 4, "batch 5 is not durable");
-    world.settle();
+    world.perform_all();
     assert!(world.wal.seal(&mut world.waiting));
-    world.settle();
+    world.perform_all();
     assert_eq!((world.wal.to_witness(), world.wal.durable()), (5, 6));
     world.wal.witness(&mut world.waiting);
     assert!(!world.wal.is_witnessed(5), "the witness is not durable");
-    world.settle();
+    world.perform_all();
     assert_eq!([4, 5, 6].map(|batch| world.wal.is_witnessed(batch)), [true, true, false]);
 }
 
@@ -225,7 +225,7 @@ fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
         world.disk = MemoryDisk::from_image(image);
         let fault = Fault::damage(format!("wal/end at offset {copy}"), "this copy is not valid");
         assert_eq!(findings(&mut world), [(fault, false)], "byte {byte}");
-        world.settle();
+        world.perform_all();
         assert_eq!(findings(&mut world), []);
     }
 }
@@ -245,7 +245,7 @@ fn a_running_log_leaves_a_segment_whose_header_is_overwritten() {
 
         let checkpoint = world.wal.last();
         append(&mut world, 4);
-        world.settle();
+        world.perform_all();
         let left = salvage(&world.disk, identity(9), checkpoint).expect("is read");
         let entries = left.expect("has the vote").entries;
         assert_eq!(entries, [entry(4, 1, 2_000)], "a start finds the later entry");
@@ -270,7 +270,7 @@ fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
     let mut world = with_entries(3);
     let voted = hard_state(7, 2, 2);
     world.append(Vec::new(), voted);
-    world.settle();
+    world.perform_all();
     let mut image = world.disk.image();
     image.retain(|file, _| *file == Witness::file());
     let left_of = |image| salvage(&MemoryDisk::from_image(image), identity(9), Position::default());
@@ -338,6 +338,6 @@ fn only_entries_and_votes_make_a_log_used() {
     world.restart_checked(world.disk.image());
     assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(false));
     world.append(Vec::new(), hard_state(1, 1, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(true));
 }

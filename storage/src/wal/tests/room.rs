@@ -23,7 +23,7 @@ fn ready() -> World {
     let mut world = World::on(MemoryDisk::new().overwriting_elsewhere(), SMALL, 2);
     for index in 1..=2 {
         world.append(entries(index), hard_state(1, 0, 0));
-        world.settle();
+        world.perform_all();
     }
     assert!(has_reserve(&world) && !world.wal.is_full());
     world
@@ -44,7 +44,7 @@ fn full_without_reserve() -> World {
     let mut world = ready();
     leave(&world, 0);
     world.append(entries(3), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     leave(&world, 0);
     world
 }
@@ -55,7 +55,7 @@ fn the_reserve_goes_first_and_what_was_refused_is_written_again() {
     leave(&world, 0);
     world.append(entries(3), hard_state(1, 0, 0));
     world.append(entries(4), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(4), "the reserve has made room");
     assert!(!has_reserve(&world) && world.wal.is_full());
     assert!(matches!(world.wal.take_event(), Some(WalEvent::NoSpace { .. })));
@@ -72,9 +72,9 @@ fn nothing_is_acknowledged_before_what_was_refused() {
     world.perform(0);
     // The other write is performed while there is room only for that one.
     leave(&world, 4096);
-    world.settle();
+    world.perform_all();
     world.append(entries(6), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(3), "entry 4 is missing, whatever lies behind it");
     let image = world.disk.image();
     let log = world.restart_checked(image);
@@ -86,18 +86,18 @@ fn there_is_room_again_when_segment_and_reserve_are_back() {
     let mut world = full_without_reserve();
     world.append(entries(4), hard_state(1, 0, 0));
     world.wal.retry(&mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(3), "there is still no room");
     let read = world.wal.entries(&world.disk, Index(1), Index(9), u64::MAX).expect("reads go on");
     assert_eq!(read.len(), 3);
     leave(&world, 8 << 10);
     world.wal.retry(&mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(4), "this much was enough for the batch");
     assert!(world.wal.is_full(), "and not for the reserve");
     leave(&world, 1 << 20);
     world.wal.retry(&mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert!(has_reserve(&world) && !world.wal.is_full());
     let events: Vec<_> = std::iter::from_fn(|| world.wal.take_event()).collect();
     assert!(matches!(events[..], [WalEvent::NoSpace { .. }, WalEvent::SpaceAgain]), "{events:?}");
@@ -121,14 +121,14 @@ fn a_start_on_a_full_disk_cuts_before_it_appends() {
     assert!(world.wal.is_full());
     assert_eq!(world.disk.image(), image, "nothing could be written");
     world.append(entries(3), hard_state(2, 0, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(2), "nothing is appended before the cut");
     let again =
         Wal::recover(&MemoryDisk::from_image(image), identity(50), world.options, world.after);
     assert_eq!(again.expect("recovers").1.entries.len(), 2, "another start does the same");
     leave(&world, 1 << 20);
     world.wal.retry(&mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(3));
     let log = world.restart_checked(world.disk.image());
     assert_eq!((log.entries.len(), log.notes), (3, vec![]), "what was cut has not come back");
@@ -142,7 +142,7 @@ fn a_start_on_a_full_disk_uses_the_reserve() {
     assert_eq!(log.entries.len(), 2);
     assert!(!has_reserve(&world) && world.wal.is_full());
     world.append(entries(3), hard_state(2, 1, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(3), "a member can be elected and delete");
 }
 
@@ -152,18 +152,18 @@ fn what_is_purged_gives_room() {
     let mut world = ready();
     for index in 3..=40 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
-        world.settle();
+        world.perform_all();
     }
     leave(&world, 0);
     world.after = entry(39, 1, 0).at;
     let before = world.wal.size_bytes();
     world.wal.purge(Index(39), &mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert!(world.wal.size_bytes() < before);
     let free = world.disk.space().expect("is known").free;
     assert!(free >= SMALL, "{free} bytes are free again");
     world.append(entries(41), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(41));
 }
 
@@ -172,7 +172,7 @@ fn long() -> World {
     let mut world = World::new(SMALL, 2);
     for index in 1..=40 {
         world.append(vec![entry(index, 1, 6000)], hard_state(1, 0, 0));
-        world.settle();
+        world.perform_all();
     }
     world
 }
@@ -184,7 +184,7 @@ fn a_purge_frees_the_bytes_that_were_predicted() {
         let free = |world: &World| world.disk.space().expect("is known").free;
         let (before, predicted) = (free(&world), world.wal.freed_by_purge(upto));
         world.wal.purge(upto, &mut world.waiting);
-        world.settle();
+        world.perform_all();
         assert_eq!(free(&world) - before, predicted, "up to {upto}");
         assert!(predicted > 0 || upto < Index(40));
     }
@@ -242,7 +242,7 @@ fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
     assert_eq!(world.wal.segments.len(), 2, "the write must not reach a reused file");
     leave(&world, 1 << 20);
     world.wal.retry(&mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(index));
     let mut image = world.disk.image();
     image.retain(|file, _| *file == old);
@@ -259,9 +259,9 @@ fn a_purge_may_remove_a_file_that_a_start_on_a_full_disk_could_not_clean() {
     world.restart_checked(image);
     assert!(world.wal.cleaning > 0);
     world.wal.purge(Index(index - 1), &mut world.waiting);
-    world.settle();
+    world.perform_all();
     world.wal.retry(&mut world.waiting);
     world.append(entries(index + 1), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(index + 1));
 }

@@ -101,7 +101,7 @@ fn a_new_leader_replaces_the_end_of_the_log() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=9, 2), hard_state(2, 1, 3));
     world.append(entries(7..=7, 3), hard_state(3, 2, 3));
-    world.settle();
+    world.perform_all();
     let log = world.restart_checked(world.disk.image());
     let terms: Vec<_> =
         log.entries.iter().map(|entry| (entry.at.index.0, entry.at.term.0)).collect();
@@ -117,7 +117,7 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
     world.append(entries(1..=1, 1), hard_state(1, 0, 0));
     world.append(vec![entry(2, 1, 10 << 20)], hard_state(1, 0, 0));
     world.append(entries(3..=3, 1), hard_state(1, 0, 2));
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.synced(), WalSeq(3));
     let read = world.wal.entries(&world.disk, Index(2), Index(3), 0).expect("reads");
     assert_eq!(read[0].data.len(), 10 << 20);
@@ -126,10 +126,10 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
     for index in 4..40 {
         world.append(vec![entry(index, 1, 5_000)], hard_state(1, 0, index - 1));
     }
-    world.settle();
+    world.perform_all();
     world.after = Position::new(30, 1);
     world.wal.purge(Index(30), &mut world.waiting);
-    world.settle();
+    world.perform_all();
     let files = world.disk.list("wal").expect("lists");
     assert!(files.iter().all(|(_, len)| *len <= SMALL), "the large file is gone: {files:?}");
     world.restart_checked(world.disk.image());
@@ -141,7 +141,7 @@ fn a_check_reads_whole_batches_until_they_have_the_allowed_bytes() {
     // With its header, each batch has as many blocks as its index says.
     for index in 1..=3 {
         world.append(vec![entry(index, 1, (index as usize - 1) * BLOCK)], hard_state(1, 0, 0));
-        world.settle();
+        world.perform_all();
     }
     let cases = [(1, 1, 1), (4096, 1, 1), (4097, 2, 3), (12_288, 2, 3), (u64::MAX, 3, 6)];
     for (allowed, last, blocks) in cases {
@@ -158,11 +158,11 @@ fn purged_segments_are_used_again() {
     let mut world = World::new(SMALL, 2);
     for index in 1..=400 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
-        world.settle();
+        world.perform_all();
         if index % 10 == 0 {
             world.after = Position::new(index - 1, 1);
             world.wal.purge(Index(index - 1), &mut world.waiting);
-            world.settle();
+            world.perform_all();
         }
     }
     let files = world.disk.list("wal").expect("lists");
@@ -178,12 +178,12 @@ fn purged_segments_are_used_again() {
 fn a_full_disk_stops_the_next_segment_and_not_the_log() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=1, 1), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     let used: u64 = world.disk.list("wal").expect("lists").iter().map(|(_, len)| len).sum();
     world.disk.set_capacity(used + 1_000);
     for index in 2..=40 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));
-        world.settle();
+        world.perform_all();
     }
     assert!(matches!(world.wal.take_event(), Some(WalEvent::NoSpace { .. })));
     assert_eq!(world.wal.take_event(), None, "it is said once");
@@ -198,7 +198,7 @@ fn a_full_disk_stops_the_next_segment_and_not_the_log() {
     for _ in 0..3 {
         let upto = world.wal.synced();
         world.wal.purge(Index(upto.0), &mut world.waiting);
-        world.settle();
+        world.perform_all();
         assert!(world.wal.synced() > upto || upto == WalSeq(40), "a purge makes room");
     }
     assert_eq!(world.wal.synced(), WalSeq(40), "nothing that waited was lost");
@@ -241,14 +241,14 @@ fn a_seal_is_written_once_and_only_when_there_is_something_to_prove() {
     assert!(!world.wal.seal(&mut ops), "a new log has nothing to prove");
     world.append(entries(1..=1, 1), hard_state(1, 0, 0));
     assert!(!world.wal.seal(&mut world.waiting), "it is not idle");
-    world.settle();
+    world.perform_all();
     assert!(world.wal.seal(&mut world.waiting));
-    world.settle();
+    world.perform_all();
     assert!(!world.wal.seal(&mut world.waiting), "it is sealed");
     world.append(vec![], hard_state(2, 1, 0));
-    world.settle();
+    world.perform_all();
     assert!(world.wal.seal(&mut world.waiting), "a vote is something");
-    world.settle();
+    world.perform_all();
     world.restart_checked(world.disk.image());
 }
 
@@ -256,7 +256,7 @@ fn a_seal_is_written_once_and_only_when_there_is_something_to_prove() {
 fn a_torn_tail_is_cut_with_a_note_and_does_not_come_back() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=3, 1), hard_state(1, 0, 0));
-    world.settle();
+    world.perform_all();
     world.append(entries(4..=5, 1), hard_state(1, 0, 0));
     world.append(entries(6..=7, 1), hard_state(1, 0, 0));
     let [_, second] = batches(&world)[..] else { panic!("two are in flight") };
@@ -274,11 +274,11 @@ fn a_torn_tail_is_cut_with_a_note_and_does_not_come_back() {
 fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=8, 1), hard_state(1, 0, 5));
-    world.settle();
+    world.perform_all();
     let at = Position::new(100, 4);
     world.wal.restart(snapshot(at), hard_state(4, 0, 100), &mut world.waiting);
     assert_eq!(world.wal.take_restarted(), None);
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.take_restarted(), Some(snapshot(at)));
     let image = world.disk.image();
 
@@ -303,7 +303,7 @@ fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
         entries: entries(101..=102, 4),
     };
     world.wal.append(append, &mut world.waiting);
-    world.settle();
+    world.perform_all();
     assert_eq!(world.wal.first_index(), Some(Index(101)), "nothing older can be read");
     let log = world.restart(world.disk.image());
     assert_eq!(log.entries, entries(101..=102, 4));
@@ -316,15 +316,15 @@ fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
 fn a_snapshot_waits_for_the_witness_of_its_restart_and_no_seal_follows() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=8, 1), hard_state(1, 0, 5));
-    world.settle();
+    world.perform_all();
     // The term stays, so the batch becomes durable without a write of the witness.
     let (at, batch) = (Position::new(100, 1), world.wal.durable() + 1);
     world.wal.restart(snapshot(at), hard_state(1, 0, 100), &mut world.waiting);
     world.perform(0);
     assert_eq!((world.wal.durable(), world.wal.take_restarted()), (batch, None));
-    world.settle();
+    world.perform_all();
     for expected in [Some(snapshot(at)), None] {
-        world.wal.tend(&mut world.waiting);
+        world.wal.tick(&mut world.waiting);
         assert!(world.waiting.is_empty());
         assert_eq!(world.wal.take_restarted(), expected);
     }
@@ -377,13 +377,13 @@ fn sizes_may_change_between_runs() {
     for index in 1..=30 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));
     }
-    world.settle();
+    world.perform_all();
     world.options = WalOptions { segment_bytes: 4 * SMALL, depth: 4, ..world.options };
     world.restart_checked(world.disk.image());
     for index in 31..=90 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));
     }
-    world.settle();
+    world.perform_all();
     world.options = WalOptions { segment_bytes: SMALL / 2, depth: 1, ..WalOptions::default() };
     let log = world.restart_checked(world.disk.image());
     assert_eq!(log.entries.len(), 90);

@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Performs all waiting operations.
-    pub fn settle(&mut self) {
+    pub fn perform_all(&mut self) {
         while !self.waiting.is_empty() {
             self.perform(0);
         }

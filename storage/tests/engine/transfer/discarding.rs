@@ -28,7 +28,7 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
         assert!(receiver.discard_state());
         assert!(!receiver.discard_state(), "it is gone");
         if seed % 3 == 0 {
-            assert_eq!(receiver.settle(), []);
+            assert_eq!(receiver.perform_all(), []);
             if seed % 2 == 0 {
                 pair.restart_receiver(true, rng);
                 assert!(pair.rigs[1].engine.has_discarded_state());
@@ -85,7 +85,7 @@ fn a_snapshot_that_has_the_index_of_the_discarded_state_does_not_bring_that_stat
         tried += 1;
         let receiver = &mut pair.rigs[1];
         assert!(receiver.discard_state());
-        assert_eq!(receiver.settle(), []);
+        assert_eq!(receiver.perform_all(), []);
         pair.ship(5);
         pair.run_until_staged(rng);
         pair.restart_receiver(true, rng);
@@ -111,10 +111,10 @@ fn a_transfer_that_has_skipped_discarded_files_begins_again() {
         }
         pair.link.clear();
         let receiver = &mut pair.rigs[1];
-        receiver.settle();
-        (0..10).for_each(|_| assert_eq!(receiver.tend(&mut Vec::new()), []));
+        receiver.perform_all();
+        (0..10).for_each(|_| assert_eq!(receiver.tick(&mut Vec::new()), []));
         assert!(receiver.discard_state());
-        assert_eq!(receiver.settle(), []);
+        assert_eq!(receiver.perform_all(), []);
         pair.finish();
         tried += 1;
     }
@@ -142,12 +142,12 @@ fn a_superblock_that_waits_for_room_does_not_keep_the_state() {
         assert_eq!(rig.complete_one(), []);
     }
     rig.disk.set_full(true);
-    assert_eq!(rig.settle(), []);
+    assert_eq!(rig.perform_all(), []);
     assert!(rig.engine.waits_for_room());
 
     assert!(rig.discard_state());
     rig.disk.set_full(false);
-    assert!(matches!(rig.settle()[..], [EngineEvent::CheckpointFailed { .. }]));
+    assert!(matches!(rig.perform_all()[..], [EngineEvent::CheckpointFailed { .. }]));
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
     let names = rig.disk.names();
     assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");

@@ -28,8 +28,8 @@ impl Pair {
 
     /// Lets the receiver wait for an hour.
     pub(super) fn abandon(&mut self) {
-        (0..7_200).for_each(|_| assert_eq!(self.rigs[1].tend(&mut Vec::new()), []));
-        self.rigs[1].settle();
+        (0..7_200).for_each(|_| assert_eq!(self.rigs[1].tick(&mut Vec::new()), []));
+        self.rigs[1].perform_all();
     }
 
     /// Completes one operation, or else delivers one message. Nothing is lost or repeated.
@@ -148,7 +148,7 @@ fn power_cuts_and_new_checkpoints_in_any_order_end_with_the_state() {
                 pair.rigs[0].checkpoint();
             }
         }
-        pair.rigs[0].settle();
+        pair.rigs[0].perform_all();
         pair.finish();
         pair.rigs[1].crash(rng);
     }
@@ -171,7 +171,7 @@ fn a_newer_checkpoint_of_a_restarted_sender_continues_with_the_same_files() {
             left < 0
         });
         pair.restart_receiver(false, rng);
-        pair.rigs[0].settle();
+        pair.rigs[0].perform_all();
         let sent = first + second + pair.finish();
         assert!(sent <= pair.total() + LOST_MAX + pair.ends(), "{sent} bytes at step {steps}");
     }
@@ -191,7 +191,7 @@ fn a_large_snapshot_that_was_complete_is_checked_and_not_sent_again() {
     while pair.shipped.is_none() {
         if !pair.rigs[1].ops.is_empty() && pair.link.is_empty() {
             periods += 1;
-            let events = pair.rigs[0].tend(&mut pair.link);
+            let events = pair.rigs[0].tick(&mut pair.link);
             pair.note(events);
             while !pair.link.is_empty() {
                 let (to, message) = pair.link.remove(0);
@@ -212,7 +212,7 @@ fn damage_to_what_has_arrived_is_sent_again() {
     for (file, len) in pair.offered() {
         let total = pair.total();
         pair.send_until(|pair| pair.bytes + 2 * BLOCK >= total);
-        pair.rigs[1].settle();
+        pair.rigs[1].perform_all();
         pair.rigs[1].disk.damage(&file, |bytes| {
             bytes.iter_mut().take(len / 2).step_by(1_000).for_each(|byte| *byte ^= 1);
         });
@@ -247,15 +247,15 @@ fn files_that_nobody_continues_are_removed() {
         pair.send_until(|pair| pair.chunks > 4);
         pair.restart_receiver(true, rng);
         let (at, receiver) = (pair.meta().at, &mut pair.rigs[1]);
-        receiver.tend(&mut Vec::new());
-        receiver.settle();
+        receiver.tick(&mut Vec::new());
+        receiver.perform_all();
         assert!(receiver.disk.names().len() > 4, "{:?}", receiver.disk.names());
         if is_overtaken {
             while receiver.model.mark.applied.index < at.index {
                 receiver.absorb(rng);
             }
-            receiver.tend(&mut Vec::new());
-            receiver.settle();
+            receiver.tick(&mut Vec::new());
+            receiver.perform_all();
         } else {
             pair.abandon();
         }

@@ -34,7 +34,7 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
             pair.complete(which);
         }
         if step % (2 * round_trips_per_period) == 0 {
-            let events = pair.rigs[0].tend(&mut pair.link);
+            let events = pair.rigs[0].tick(&mut pair.link);
             pair.note(events);
         }
         if pair.shipped.is_some() {
@@ -94,7 +94,7 @@ fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
                     }
                 }
             }
-            let events = pair.rigs[0].tend(&mut pair.link);
+            let events = pair.rigs[0].tick(&mut pair.link);
             pair.note(events);
             if pair.shipped.is_some() {
                 break;

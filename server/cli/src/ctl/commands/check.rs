@@ -145,22 +145,22 @@ pub fn verdict(stats: &Stats, limit: u32) -> (String, bool) {
     let deviation = (squares.sum::<f64>() / count).sqrt();
     let shown = per_second as u64 + 1;
     let (mut lines, mut passed) = (failures(stats), stats.errors.is_empty());
-    let mut judge = |holds: bool, good: String, bad: String| {
+    let mut report = |holds: bool, good: String, bad: String| {
         lines.push_str(if holds { &good } else { &bad });
         passed &= holds;
     };
-    judge(
+    report(
         per_second / f64::from(limit) > 0.9,
         format!("PASS: Throughput is {shown} writes/s\n"),
         format!("FAIL: Throughput too low: {shown} writes/s\n"),
     );
-    judge(
+    report(
         slowest <= 0.5,
         format!("PASS: Slowest request took {slowest:.6}s\n"),
         format!("Slowest request took too long: {slowest:.6}s\n"),
     );
     // Without answers, the deviation is NaN, which Go prints and accepts.
-    judge(
+    report(
         deviation.is_nan() || deviation <= 0.1,
         format!("PASS: Stddev is {deviation:.6}s\n"),
         format!("Stddev too high: {deviation:.6}s\n"),

@@ -107,7 +107,7 @@ struct Leaves(Rc<Proxy>, StreamId);
 impl Drop for Leaves {
     fn drop(&mut self) {
         self.0.watching.watches.borrow_mut().leave(self.1);
-        self.0.settle();
+        self.0.carry_out_steps();
     }
 }
 
@@ -133,7 +133,7 @@ impl Proxy {
                     self.watching.watches.borrow_mut().ask_again(stream);
                 }
             }
-            self.settle();
+            self.carry_out_steps();
         }
     }
 
@@ -170,7 +170,7 @@ impl Proxy {
     }
 
     /// Carries out the steps of [`Watches`].
-    fn settle(self: &Rc<Proxy>) {
+    fn carry_out_steps(self: &Rc<Proxy>) {
         loop {
             let step = self.watching.watches.borrow_mut().step();
             match step {
@@ -210,7 +210,7 @@ impl Proxy {
             if is_final(&status) {
                 let streams = self.watching.watches.borrow_mut().lose(id);
                 streams.into_iter().for_each(|stream| self.end(stream, Err(status.clone())));
-                return self.settle();
+                return self.carry_out_steps();
             }
             // The time counts from here, not from the last answer: a member may have been silent
             // for hours before its connection broke.
@@ -261,7 +261,7 @@ impl Proxy {
             *lost = None;
             self.space.events(&mut answer.events);
             self.watching.watches.borrow_mut().hear(id, answer);
-            self.settle();
+            self.carry_out_steps();
         }
     }
 }

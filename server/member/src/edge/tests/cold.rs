@@ -72,9 +72,9 @@ fn cold() -> (Rig, Arc<NotingDisk>) {
     (rig, disk)
 }
 
-fn tend(engine: &mut Engine, disk: &NotingDisk) {
+fn tick(engine: &mut Engine, disk: &NotingDisk) {
     let mut ops = Vec::new();
-    engine.tend(&mut Vec::new(), &mut ops);
+    engine.tick(&mut Vec::new(), &mut ops);
     while let Some((token, op)) = ops.pop() {
         engine.completed(token.number, disk.perform(op), &mut ops);
     }
@@ -196,7 +196,7 @@ fn a_start_reads_the_values_ahead_as_far_as_memory_allows() {
         options.cache.set_limit(cache_bytes);
         let mut engine = Engine::open(disk.clone(), identity, options).expect("it was saved");
         disk.take();
-        (0..3).for_each(|_| tend(&mut engine, &disk));
+        (0..3).for_each(|_| tick(&mut engine, &disk));
         let (snapshot, noted) = (engine.publish(), disk.take());
         let values = (0..500).filter_map(|number| snapshot.row(&key(number)));
         (values.filter(|row| snapshot.is_in_memory(row.modified)).count(), noted)
@@ -214,7 +214,7 @@ fn many_misses_make_the_engine_fill_its_cache() {
     let value = |number| snapshot.row(&key(number)).expect("it was put").modified;
     for (misses, is_filled) in [(0..5, false), (5..20, true)] {
         misses.for_each(|number| drop(snapshot.record(value(number))));
-        tend(&mut rig.engine, &disk);
+        tick(&mut rig.engine, &disk);
         assert_eq!((0..500).all(|number| snapshot.is_in_memory(value(number))), is_filled);
     }
     assert!(disk.take().len() < 60, "it reads many blocks at a time");

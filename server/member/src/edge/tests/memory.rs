@@ -14,7 +14,7 @@ pub(super) fn rig(answer_bytes_max: usize) -> Rig {
 
 impl Rig {
     /// Runs turns, without letting time pass, until the edge waits for it. Returns the answers.
-    fn settle(&mut self) -> BTreeMap<u64, Answered> {
+    fn run_until_idle(&mut self) -> BTreeMap<u64, Answered> {
         let mut found = BTreeMap::new();
         for _ in 0..500 {
             found.extend(self.taken().into_iter().map(|(call, answer)| (call.0, answer)));
@@ -27,7 +27,7 @@ impl Rig {
 
     fn pass(&mut self, time: Duration) -> BTreeMap<u64, Answered> {
         self.now = self.now + time;
-        self.settle()
+        self.run_until_idle()
     }
 
     fn used(&self) -> usize {
@@ -38,7 +38,7 @@ impl Rig {
     pub(super) fn answer_first(&mut self) -> Answer {
         self.ask(1, list());
         self.ask(2, list());
-        let mut answers = self.settle();
+        let mut answers = self.run_until_idle();
         let first = answers.remove(&1).expect("the oldest goes on").expect("it is not refused");
         assert!(answers.is_empty(), "the second waits: {:?}", answers.keys());
         first
@@ -62,7 +62,7 @@ fn a_list_waits_until_another_has_been_sent_and_small_calls_pass() {
     let renewal = rig.asked();
     let body = Body::LeaseKeepAlive { ttl: 9 };
     rig.edge.replied(renewal, Ok(Response { revision: Revision(9), term: Term(1), body }));
-    let small = rig.settle();
+    let small = rig.run_until_idle();
     assert!(small.keys().eq(&[3, 4, 5]) && small.values().all(Result::is_ok), "{small:?}");
     for _ in 0..20 {
         assert!(rig.pass(LOOK).is_empty(), "the client of the first has taken nothing yet");
@@ -88,10 +88,10 @@ fn the_pairs_before_a_removal_wait_for_memory() {
     for client_takes in [true, false] {
         let mut rig = rig(ONE_REMOVAL);
         rig.ask(1, list());
-        let first = rig.settle().remove(&1).expect("alone");
+        let first = rig.run_until_idle().remove(&1).expect("alone");
         let delete = DeleteRange { keys: all(), prev_kv: true };
         rig.write(2, Query::Write(Write::DeleteRange(delete.clone())), Op::DeleteRange(delete));
-        assert!(rig.settle().is_empty(), "the client of the first has taken nothing yet");
+        assert!(rig.run_until_idle().is_empty(), "the client of the first has taken nothing yet");
         let held = rig.used();
         if !client_takes {
             let late = rig.pass(Limits::default().request_timeout);
@@ -124,7 +124,7 @@ fn the_keys_of_a_lease_hold_memory_until_they_are_sent() {
     let request = rig.asked();
     let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(1) };
     rig.edge.replied(request, Ok(Response { revision: Revision(1), term: Term(1), body }));
-    let answer = rig.settle().remove(&1).expect("its turn").expect("not refused");
+    let answer = rig.run_until_idle().remove(&1).expect("its turn").expect("not refused");
     let AnswerBody::LeaseTimeToLive { keys, .. } = &answer.body else { panic!("not a lease") };
     assert_eq!((keys.len(), keys.encoded_len()), (20_000, rig.used()));
     drop(answer);
@@ -146,7 +146,7 @@ fn who_waits_too_long_is_refused_and_gives_back_what_it_holds() {
     let txn = Txn { compares: Vec::new(), success: branch, failure: Vec::new() };
     rig.write(3, Query::Txn(txn.clone()), Op::Txn(txn));
     rig.ask(4, list());
-    assert!(rig.settle().is_empty());
+    assert!(rig.run_until_idle().is_empty());
     rig.edge.cancel(StreamId(4));
     let patience = Limits::default().request_timeout;
     assert!(rig.pass(patience - LOOK).is_empty());
@@ -158,7 +158,7 @@ fn who_waits_too_long_is_refused_and_gives_back_what_it_holds() {
     assert!(rig.edge.calls.cancelled().is_empty());
     drop(first);
     rig.ask(5, list());
-    assert!(rig.settle().contains_key(&5));
+    assert!(rig.run_until_idle().contains_key(&5));
     assert_eq!(rig.used(), 0);
 }
 

@@ -131,7 +131,7 @@ impl Replay<'_> {
                 && self.knows_rights_of(&command.identity) =>
             {
                 match self.run(at, command) {
-                    Some(true) => self.settle(&access),
+                    Some(true) => self.mark_current(&access),
                     _ => self.doubt(at.index, &access),
                 }
             }
@@ -183,7 +183,7 @@ impl Replay<'_> {
     }
 
     /// The written keys have their newest values again.
-    fn settle(&mut self, access: &Access) {
+    fn mark_current(&mut self, access: &Access) {
         let settled = access.written.iter().flat_map(|keys| self.doubted(keys)).cloned();
         for key in settled.collect::<Vec<_>>() {
             self.out.doubts.remove(&key);

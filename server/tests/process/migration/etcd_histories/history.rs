@@ -131,13 +131,13 @@ impl History {
                 "a new cluster is restored"
             }
             _ => {
-                self.cluster.settle();
+                self.cluster.persist_commit_index();
                 self.cluster.kill(at);
                 if voters > 2 {
                     self.requests();
                 }
                 self.cluster.launch(at, &[]);
-                self.cluster.settle();
+                self.cluster.persist_commit_index();
                 "a member is killed, and starts again"
             }
         };
@@ -172,7 +172,7 @@ impl History {
         }
         let unanswered = if voters.len() > 1 {
             // Otherwise the other members would decide about the last entries of this one.
-            self.cluster.settle();
+            self.cluster.persist_commit_index();
             None
         } else if self.dice.once_in(3) {
             self.cluster.add_idle_learner();
@@ -196,7 +196,7 @@ impl History {
         for (at, copy) in voters.iter().zip(&copies) {
             self.cluster.launch_from(*at, copy);
         }
-        self.cluster.settle();
+        self.cluster.persist_commit_index();
         let root = self.cluster.root(at);
         let (answers, members) = (answers::all(&root), answers::members(&root));
         let v2_keys = if self.cluster.has_v2 { answers::v2_keys(&root) } else { 0 };
