@@ -6,6 +6,7 @@
 //! Worked example: `08 3c 11 07 00×7` is a LeaseGrant whose id is a fixed64. `08 3c` is left.
 
 use bytes::Bytes;
+use holdfast_core::support::varint::take_wrapping_varint;
 use prost::encoding::bytes::encode as put_field;
 use prost_reflect::{Kind, MessageDescriptor};
 
@@ -25,11 +26,11 @@ fn filtered(descriptor: &MessageDescriptor, mut rest: &[u8], depth_left: usize) 
     let (mut known, mut open_groups, depth_left) =
         (Vec::new(), 0_usize, depth_left.checked_sub(1)?);
     while !rest.is_empty() {
-        let (start, key) = (rest, varint(&mut rest)?);
+        let (start, key) = (rest, take_wrapping_varint(&mut rest)?);
         let length = match key & 7 {
-            0 => varint(&mut rest).map(|_| 0)?,
+            0 => take_wrapping_varint(&mut rest).map(|_| 0)?,
             1 => 8,
-            2 => usize::try_from(varint(&mut rest)?).ok()?,
+            2 => usize::try_from(take_wrapping_varint(&mut rest)?).ok()?,
             mark @ (3 | 4) => {
                 open_groups =
                     if mark == 3 { open_groups + 1 } else { open_groups.checked_sub(1)? };
@@ -58,15 +59,4 @@ fn filtered(descriptor: &MessageDescriptor, mut rest: &[u8], depth_left: usize) 
         }
     }
     (open_groups == 0).then_some(known)
-}
-
-/// etcd 3.6 ignores the bits above the 64th.
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let last = rest.iter().take(10).position(|byte| *byte < 0x80)?;
-    Some(
-        rest.split_off(..=last)?
-            .iter()
-            .rev()
-            .fold(0, |sum, byte| sum << 7 | u64::from(byte & 0x7f)),
-    )
 }
