@@ -13,8 +13,12 @@ pub use crate::support::{arena, ascending, rng};
 
 pub mod history {
     pub use crate::fencing::admission::{Admission, LogFacts};
-    pub use crate::fencing::marker::{History, is_marker};
+    pub use crate::fencing::marker::History;
     pub use crate::fencing::standing::{Contents, Introduction, ListedMember, Standing};
+
+    pub fn is_marker(id: crate::id::MemberId) -> bool {
+        crate::fencing::marker::Marker::decode(id.0).is_some()
+    }
 }
 
 mod finding_methods {

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::api::response::Member;
-use crate::fencing::marker::{History, Marker, is_marker};
+use crate::fencing::marker::{History, Marker};
 use crate::id::MemberId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,19 +171,40 @@ pub struct Membership {
     pub removed: BTreeSet<MemberId>,
     /// The births that started members have announced.
     pub births: BTreeMap<MemberId, u64>,
+    /// The markers among the ids of `removed`.
+    pub markers: BTreeSet<Marker>,
+    /// The peer URLs that each member with [pending](PeerUrl::Pending) URLs waits for.
+    pub pending_urls: BTreeMap<MemberId, Vec<String>>,
 }
 
 impl Membership {
+    /// Reads the stored rows. They have markers as removed ids, and pending URLs as text.
+    #[doc(hidden)]
+    pub fn decode(members: Vec<Member>, removed: BTreeSet<MemberId>) -> Membership {
+        let pending_urls = members.iter().filter_map(|member| {
+            let urls = member.peer_urls.iter().map(|text| PeerUrl::decode(text));
+            let is_pending = urls.clone().any(|url| matches!(url, PeerUrl::Pending(_)));
+            is_pending.then(|| (member.id, urls.map(|url| url.url().to_owned()).collect()))
+        });
+        Membership {
+            pending_urls: pending_urls.collect(),
+            markers: removed.iter().filter_map(|id| Marker::decode(id.0)).collect(),
+            members: members.into_iter().map(|member| (member.id, member)).collect(),
+            removed,
+            births: BTreeMap::new(),
+        }
+    }
+
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_learner)
     }
 
     pub fn history(&self) -> History {
-        History::decode(&self.removed)
+        History::of_markers(&self.markers)
     }
 
     pub fn removed_members(&self) -> impl Iterator<Item = MemberId> {
-        self.removed.iter().copied().filter(|id| !is_marker(*id))
+        self.removed.iter().copied().filter(|id| self.markers.iter().all(|one| one.id() != *id))
     }
 
     /// Whether the cluster has ever removed a member, was restored, or was forced to start.

@@ -306,15 +306,11 @@ mod tests {
 
     /// Member `id` with the birth `id + era`. It knows no births.
     fn member(id: u64, era: u64, voters: &[u64], removed: &[MemberId]) -> Admission {
-        let listed = |id: &u64| (MemberId(*id), Member { id: MemberId(*id), ..Member::default() });
+        let listed = |id: &u64| Member { id: MemberId(*id), ..Member::default() };
         let mut admission = Admission::new(MemberId(id), id + era);
         admission.own.log.has_entries = true;
         let removed = removed.iter().copied().collect();
-        admission.set_membership(Membership {
-            members: voters.iter().map(listed).collect(),
-            removed,
-            ..Membership::default()
-        });
+        admission.set_membership(Membership::decode(voters.iter().map(listed).collect(), removed));
         admission
     }
 

@@ -25,7 +25,7 @@ const RESTORED: u64 = 0xffff_ff01;
 const FORCED: u64 = 0xffff_ff02;
 
 /// The beginning of a history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Marker {
     Restored(u32),
     Forced(u32),
@@ -67,18 +67,17 @@ pub struct History {
 }
 
 impl History {
-    pub(crate) fn decode(removed: &BTreeSet<MemberId>) -> History {
-        let sum = |kind: u64| {
-            let markers = MemberId(kind << 32)..MemberId((kind + 1) << 32);
-            removed.range(markers).fold(0, |sum: u64, id| sum.wrapping_add(id.0))
-        };
-        History { restored: sum(RESTORED), forced: sum(FORCED) }
+    pub(crate) fn of_markers(markers: &BTreeSet<Marker>) -> History {
+        let mut history = History::default();
+        for marker in markers {
+            let sum = match marker {
+                Marker::Restored(_) => &mut history.restored,
+                Marker::Forced(_) => &mut history.forced,
+            };
+            *sum = sum.wrapping_add(marker.id().0);
+        }
+        history
     }
-}
-
-#[doc(hidden)]
-pub fn is_marker(id: MemberId) -> bool {
-    Marker::decode(id.0).is_some()
 }
 
 fn fold(number: u64) -> u32 {

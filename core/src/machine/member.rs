@@ -15,7 +15,7 @@
 //! Worked example: `Add n4` when n4 was removed once is refused with "member not found", as etcd
 //! words it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -34,17 +34,13 @@ const BIRTH: &[u8] = b"birth/";
 const CLUSTER_VERSION: &[u8] = b"cluster version";
 
 pub fn membership(view: &dyn View) -> Membership {
-    let mut known = Membership {
-        members: members(view).into_iter().map(|member| (member.id, member)).collect(),
-        ..Membership::default()
-    };
+    let mut removed = BTreeSet::new();
     view.table_scan(Table::Removed, b"", &mut |key, _| {
-        known.removed.extend(id_of(key));
+        removed.extend(id_of(key));
         ControlFlow::Continue(())
     });
     let births = started(view).into_iter().map(|(id, started)| (id, started.birth));
-    known.births = births.collect();
-    known
+    Membership { births: births.collect(), ..Membership::decode(members(view), removed) }
 }
 
 /// The births and versions that started members have announced.

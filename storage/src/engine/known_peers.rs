@@ -51,7 +51,7 @@ impl KnownPeers {
         let saved = saved.filter(|saved| saved.own_birth == own_birth).unwrap_or_default();
         let (removed, births): (BTreeMap<_, _>, _) =
             saved.births.into_iter().partition(|(_, birth)| *birth == 0);
-        Membership { removed: removed.into_keys().collect(), births, ..Membership::default() }
+        Membership { births, ..Membership::decode(Vec::new(), removed.into_keys().collect()) }
     }
 
     /// Writes the file, unless it has this content or no peer is known. Returns whether that has

@@ -161,7 +161,10 @@ fn markers_have_fixed_bytes() {
 
     let removed = [MemberId(3), Marker::of_restore(Revision(7)).id(), forced.id()];
     let history = History { restored: 0xffff_ff01_0000_0007, forced: 0xffff_ff02_0000_0009 };
-    assert_eq!(History::decode(&removed.into()), history);
+    assert_eq!(
+        crate::api::membership::Membership::decode(Vec::new(), removed.into()).history(),
+        history
+    );
 }
 
 /// The reservation shows in the capacity: a list that outgrows it gets more room than it needs.

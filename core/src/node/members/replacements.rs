@@ -88,6 +88,7 @@ struct Successor<'a> {
     /// The member that it replaces, until that is removed.
     old: Option<MemberId>,
     gets_vote: bool,
+    pending_urls: Option<&'a Vec<String>>,
 }
 
 /// A change, and the event to report when it is applied.
@@ -199,7 +200,7 @@ impl Replacements {
         let successors = now.known.members.values();
         let successors: Vec<Successor<'_>> =
             successors.filter_map(|one| as_successor(one, now.known, now.node.limits)).collect();
-        if let Some(pending) = successors.iter().find(|one| is_pending(one.member)) {
+        if let Some(pending) = successors.iter().find(|one| one.pending_urls.is_some()) {
             return self.hand_over(pending, now);
         }
         self.stalled_since = None;
@@ -242,9 +243,7 @@ impl Replacements {
             Some((MemberChange::Remove { id: new }, Some(Replacement::Cancelled { new, reason })))
         };
         let Some(old) = successor.old else {
-            let urls = successor.member.peer_urls.iter();
-            let peer_urls: Vec<String> =
-                urls.map(|url| PeerUrl::decode(url).url().to_owned()).collect();
+            let peer_urls = successor.pending_urls?.clone();
             let mut taken = now.known.members.values().flat_map(|member| &member.peer_urls);
             if taken.any(|url| peer_urls.contains(url)) {
                 return cancel(URLS_TAKEN);
@@ -295,9 +294,10 @@ fn begin(old: &Member, gets_vote: bool, now: &Situation<'_>) -> Step {
 /// The unfinished replacement that has added this member, if there is one.
 fn as_successor<'a>(
     member: &'a Member,
-    known: &Membership,
+    known: &'a Membership,
     limits: &Limits,
 ) -> Option<Successor<'a>> {
+    let pending_urls = known.pending_urls.get(&member.id);
     let found = [true, false].into_iter().find_map(|gets_vote| {
         let step = id_step(gets_vote, limits);
         let nearest = MemberId(member.id.0.wrapping_sub(step));
@@ -306,9 +306,14 @@ fn as_successor<'a>(
             earlier.0 = earlier.0.wrapping_sub(step);
         }
         let old = known.members.contains_key(&earlier).then_some(earlier);
-        (old.is_some() || earlier != nearest).then_some(Successor { member, old, gets_vote })
+        (old.is_some() || earlier != nearest).then_some(Successor {
+            member,
+            old,
+            gets_vote,
+            pending_urls,
+        })
     });
-    found.filter(|found| member.is_learner && (found.gets_vote || is_pending(member)))
+    found.filter(|found| member.is_learner && (found.gets_vote || pending_urls.is_some()))
 }
 
 /// The difference between the ids of a member and its successor. It shows whether the successor
@@ -316,10 +321,6 @@ fn as_successor<'a>(
 fn id_step(gets_vote: bool, limits: &Limits) -> u64 {
     let step = limits.successor_id_step;
     (if gets_vote { step } else { step.rotate_left(32) }) | 1
-}
-
-fn is_pending(member: &Member) -> bool {
-    member.peer_urls.iter().any(|url| matches!(PeerUrl::decode(url), PeerUrl::Pending(_)))
 }
 
 const CONNECTED: &str = "the old member is still connected";
@@ -341,11 +342,9 @@ mod tests {
     fn found(id: u64, others: &[u64], removed: &[u64]) -> Option<(Option<u64>, bool)> {
         let peer_urls = vec![PeerUrl::Pending("http://a:1").encode()];
         let learner = Member { id: MemberId(id), peer_urls, is_learner: true, ..Member::default() };
-        let known = Membership {
-            members: others.iter().map(|id| (MemberId(*id), Member::default())).collect(),
-            removed: removed.iter().copied().map(MemberId).collect(),
-            ..Membership::default()
-        };
+        let others = others.iter().map(|id| Member { id: MemberId(*id), ..Member::default() });
+        let members = others.chain([learner.clone()]).collect();
+        let known = Membership::decode(members, removed.iter().copied().map(MemberId).collect());
         let limits = Limits { successor_id_step: 5, ..Limits::default() };
         as_successor(&learner, &known, &limits).map(|one| (one.old.map(|id| id.0), one.gets_vote))
     }
