@@ -140,7 +140,7 @@ fn mutate(name: &str, mutations: usize) {
     for input in inputs {
         let bytes = fs::read(&input).expect("a readable input");
         target(&bytes);
-        for _ in 0..holdfast_storage::disk::repetitions(mutations / 10, mutations) {
+        for _ in 0..holdfast_storage::test_aids::repetitions(mutations / 10, mutations) {
             target(&mutated(&bytes, &mut rng));
         }
     }

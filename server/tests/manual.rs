@@ -133,7 +133,7 @@ fn steps_marked(mark: &str, page: &str) -> Vec<Step> {
 fn run(name: &str, mut steps: Vec<Step>) {
     for program in ["bash", "openssl", "curl"] {
         if Command::new(program).arg("--version").output().is_err() {
-            return holdfast_storage::disk::skipped(format!("the manual needs {program}"));
+            return holdfast_storage::test_aids::skipped(format!("the manual needs {program}"));
         }
     }
     let folder = prepare(name);

@@ -11,7 +11,7 @@ use holdfast_sim::config::SeedConfig;
 use holdfast_sim::world::report::{Race, Report, Totals};
 use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run};
-use holdfast_storage::disk::repetitions;
+use holdfast_storage::test_aids::repetitions;
 
 /// So many seeds must have met each kind of fault.
 const SEEDS_FOR_COVERAGE: u64 = 200;

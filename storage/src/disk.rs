@@ -29,8 +29,6 @@ use holdfast_core::store::{Cause, FaultKind, SystemError};
 
 mod advice;
 mod buffer;
-#[cfg(feature = "test-aids")]
-mod conformance;
 mod copies;
 mod descriptors;
 mod errors;
@@ -40,19 +38,19 @@ mod free_space;
 mod memory;
 mod no_room;
 mod open_folder;
+pub(crate) mod operation_queue;
 mod own_names;
 mod pace;
 mod pool;
 #[cfg(test)]
 mod queues;
-#[cfg(feature = "test-aids")]
-mod skipped;
 #[cfg(target_os = "linux")]
 mod uring;
 
-pub use buffer::Buffer;
 #[cfg(feature = "test-aids")]
-pub use conformance::conformance;
+#[doc(hidden)]
+pub use crate::test_aids::{conformance, repetitions, skipped};
+pub use buffer::Buffer;
 #[doc(hidden)]
 pub use copies::FileId;
 #[doc(hidden)]
@@ -65,8 +63,6 @@ pub(crate) use no_room::is_full;
 #[doc(hidden)]
 pub use open_folder::OpenFolder;
 pub use pool::Pool;
-#[cfg(feature = "test-aids")]
-pub use skipped::{repetitions, skipped};
 #[cfg(target_os = "linux")]
 pub use uring::Uring;
 

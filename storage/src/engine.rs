@@ -37,9 +37,9 @@ use holdfast_core::store::{
 
 pub use crate::data_files::Formats;
 use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
+use crate::disk::operation_queue::{OperationQueue, Purpose};
 use crate::disk::{Disk, DiskOp, Done, Owner, Token, is_failing};
 pub use crate::event::EngineEvent;
-use crate::operation_queue::{OperationQueue, Purpose};
 use crate::repair::Repairs;
 pub use crate::repair::{Damage, RepairOutput};
 pub use crate::sizes::Sizes;

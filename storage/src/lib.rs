@@ -13,6 +13,10 @@
 
 mod old_paths;
 
+// What the tests of all crates share.
+#[cfg(feature = "test-aids")]
+pub mod test_aids;
+
 // The log and the engine, which the driver calls.
 pub mod engine;
 pub mod wal;
@@ -35,7 +39,6 @@ mod values;
 mod data_files;
 mod event;
 mod numbers;
-mod operation_queue;
 
 // The disk.
 pub mod disk;

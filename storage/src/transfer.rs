@@ -33,8 +33,8 @@ use holdfast_core::message::Transfer;
 
 use crate::data_files::{DataFile, Kind};
 use crate::disk::Disk;
+use crate::disk::operation_queue::OperationQueue;
 use crate::event::EngineEvent;
-use crate::operation_queue::OperationQueue;
 use crate::values::sealed::Sealed;
 
 mod arrived;

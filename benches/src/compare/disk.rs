@@ -119,7 +119,7 @@ mod tests {
         if shm.is_dir() {
             assert!(Disk::of(shm).expect("it is there").is_memory);
         } else {
-            holdfast_storage::disk::skipped("there is no /dev/shm");
+            holdfast_storage::test_aids::skipped("there is no /dev/shm");
         }
     }
 }

@@ -225,7 +225,7 @@ mod tests {
         if TcpListener::bind("[::1]:0").await.is_ok() {
             TcpStream::connect(("::1", port)).await.expect("by IPv6");
         } else {
-            holdfast_storage::disk::skipped("there is no IPv6 here, so only IPv4 was tried");
+            holdfast_storage::test_aids::skipped("there is no IPv6 here, so only IPv4 was tried");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::{Parsed, completion};
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 
 use crate::world::ctl;
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 
 use crate::world::{Cluster, folder};
 

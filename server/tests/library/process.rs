@@ -58,7 +58,7 @@ fn a_member_survives_a_filter_that_kills_for_optional_calls() -> Outcome {
     };
     match under_filter(&[RESOURCES, IO_URING].concat(), serve) {
         Ok(served) => served?,
-        Err(error) => holdfast_storage::disk::skipped(format!("no seccomp filter: {error}")),
+        Err(error) => holdfast_storage::test_aids::skipped(format!("no seccomp filter: {error}")),
     }
     Ok(())
 }

@@ -233,7 +233,7 @@ fn load(browser: &Path, page: &Path) -> String {
     String::from_utf8(output.stdout).expect("the browser writes UTF-8")
 }
 
-/// Does what `holdfast_storage::disk::skipped` does, on which this crate does not depend.
+/// Does what `holdfast_storage::test_aids::skipped` does, on which this crate does not depend.
 fn skipped(reason: &str) {
     let line = format!("{}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     std::io::stdout().write_all(format!("skipped: {line}").as_bytes()).expect("an open output");

@@ -7,10 +7,9 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Batch, Mark};
 use holdfast_core::support::rng::Rng;
 use holdfast_sim::hardware::disk::{Latency, Overwrites, SECTOR, SimDisk};
-use holdfast_storage::disk::{
-    BLOCK, Buffer, Disk, DiskOp, FileName, NoRoom, Owner, Token, conformance,
-};
+use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, NoRoom, Owner, Token};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::test_aids::conformance;
 
 fn disk(seed: u64) -> SimDisk {
     SimDisk::new(Rng::new(seed), Latency::default(), 1 << 20)

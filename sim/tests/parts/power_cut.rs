@@ -6,7 +6,7 @@ use holdfast_sim::world::{RunOptions, run};
 
 #[test]
 fn a_run_without_other_faults_loses_a_write_and_recovers() {
-    for seed in 0..holdfast_storage::disk::repetitions(1, 6) {
+    for seed in 0..holdfast_storage::test_aids::repetitions(1, 6) {
         let faults = schedule(&SeedConfig::draw(seed)).into_iter();
         let others = faults.filter(|fault| fault.kind != FaultKind::FinalPowerCut);
         let mask = Mask(others.map(|fault| fault.ordinal).collect());

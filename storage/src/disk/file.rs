@@ -685,7 +685,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::disk::conformance;
+    use crate::test_aids::conformance;
 
     #[test]
     fn conforms() {

@@ -316,7 +316,7 @@ mod tests {
             let folders = Folders::synced_by(Box::new(move |_| Err(errno.into())));
             FileDisk::open_in(&scratch.path().join("new"), FileOptions::default(), folders)
         };
-        crate::disk::conformance(&open(Errno::INVAL).expect("it opens"));
+        crate::test_aids::conformance(&open(Errno::INVAL).expect("it opens"));
         assert!(open(Errno::IO).is_err(), "other errors count");
     }
 

@@ -158,6 +158,6 @@ mod tests {
 
     #[test]
     fn conforms() {
-        crate::disk::conformance(&MemoryDisk::new());
+        crate::test_aids::conformance(&MemoryDisk::new());
     }
 }

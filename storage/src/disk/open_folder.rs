@@ -220,7 +220,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::disk::{Disk, DiskOp, FileDisk, FileName, conformance, rename_file};
+    use crate::disk::{Disk, DiskOp, FileDisk, FileName, rename_file};
+    use crate::test_aids::conformance;
 
     fn create(disk: &FileDisk, folder: &str, name: &str) -> io::Result<()> {
         disk.perform(DiskOp::Create { file: FileName::new(folder, name), len: 0 }).map(drop)

@@ -12,8 +12,9 @@ use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 
 use super::{
     BLOCK, Buffer, Completion, Disk, DiskOp, DiskQueue, DiskSpace, Done, FileDisk, FileName, Owner,
-    Pool, Token, conformance, skipped,
+    Pool, Token,
 };
+use crate::test_aids::{conformance, skipped};
 use crate::wal::{RecoveryNote, Wal, WalIdentity, WalOptions};
 
 #[cfg(target_os = "linux")]

@@ -27,9 +27,9 @@ use super::arrived::{Arrived, ArrivedFile, Check, resume_at, substitute};
 use super::verify::{PIECES_PER_STEP, Staged, Verification};
 use super::{Context, FILES_MAX, FilePosition, PIECE_BYTES_MAX, WINDOW_CHUNKS_MAX};
 use crate::data_files::{DataFile, FOLDER, Kind};
+use crate::disk::operation_queue::{OperationQueue, Purpose};
 use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName, is_full};
 use crate::event::EngineEvent;
-use crate::operation_queue::{OperationQueue, Purpose};
 use crate::state_files::manifest::MANIFEST_BYTES_MAX;
 use crate::state_files::superblock::MEMBERS_MAX;
 

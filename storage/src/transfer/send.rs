@@ -27,9 +27,9 @@ use holdfast_core::support::loss_probe::LossProbe;
 use holdfast_core::support::rng::Rng;
 
 use super::{PIECE_BYTES_MAX, WINDOW_CHUNKS_MAX};
+use crate::disk::operation_queue::OperationQueue;
 use crate::disk::{BLOCK, DiskOp, Job, Owner, Token};
 use crate::event::EngineEvent;
-use crate::operation_queue::OperationQueue;
 use crate::state_files::checked::{CheckedReader, StateFile};
 use crate::values::sealed::Source;
 

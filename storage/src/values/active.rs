@@ -410,7 +410,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(crate::disk::repetitions(32, 256)))]
+        #![proptest_config(ProptestConfig::with_cases(crate::test_aids::repetitions(32, 256)))]
         /// Revisions with several records, gaps between revisions, and trims at any place.
         #[test]
         fn every_look_finds_what_a_list_has(

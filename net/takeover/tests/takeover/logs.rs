@@ -20,7 +20,7 @@ use holdfast_core::takeover::{Mixed, Release, is_mislabelled};
 use holdfast_etcdfile::{Downgrade, State};
 use holdfast_jepsen::harness::etcd::trial::{Trial, recorded};
 use holdfast_member::backup::state;
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 use prost::Message;
 
 use crate::replica::{Replica, command_of};

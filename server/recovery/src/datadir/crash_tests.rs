@@ -263,7 +263,7 @@ fn member_may_be_a_link_to_another_file_system() {
     let other = disk.path();
     let device = |path: &Path| fs::metadata(path).expect("exists").dev();
     if device(other) == device(case.scratch.path()) {
-        return holdfast_storage::disk::skipped("there is no second file system");
+        return holdfast_storage::test_aids::skipped("there is no second file system");
     }
     symlink(other, &case.layout.member).expect("is made");
     assert_eq!(case.served(), ["old"; 4]);
@@ -287,7 +287,7 @@ fn has_own_mounts(test: &str) -> bool {
         command
     };
     if !unshare().args(["mount", "--version"]).output().is_ok_and(|ran| ran.status.success()) {
-        holdfast_storage::disk::skipped("this user cannot make a mount namespace");
+        holdfast_storage::test_aids::skipped("this user cannot make a mount namespace");
         return false;
     }
     let program = std::env::current_exe().expect("has a path");

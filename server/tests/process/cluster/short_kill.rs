@@ -32,7 +32,7 @@ async fn survive(name: &str, members: usize, rounds: u64, edges: usize) -> Repor
 
 #[tokio::test]
 async fn three_members_keep_what_they_acknowledged_through_kills() {
-    let report = survive("kill-3", 3, holdfast_storage::disk::repetitions(10, 30), 0).await;
+    let report = survive("kill-3", 3, holdfast_storage::test_aids::repetitions(10, 30), 0).await;
     assert!(report.rounds >= 10 && report.kills > report.rounds, "{report}");
     assert!(report.totals.acked() >= 500, "{report}");
     assert!(report.all_at_once >= 1, "{report}");

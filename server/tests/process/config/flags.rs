@@ -433,7 +433,9 @@ fn the_version_names_a_commit_of_the_checkout() {
         found.is_ok_and(|found| found.stdout == b"commit\n")
     };
     if !git("HEAD") {
-        return holdfast_storage::disk::skipped("the commit in --version needs a checkout of git");
+        return holdfast_storage::test_aids::skipped(
+            "the commit in --version needs a checkout of git",
+        );
     }
     let output = std::process::Command::new(crate::rig::binary())
         .arg("--version")

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_storage::disk::{rename_file, skipped};
+use holdfast_storage::disk::rename_file;
+use holdfast_storage::test_aids::skipped;
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::net::UnixStream;

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
 use holdfast_jepsen::harness::etcd::gateway::{self, Gateway};
 use holdfast_jepsen::harness::etcd::trial::{Trial, recorded};
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 use serde_json::{Value, json};
 
 use crate::rig::{Server, has_all, util};

@@ -7,7 +7,7 @@ use holdfast_core::takeover::Release;
 use holdfast_jepsen::harness::etcd::Etcd;
 use holdfast_jepsen::harness::etcd::gateway::{Gateway, base64, until};
 use holdfast_jepsen::harness::etcd::trial::Trial;
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 use serde_json::json;
 
 use crate::rig::{binary, has_all, run, scratch};

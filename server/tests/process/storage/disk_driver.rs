@@ -1,7 +1,7 @@
 //! Tests of both disk drivers: they serve the same data, and the log names the chosen one with the
 //! reason.
 
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 
 use crate::rig::{Server, get, put};
 

@@ -217,11 +217,13 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         (".seg", Damage::Deleted, true, true),
         ("superblock", Damage::Deleted, false, true),
     ];
-    for case in sample.into_iter().take(holdfast_storage::disk::repetitions(2, sample.len())) {
+    for case in sample.into_iter().take(holdfast_storage::test_aids::repetitions(2, sample.len())) {
         assert_eq!(damaged.survives(case).await, Some(true), "{case:?} is not noticed");
     }
     if std::env::var_os("DAMAGE_MATRIX").is_none() {
-        return holdfast_storage::disk::skipped("the whole matrix of damage needs DAMAGE_MATRIX=1");
+        return holdfast_storage::test_aids::skipped(
+            "the whole matrix of damage needs DAMAGE_MATRIX=1",
+        );
     }
     for kind in [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end"] {
         for damage in [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted] {

@@ -3,7 +3,7 @@
 use std::fs;
 
 use holdfast_jepsen::harness::seccomp::{IO_URING, RESOURCES, under_filter};
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 
 use crate::rig::{Server, ctl, util};
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_core::support::rng::Rng;
-use holdfast_storage::disk::skipped;
+use holdfast_storage::test_aids::skipped;
 use tonic::Code;
 
 use super::member_folder::text;

@@ -79,7 +79,7 @@ fn run(case: u64) -> Verdict {
 #[test]
 fn one_good_copy_of_each_entry_is_enough() {
     assert_eq!((0..4096).filter(|case| is_recoverable(*case)).count(), 2401);
-    let step = holdfast_storage::disk::repetitions(149, 37);
+    let step = holdfast_storage::test_aids::repetitions(149, 37);
     let cases =
         range_from("DAMAGE_CASES").map_or((0..4096).step_by(step), |cases| cases.step_by(1));
     let failures: Vec<_> =

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use holdfast_core::id::Position;
 
 use super::{QUEUES, commit, identity, open};
-use crate::disk::{Disk, skipped};
+use crate::disk::Disk;
+use crate::test_aids::skipped;
 use crate::wal::{Wal, WalOptions};
 
 /// The longest time that the file system may take to free space.

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::flight::{Piece, Rest};
 use super::*;
-use crate::disk::{NoRoom, skipped};
+use crate::disk::NoRoom;
+use crate::test_aids::skipped;
 
 /// A queue on a directory of its own, with the log file `wal/a` of 8 blocks; `None` where the
 /// kernel does not permit io_uring.

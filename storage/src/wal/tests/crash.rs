@@ -194,7 +194,7 @@ impl Life {
 #[test]
 fn what_was_synced_survives_every_crash() {
     let (mut crashes, mut cuts, mut restarts, mut refusals) = (0, 0, 0, 0);
-    let seeds = crate::disk::repetitions(30, 120);
+    let seeds = crate::test_aids::repetitions(30, 120);
     for seed in 0..seeds {
         let mut life = Life::new(seed);
         for _ in 0..STEPS {

@@ -173,7 +173,7 @@ mod tests {
         disk.read(&file, BLOCK as u64 - 2, &mut across).expect("is read");
         assert_eq!(&across, b"xxyy");
         disk.perform(DiskOp::Remove { file }).expect("is removed");
-        holdfast_storage::disk::conformance(&disk);
+        holdfast_storage::test_aids::conformance(&disk);
         assert_eq!(fs::read(scratch.path().join("data/a")).expect("stays"), [b'x'; 2 * BLOCK]);
         assert_eq!(fs::read_dir(scratch.path()).expect("is read").count(), 1);
     }

@@ -92,7 +92,7 @@ fn etcd_starts(etcd: &Path, line: &Value, value: &str) -> bool {
 #[test]
 fn record_again() {
     let Some(folder) = std::env::var_os("TEST_ETCD_FOLDER") else {
-        return holdfast_storage::disk::skipped("TEST_ETCD_FOLDER names no folder with etcd");
+        return holdfast_storage::test_aids::skipped("TEST_ETCD_FOLDER names no folder with etcd");
     };
     let (etcd, only) = (Path::new(&folder).join("etcd"), std::env::var("TEST_ETCD_SETTING"));
     assert!(etcd_starts(&etcd, &json!({"flag": "name"}), "a"), "etcd starts with a usual value");

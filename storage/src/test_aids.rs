@@ -1,16 +1,21 @@
-//! What a run of the tests leaves out: long repetitions, and tests that this machine cannot run.
+//! Aids for the tests of all crates: the rounds of long tests, the report of tests that this machine
+//! cannot run, and the [`conformance()`] suite for disks.
 //!
-//! Without a report these would look like tests that have passed. Tests of other crates use it too.
+//! Without a report, a skipped test would look like one that has passed.
 //! `.ci/run` names a file in the variable `HOLDFAST_SKIPPED`, and prints the file after all tests.
 //!
 //! Worked example:
 //! `skipped: disk::uring::tests::a_full_ring_makes_room: no io_uring: Operation not permitted`. The
 //! file gets the same line without the first word.
 
+mod conformance;
+
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
+
+pub use conformance::conformance;
 
 /// `few` in a plain `cargo test`. `all` with the variable `HOLDFAST_LONG_TESTS`, which `.ci/run` sets.
 pub fn repetitions<T>(few: T, all: T) -> T {

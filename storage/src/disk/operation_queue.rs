@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use crate::disk::{DiskOp, Owner, Token};
+use super::{DiskOp, Owner, Token};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {

@@ -1,6 +1,6 @@
 //! The behaviour that every disk must have, as assertions for the tests of each disk.
 //!
-//! Checks everything that can be seen without a crash: law 4 of [`disk`](super) and the description
+//! Checks everything that can be seen without a crash: law 4 of [`disk`](crate::disk) and the description
 //! of each [`DiskOp`]. Left out: which data a crash may lose; a disk that can crash tests that
 //! itself. Uses the folder `conform` and the file `wal/conformance.tmp`, and removes its files.
 //!
@@ -9,7 +9,7 @@
 
 use std::io;
 
-use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, FileName};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, FileName};
 
 const FOLDER: &str = "conform";
 
