@@ -9,110 +9,110 @@
 //! `sim/src`, that checks a law. A few laws are also reported elsewhere, such as P0 for a panic
 //! during a start.
 //!
-//! | id | law | checked in |
-//! |---|---|---|
-//! | R1 | Each term has at most one leader. | `laws/raft/r1_one_leader.rs` |
-//! | R2 | A committed log entry never changes. | `laws/raft/r2_committed_stays.rs` |
-//! | R3 | A member never returns to an earlier term, and votes for one candidate in a term. | `laws/raft/r3_term_and_vote.rs` |
-//! | R5 | Members that have applied the same entries have the same state, in every table. | `laws/raft/r5_equal_states.rs` |
-//! | R6 | A member recovers from every crash, with the state that the log describes. | `laws/raft/r6_recovery.rs` |
-//! | R7 | The log of each new leader contains all acknowledged writes. | `laws/raft/r7_acknowledged_survives.rs` |
-//! | R8 | Members apply only commands that a client or the cluster itself has requested. | `laws/raft/r8_nothing_unasked.rs` |
-//! | R9 | Each request is applied at most once, and a member applies every entry in order. | `laws/raft/r9_applied_once.rs` |
-//! | R10 | Learners and removed members never vote, and the id of a removed member never returns. | `laws/raft/r10_who_votes.rs` |
-//! | R11 | A majority of the current voters commits each entry. Voters change one at a time. | `laws/raft/r11_majorities_meet.rs` |
-//! | R12 | A member that has lost its data is ignored by the others, never leads, and stops. | `laws/raft/r12_lost_data.rs` |
-//! | R13 | A member removes all other members only if the operator has ordered that. | `cluster.rs` |
-//! | R20 | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. | `world/two_histories.rs` |
-//! | R21 | Members from before a restore stop. The restored majority goes on, and gets none of their data. | `world/two_histories.rs` |
-//! | R22 | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
-//! | R23 | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
-//! | R24 | With `--auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
-//! | O0 | No member is fenced unless an operator has made a mistake. | `world/committed_log.rs` |
-//! | O1 | No entry is committed with the help of a member whose history contradicts the leader's. | `world/clumsy/clients.rs` |
-//! | O2 | Once all members have met, no linearizable read lacks a write that their cluster has acknowledged since. | `world/clumsy/clients.rs` |
-//! | O3 | No running member loses or changes a write that it has applied. | `world/clumsy/clients.rs` |
-//! | O4 | If the operator does what the messages say, the cluster serves all writes of the chosen member. | `world/clumsy/remedies.rs` |
-//! | O5 | No member serves an empty store while it reaches one of its peers that has keys. | `world/clumsy/clients.rs` |
-//! | O8 | Members start from copies of their files, and serve a state that the original has had. | `world/clumsy/copies.rs` |
-//! | O9 | A member whose log files were deleted, and that is stopped in order, starts with all its writes. | `world/clumsy/copies.rs` |
-//! | N2 | A member serves although connections with its peers can be dialled in one direction only. | `world/clumsy/firewall.rs` |
-//! | N3 | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. | `world/clumsy/firewall.rs` |
-//! | T1 | An etcd takes all entries, messages and snapshots of Holdfast, and both have the same state. | `world/takeover.rs` |
-//! | T2 | The steps of a take-over end, keep three voters, and raise no CORRUPT alarm. No etcd is left at the switch. | `world/takeover.rs` |
-//! | T3 | The other laws hold during a take-over, and after its switch. | `world/takeover.rs` |
-//! | K1 | Writes and linearizable reads are strictly serializable, judged by their revisions. | `laws/kv/k1_strict_serializability.rs` |
-//! | K1b | Each key used as a register is linearizable, by a search that ignores revisions. | `laws/kv/k1b_register_search.rs` |
-//! | K2 | A member's answers never go back to an older revision or term while it runs. | `laws/kv/k2_monotonic_revisions.rs` |
-//! | K3 | Each option of a range request has the same effect as in etcd. | `laws/kv/k3_range_options.rs` |
-//! | K4 | A serializable read returns the exact state of the revision in its header. | `laws/kv/k4_past_states.rs` |
-//! | K5 | A read at an old revision returns exactly that revision, or is rightly refused. | `laws/kv/k5_old_revisions.rs` |
-//! | K6 | Exactly the transactions that could write a key twice are refused for that reason. | `laws/kv/k6_duplicate_keys.rs` |
-//! | K7 | HashKV returns the hash of the history that it names, on every member. | `laws/kv/k7_hash_kv.rs` |
-//! | K9 | An answer from a member's own state shows exactly the revision in its header. | `laws/kv/k9_named_state.rs` |
-//! | K10 | A physical compaction is always answered, but not before the member has done it. | `laws/kv/k10_carried_out.rs` |
-//! | W1 | A watcher receives revisions in ascending order. | `laws/watch/w1_order.rs` |
-//! | W2 | A watcher receives each event at most once. | `laws/watch/w2_once.rs` |
-//! | W3 | A watcher misses no event. | `laws/watch/w3_none_missing.rs` |
-//! | W4 | All events of a revision arrive in one response, or in fragments marked as such. | `laws/watch/w4_whole_revisions.rs` |
-//! | W5 | A watcher can resume on any member, after the last revision that it received. | `laws/watch/w5_resume.rs` |
-//! | W6 | A progress notification at a revision follows all events up to that revision. | `laws/watch/w6_progress.rs` |
-//! | W7 | An event contains the right key-value pair and the right previous pair. | `laws/watch/w7_exact_pairs.rs` |
-//! | W9 | A watch that starts at a future revision receives nothing before that revision. | `laws/watch/w9_future_start.rs` |
-//! | W0 | The responses on a watch stream follow etcd's protocol. | `traffic/watches.rs` |
-//! | A1 | A command takes effect only if its user has the permission at that point of the log. | `laws/auth/a1_rights.rs` |
-//! | A2 | A member reports that the data of the members differ exactly if they do. | `laws/storage/a2_divergence.rs` |
-//! | A3 | A member answers NOSPACE exactly if a write needs space that the member does not have. | `laws/storage/a3_space.rs` |
-//! | A4 | A watch is refused exactly if its user may not read the keys when the watch is created. | `laws/auth/a4_watch_rights.rs` |
-//! | A5 | Reads, lease renewals and maintenance calls need the permission in the member's state. | `laws/auth/a5_local_rights.rs` |
-//! | A6 | A login succeeds exactly if the password is right. | `laws/auth/a6_logins.rs` |
-//! | A7 | Every edge accepts a token exactly as long as the token is valid. | `laws/auth/a7_tokens_end.rs` |
-//! | L1 | A lease never expires early. | `laws/lease/l1_not_early.rs` |
-//! | L2 | A lease that nobody renews expires in time. | `laws/lease/l2_does_expire.rs` |
-//! | L3 | When a lease ends, all its keys are deleted at one revision. | `laws/lease/l3_keys_together.rs` |
-//! | L4 | A new leader gives each lease at least its TTL, or the remaining time noted in the log. | `laws/lease/l4_new_leader_ttl.rs` |
-//! | L5 | A lease renewal succeeds only if the lease exists. | `laws/lease/l5_keepalive_alive.rs` |
-//! | L6 | At most one client with a live lease holds a lock, and writes of former holders fail. | `laws/lease/l6_locks_guard.rs` |
-//! | L9 | Clients are told the right remaining time of a lease, also after an election. | `laws/lease/l9_time_left.rs` |
-//! | L10 | A lease that reuses the id of an earlier lease has its own time and its own keys. | `laws/lease/l10_granted_anew.rs` |
-//! | B1 | Each moment that an archive offers can be restored, and is what clients saw then. | `world/archive/restore.rs` |
-//! | B2 | If archive objects are lost, damaged or duplicated, a restore fails or is right. | `world/archive/restore.rs` |
-//! | B3 | The archive is complete once faults have ended. | `world/archive.rs` |
-//! | B4 | The archive keeps all objects that a restore within the retention time needs. | `world/archive.rs` |
-//! | B5 | A healthy archive has every acknowledged revision and every time, without a gap. | `world/archive/client_view.rs` |
-//! | B6 | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
-//! | O6 | After a rollback of all disks, the archive restores only states that clients could read, and the newest is the present one. | `world/archive/rollback.rs` |
-//! | D1 | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
-//! | D2 | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/trial_starts.rs` |
-//! | D3 | A member votes only for candidates that have the committed entries that it has acknowledged. | `laws/storage/d3_votes_as_before.rs` |
-//! | D4 | No member sends damaged bytes of its files to a peer. | `cluster/peers.rs` |
-//! | D5 | At the end of a run, a start of each damaged member would find all its data. | `world/liveness.rs` |
-//! | D6 | A log that has failed writes nothing more, and a member whose disk keeps failing stops. | `cluster/slot.rs` |
-//! | D7 | A start that is interrupted, or refuses misplaced files, does no lasting harm. | `faults/trial_starts.rs` |
-//! | E1 | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
-//! | E2 | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
-//! | F1 | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |
-//! | N1 | The bytes sent to a member stay within twice what it lacks. A slow link causes no election. | `world/slow_link.rs` |
-//! | O7 | Members with room take puts while only a minority of the voters, or a learner, has a full disk. | `world/damage/full_disk.rs` |
-//! | C1 | The calls of a Go client with all endpoints succeed beside a member that is full, fenced or stalled, or lacks its state. | `world/troubled/clients.rs` |
-//! | C2 | The watches of that client get their events beside such a member. | `world/troubled/clients.rs` |
-//! | C3 | A full member stays reachable for deletes while no majority can serve without it. | `world/troubled/deletes.rs` |
-//! | C4 | No membership change that the strict check accepts leaves the cluster without a working majority. | `world/troubled/changes.rs` |
-//! | C5 | The member whose disk has filled first serves again after deletes and a compaction. | `world/troubled/left_behind.rs` |
-//! | U1 | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |
-//! | H1 | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. | `laws/http2/h1_one_answer.rs` |
-//! | H2 | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. | `laws/http2/h2_protocol.rs` |
-//! | H3 | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. | `laws/http2/h3_nothing_stuck.rs` |
-//! | H4 | The incomplete requests of all connections stay near the ceiling, and a quiet client is served beside them. | `world/flood/hoarders.rs` |
-//! | V1 | After the faults have ended, all members soon know the same leader. | `world/liveness.rs` |
-//! | V2 | After the faults have ended, a write soon succeeds. | `world/liveness.rs` |
-//! | V3 | At the end of a run, all members have applied the whole log. | `world/liveness.rs` |
-//! | V4 | At the end of a run, no member has owed an answer for longer than a second. | `world/liveness.rs` |
-//! | V5 | At the end of a run, each watcher has received all its events. | `world/liveness.rs` |
-//! | V6 | Clients can decode all watch responses that they receive over HTTP/2. | `traffic/http2.rs` |
-//! | P0 | No member panics. | `world/turn.rs` |
-//! | P1 | No member stops because of an error, except with the error of its failing disk. | `faults/process_end.rs` |
-//! | P2 | Members send only messages that can be decoded, and only to members that exist. | `cluster/peers.rs` |
+//! | id | name | law | checked in |
+//! |---|---|---|---|
+//! | R1 | one leader | Each term has at most one leader. | `laws/raft/r1_one_leader.rs` |
+//! | R2 | committed entries stay | A committed log entry never changes. | `laws/raft/r2_committed_stays.rs` |
+//! | R3 | term and vote | A member never returns to an earlier term, and votes for one candidate in a term. | `laws/raft/r3_term_and_vote.rs` |
+//! | R5 | equal states | Members that have applied the same entries have the same state, in every table. | `laws/raft/r5_equal_states.rs` |
+//! | R6 | recovery | A member recovers from every crash, with the state that the log describes. | `laws/raft/r6_recovery.rs` |
+//! | R7 | leader completeness | The log of each new leader contains all acknowledged writes. | `laws/raft/r7_acknowledged_survives.rs` |
+//! | R8 | only requested commands | Members apply only commands that a client or the cluster itself has requested. | `laws/raft/r8_nothing_unasked.rs` |
+//! | R9 | applied once | Each request is applied at most once, and a member applies every entry in order. | `laws/raft/r9_applied_once.rs` |
+//! | R10 | only voters vote | Learners and removed members never vote, and the id of a removed member never returns. | `laws/raft/r10_who_votes.rs` |
+//! | R11 | overlapping majorities | A majority of the current voters commits each entry. Voters change one at a time. | `laws/raft/r11_majorities_meet.rs` |
+//! | R12 | lost data | A member that has lost its data is ignored by the others, never leads, and stops. | `laws/raft/r12_lost_data.rs` |
+//! | R13 | forced start | A member removes all other members only if the operator has ordered that. | `cluster.rs` |
+//! | R20 | old copy | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. | `world/two_histories.rs` |
+//! | R21 | restore | Members from before a restore stop. The restored majority goes on, and gets none of their data. | `world/two_histories.rs` |
+//! | R22 | forced cluster | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
+//! | R23 | replacement is safe | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
+//! | R24 | replacement ends | With `--auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
+//! | O0 | no needless fence | No member is fenced unless an operator has made a mistake. | `world/committed_log.rs` |
+//! | O1 | no commit across histories | No entry is committed with the help of a member whose history contradicts the leader's. | `world/clumsy/clients.rs` |
+//! | O2 | no stale read after contact | Once all members have met, no linearizable read lacks a write that their cluster has acknowledged since. | `world/clumsy/clients.rs` |
+//! | O3 | applied writes stay | No running member loses or changes a write that it has applied. | `world/clumsy/clients.rs` |
+//! | O4 | advice works | If the operator does what the messages say, the cluster serves all writes of the chosen member. | `world/clumsy/remedies.rs` |
+//! | O5 | no empty store | No member serves an empty store while it reaches one of its peers that has keys. | `world/clumsy/clients.rs` |
+//! | O8 | start from copies | Members start from copies of their files, and serve a state that the original has had. | `world/clumsy/copies.rs` |
+//! | O9 | deleted log | A member whose log files were deleted, and that is stopped in order, starts with all its writes. | `world/clumsy/copies.rs` |
+//! | N2 | one-way connections | A member serves although connections with its peers can be dialled in one direction only. | `world/clumsy/firewall.rs` |
+//! | N3 | clones | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. | `world/clumsy/firewall.rs` |
+//! | T1 | etcd understands | An etcd takes all entries, messages and snapshots of Holdfast, and both have the same state. | `world/takeover.rs` |
+//! | T2 | take-over ends | The steps of a take-over end, keep three voters, and raise no CORRUPT alarm. No etcd is left at the switch. | `world/takeover.rs` |
+//! | T3 | take-over is safe | The other laws hold during a take-over, and after its switch. | `world/takeover.rs` |
+//! | K1 | strict serializability | Writes and linearizable reads are strictly serializable, judged by their revisions. | `laws/kv/k1_strict_serializability.rs` |
+//! | K1b | linearizable registers | Each key used as a register is linearizable, by a search that ignores revisions. | `laws/kv/k1b_register_search.rs` |
+//! | K2 | monotonic revisions | A member's answers never go back to an older revision or term while it runs. | `laws/kv/k2_monotonic_revisions.rs` |
+//! | K3 | range options | Each option of a range request has the same effect as in etcd. | `laws/kv/k3_range_options.rs` |
+//! | K4 | serializable reads | A serializable read returns the exact state of the revision in its header. | `laws/kv/k4_past_states.rs` |
+//! | K5 | old revisions | A read at an old revision returns exactly that revision, or is rightly refused. | `laws/kv/k5_old_revisions.rs` |
+//! | K6 | duplicate keys | Exactly the transactions that could write a key twice are refused for that reason. | `laws/kv/k6_duplicate_keys.rs` |
+//! | K7 | HashKV | HashKV returns the hash of the history that it names, on every member. | `laws/kv/k7_hash_kv.rs` |
+//! | K9 | header revision | An answer from a member's own state shows exactly the revision in its header. | `laws/kv/k9_named_state.rs` |
+//! | K10 | physical compaction | A physical compaction is always answered, but not before the member has done it. | `laws/kv/k10_carried_out.rs` |
+//! | W1 | event order | A watcher receives revisions in ascending order. | `laws/watch/w1_order.rs` |
+//! | W2 | events once | A watcher receives each event at most once. | `laws/watch/w2_once.rs` |
+//! | W3 | no missed event | A watcher misses no event. | `laws/watch/w3_none_missing.rs` |
+//! | W4 | whole revisions | All events of a revision arrive in one response, or in fragments marked as such. | `laws/watch/w4_whole_revisions.rs` |
+//! | W5 | resumption | A watcher can resume on any member, after the last revision that it received. | `laws/watch/w5_resume.rs` |
+//! | W6 | progress | A progress notification at a revision follows all events up to that revision. | `laws/watch/w6_progress.rs` |
+//! | W7 | exact pairs | An event contains the right key-value pair and the right previous pair. | `laws/watch/w7_exact_pairs.rs` |
+//! | W9 | future start | A watch that starts at a future revision receives nothing before that revision. | `laws/watch/w9_future_start.rs` |
+//! | W0 | watch protocol | The responses on a watch stream follow etcd's protocol. | `traffic/watches.rs` |
+//! | A1 | write permissions | A command takes effect only if its user has the permission at that point of the log. | `laws/auth/a1_rights.rs` |
+//! | A2 | divergence | A member reports that the data of the members differ exactly if they do. | `laws/storage/a2_divergence.rs` |
+//! | A3 | quota | A member answers NOSPACE exactly if a write needs space that the member does not have. | `laws/storage/a3_space.rs` |
+//! | A4 | watch permissions | A watch is refused exactly if its user may not read the keys when the watch is created. | `laws/auth/a4_watch_rights.rs` |
+//! | A5 | read permissions | Reads, lease renewals and maintenance calls need the permission in the member's state. | `laws/auth/a5_local_rights.rs` |
+//! | A6 | logins | A login succeeds exactly if the password is right. | `laws/auth/a6_logins.rs` |
+//! | A7 | tokens | Every edge accepts a token exactly as long as the token is valid. | `laws/auth/a7_tokens_end.rs` |
+//! | L1 | no early expiry | A lease never expires early. | `laws/lease/l1_not_early.rs` |
+//! | L2 | expiry | A lease that nobody renews expires in time. | `laws/lease/l2_does_expire.rs` |
+//! | L3 | keys end together | When a lease ends, all its keys are deleted at one revision. | `laws/lease/l3_keys_together.rs` |
+//! | L4 | TTL after election | A new leader gives each lease at least its TTL, or the remaining time noted in the log. | `laws/lease/l4_new_leader_ttl.rs` |
+//! | L5 | renewals | A lease renewal succeeds only if the lease exists. | `laws/lease/l5_keepalive_alive.rs` |
+//! | L6 | locks | At most one client with a live lease holds a lock, and writes of former holders fail. | `laws/lease/l6_locks_guard.rs` |
+//! | L9 | time to live | Clients are told the right remaining time of a lease, also after an election. | `laws/lease/l9_time_left.rs` |
+//! | L10 | reused lease id | A lease that reuses the id of an earlier lease has its own time and its own keys. | `laws/lease/l10_granted_anew.rs` |
+//! | B1 | archive restores | Each moment that an archive offers can be restored, and is what clients saw then. | `world/archive/restore.rs` |
+//! | B2 | damaged archive | If archive objects are lost, damaged or duplicated, a restore fails or is right. | `world/archive/restore.rs` |
+//! | B3 | archive completes | The archive is complete once faults have ended. | `world/archive.rs` |
+//! | B4 | retention | The archive keeps all objects that a restore within the retention time needs. | `world/archive.rs` |
+//! | B5 | archive without gaps | A healthy archive has every acknowledged revision and every time, without a gap. | `world/archive/client_view.rs` |
+//! | B6 | emptied archive | An archive that is emptied begins again, and a gap is counted. | `world/archive/gaps.rs` |
+//! | O6 | archive after rollback | After a rollback of all disks, the archive restores only states that clients could read, and the newest is the present one. | `world/archive/rollback.rs` |
+//! | D1 | durable first | A superblock, or the final name of a file, refers only to durable data. | `laws/storage/d1_durable_first.rs` |
+//! | D2 | lost files | A member that has lost a file or the end of its log refuses to start, lacks nothing, or votes as if it lacked nothing. | `faults/trial_starts.rs` |
+//! | D3 | votes after damage | A member votes only for candidates that have the committed entries that it has acknowledged. | `laws/storage/d3_votes_as_before.rs` |
+//! | D4 | damage stays local | No member sends damaged bytes of its files to a peer. | `cluster/peers.rs` |
+//! | D5 | repairs end | At the end of a run, a start of each damaged member would find all its data. | `world/liveness.rs` |
+//! | D6 | failed log | A log that has failed writes nothing more, and a member whose disk keeps failing stops. | `cluster/slot.rs` |
+//! | D7 | interrupted start | A start that is interrupted, or refuses misplaced files, does no lasting harm. | `faults/trial_starts.rs` |
+//! | E1 | edges in step | No edge serves an older state or term than another edge of its member has served. | `laws/edge/e1_edges_in_step.rs` |
+//! | E2 | idle edges | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
+//! | F1 | fairness | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |
+//! | N1 | slow link | The bytes sent to a member stay within twice what it lacks. A slow link causes no election. | `world/slow_link.rs` |
+//! | O7 | full disk | Members with room take puts while only a minority of the voters, or a learner, has a full disk. | `world/damage/full_disk.rs` |
+//! | C1 | calls fail over | The calls of a Go client with all endpoints succeed beside a member that is full, fenced or stalled, or lacks its state. | `world/troubled/clients.rs` |
+//! | C2 | watches fail over | The watches of that client get their events beside such a member. | `world/troubled/clients.rs` |
+//! | C3 | deletes on a full disk | A full member stays reachable for deletes while no majority can serve without it. | `world/troubled/deletes.rs` |
+//! | C4 | strict reconfiguration | No membership change that the strict check accepts leaves the cluster without a working majority. | `world/troubled/changes.rs` |
+//! | C5 | return from a full disk | The member whose disk has filled first serves again after deletes and a compaction. | `world/troubled/left_behind.rs` |
+//! | U1 | unsaved records | The records that a member has applied and not saved stay within their limit. | `laws/storage/u1_unsaved_bounded.rs` |
+//! | H1 | one answer | Each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form. | `laws/http2/h1_one_answer.rs` |
+//! | H2 | HTTP/2 protocol | The server keeps HTTP/2's rules for windows, closed streams and acknowledgements. | `laws/http2/h2_protocol.rs` |
+//! | H3 | no stuck connection | No HTTP/2 connection gets stuck, and the server frees what belongs to ended calls. | `laws/http2/h3_nothing_stuck.rs` |
+//! | H4 | request memory | The incomplete requests of all connections stay near the ceiling, and a quiet client is served beside them. | `world/flood/hoarders.rs` |
+//! | V1 | a leader emerges | After the faults have ended, all members soon know the same leader. | `world/liveness.rs` |
+//! | V2 | writes resume | After the faults have ended, a write soon succeeds. | `world/liveness.rs` |
+//! | V3 | members catch up | At the end of a run, all members have applied the whole log. | `world/liveness.rs` |
+//! | V4 | no owed answer | At the end of a run, no member has owed an answer for longer than a second. | `world/liveness.rs` |
+//! | V5 | watchers catch up | At the end of a run, each watcher has received all its events. | `world/liveness.rs` |
+//! | V6 | decodable events | Clients can decode all watch responses that they receive over HTTP/2. | `traffic/http2.rs` |
+//! | P0 | no panic | No member panics. | `world/turn.rs` |
+//! | P1 | no halt | No member stops because of an error, except with the error of its failing disk. | `faults/process_end.rs` |
+//! | P2 | valid messages | Members send only messages that can be decoded, and only to members that exist. | `cluster/peers.rs` |
 //!
 //! K2 also reports an answer with a revision that no member has reached. A3 also checks the count
 //! of the stored bytes. R6 and R7 check that a member that has removed all others (R13) still has
@@ -210,7 +210,7 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}: {}", self.checker, self.at, self.what)
+        write!(f, "{} at {}: {}", title(self.checker), self.at, self.what)
     }
 }
 
@@ -508,11 +508,24 @@ pub fn law_named(id: &str) -> Option<&'static str> {
     Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
 }
 
-/// The sentence of a law in the table of this module.
-pub(crate) fn statement(id: &str) -> Option<&'static str> {
+/// A cell of a law's row in the table of this module. Column 0 follows the id.
+fn cell(id: &str, column: usize) -> &'static str {
     let row =
         |line: &'static str| line.strip_prefix("//! | ")?.strip_prefix(id)?.strip_prefix(" | ");
-    include_str!("laws.rs").lines().find_map(row)?.split(" | ").next()
+    let row = include_str!("laws.rs").lines().find_map(row);
+    row.and_then(|row| row.split(" | ").nth(column)).unwrap_or_default()
+}
+
+/// The id of a law with its name, such as `R3 (term and vote)`.
+pub(crate) fn title(id: &str) -> String {
+    match cell(id, 0) {
+        "" => id.to_owned(),
+        name => format!("{id} ({name})"),
+    }
+}
+
+pub(crate) fn statement(id: &str) -> &'static str {
+    cell(id, 1)
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.

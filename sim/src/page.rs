@@ -19,7 +19,7 @@ use crate::clients::history::{Outcome, Record};
 use crate::clients::pair::Pair;
 use crate::hardware::clock::Moment;
 use crate::laws::verifier::Verifier;
-use crate::laws::{Violation, statement};
+use crate::laws::{Violation, statement, title};
 
 /// The most requests that a finding shows beside the one whose outcome has broken the law.
 const RELATED_MAX: usize = 3;
@@ -104,7 +104,7 @@ fn finding(verifier: &Verifier, violation: &Violation) -> Finding {
         (0..records.len()).rev().filter(is_related).take(RELATED_MAX).chain(culprit).collect();
     shown.sort_unstable();
     Finding {
-        law: format!("{}: {}", violation.checker, statement(violation.checker).unwrap_or_default()),
+        law: format!("{}: {}", title(violation.checker), statement(violation.checker)),
         explanation: violation.what.clone(),
         at: Some(time(violation.at)),
         operations: shown.into_iter().map(|n| operation(n, &records[n], violation.at)).collect(),

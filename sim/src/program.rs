@@ -23,7 +23,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::faults::schedule::Mask;
 use crate::faults::shrink::shrink_mask;
-use crate::laws::law_named;
+use crate::laws::{law_named, title};
 use crate::page::PageWanted;
 use crate::simulator::Simulator;
 use crate::world::RunOptions;
@@ -372,7 +372,7 @@ fn shrink(world: &Simulator, seed: &Seed, out: &Path) -> Result<ExitCode, String
     let faults = (world.faults)(seed.seed);
     let still = |mask: &Mask| broken(seed, mask).is_some_and(|found| found == law);
     let shrunk = shrink_mask(faults.len() as u32, mask, still);
-    println!("seed {} still breaks {law} with these faults:", seed.seed);
+    println!("seed {} still breaks {} with these faults:", seed.seed, title(&law));
     for (_, fault) in (0..).zip(faults).filter(|(ordinal, _)| !shrunk.0.contains(ordinal)) {
         println!("  {fault}");
     }

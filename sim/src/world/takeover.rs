@@ -83,7 +83,7 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     if let Some(Violation { checker, what, .. }) = &mut own.violation
         && !LAWS.contains(checker)
     {
-        (*what, *checker) = (format!("{checker}: {what}"), KEEPS_OTHERS);
+        (*what, *checker) = (format!("{}: {what}", crate::laws::title(checker)), KEEPS_OTHERS);
     }
     report.add_verdict("the take-over", own);
 }

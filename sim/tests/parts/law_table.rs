@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast_sim::laws::{Checkers, law_named};
+use holdfast_sim::laws::{Checkers, Violation, law_named};
 
 #[test]
 fn each_law_is_checked_in_the_file_that_its_row_names() {
@@ -15,6 +15,7 @@ fn each_law_is_checked_in_the_file_that_its_row_names() {
     for row in table.lines().filter_map(|line| line.strip_prefix("//! | ")).skip(1) {
         let (id, _) = row.split_once(' ').expect("a row begins with an id");
         let file = row.rsplit('`').nth(1).expect("a row ends with a file");
+        assert_eq!(row.split(" | ").count(), 4, "{id} needs a name, a sentence and a file");
         assert!(law_named(id).is_some(), "{id} is no law");
         assert!(read(file).contains(&format!("\"{id}\"")), "{file} does not check {id}");
         listed.push(id);
@@ -22,4 +23,10 @@ fn each_law_is_checked_in_the_file_that_its_row_names() {
     for id in Checkers::new(None).ids() {
         assert!(listed.contains(&id), "the table lacks {id}");
     }
+}
+
+#[test]
+fn a_violation_shows_the_name_of_its_law() {
+    let violation = Violation { checker: "R3", at: Default::default(), what: "why".into() };
+    assert!(violation.to_string().starts_with("R3 (term and vote) at "), "{violation}");
 }
