@@ -27,7 +27,7 @@ use futures_util::future::LocalBoxFuture;
 use holdfast_core::store::Fault;
 use holdfast_member::edge::HelperThreads;
 use holdfast_member::further_edge::{Counted, DormantEdge, EdgeMailboxes, EdgeSeed, FurtherEdge};
-use holdfast_member::member::Member;
+use holdfast_member::member::{Member, on_tokio};
 use holdfast_member::reception::{Accepted, Spread};
 use holdfast_member::router::least_loaded;
 use holdfast_member::services::ServiceCounts;
@@ -39,7 +39,6 @@ use holdfast_net::runtime::socket::{Detached, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_pages::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::LocalSet;
 use tracing::{info, warn};
 
 /// Maximum number of threads that are started without the flag. One driver cannot keep more of them
@@ -177,14 +176,15 @@ impl EdgeThreads {
         let handle = thread.spawn(move || {
             let Ok((tokio, seed)) = started.blocking_recv() else { return };
             let _guard = guard;
-            LocalSet::new().block_on(&tokio, async move {
-                let edge = FurtherEdge::new(seed, runtime, helpers.into());
+            let work = async move {
+                let (edge, running) = on_tokio::further_edge(seed, runtime, helpers.into());
                 tokio::select! {
                     biased;
                     () = obey(taken, &edge, runtime) => {}
-                    () = edge.run() => {}
+                    () = running => {}
                 }
-            });
+            };
+            on_tokio::block_on(&tokio, Box::pin(work));
         })?;
         // The event loop is made after the thread, because tokio panics if a task drops one.
         let tokio = crate::event_loop::new()?;
@@ -301,7 +301,7 @@ async fn obey(
                 let Ok(io) = io.attach() else { continue };
                 let edge = edge.clone();
                 runtime.spawn(async move {
-                    edge.serve_through(Accepted { io, tls, first, place }, |own| own).await;
+                    on_tokio::serve_socket(edge, Accepted { io, tls, first, place }).await;
                     drop(counted);
                 });
             }

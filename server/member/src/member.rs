@@ -3,6 +3,8 @@
 //! [`HttpHandler`].
 
 mod old_paths;
+#[doc(hidden)]
+pub mod on_tokio;
 
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -80,7 +80,8 @@ impl<H: SimHost> Machine for SimMachine<H> {
         let disks = Disks { disk: disk.clone(), queue: Rc::new(queue), wake, archive: None };
         let serve = async {
             let (member, edges) = host.start_member(runtime.clone(), disks, config).await?;
-            serve_until_stopped(&member, Rc::new(GrpcOnly), edges, control, || ()).await
+            let serving = member.serve_clients(Rc::new(GrpcOnly), edges.clone());
+            serve_until_stopped(&member, serving, &*edges, control, || ()).await
         };
         let ended = serve.await;
         host.end_tasks(&runtime);

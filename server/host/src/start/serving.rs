@@ -7,13 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use holdfast_core::api::status::Role;
 use holdfast_core::store::Fault;
 use holdfast_member::driver_loop::LogEnd;
-use holdfast_member::member::Member;
-use holdfast_member::reception::{HttpHandler, Spread};
-use holdfast_net::grpc::{self, GrpcOptions};
+use holdfast_member::member::{Member, on_tokio};
+use holdfast_net::grpc::GrpcOptions;
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
 
 use super::control::{Control, Failure, Request};
@@ -42,35 +40,35 @@ pub trait FurtherEdges {
     async fn failed(&self) -> Fault;
 }
 
-/// Serves clients until an order or a fault ends the member. `on_ready` is called when the member
-/// begins to answer calls.
+/// Serves clients until an order or a fault ends the member. `serving` is the future of
+/// [`Member::serve_clients`]. `on_ready` is called when the member begins to answer calls.
 ///
 /// # Errors
 /// The member cannot serve, or a fault has halted it.
-pub async fn serve_until_stopped<R: Runtime, E: FurtherEdges + Spread<R::Stream> + 'static>(
+pub async fn serve_until_stopped<R: Runtime>(
     member: &Member<R>,
-    handler: Rc<dyn HttpHandler<R::Stream>>,
-    edges: Rc<E>,
+    serving: impl Future<Output = Result<(), Fault>>,
+    edges: &impl FurtherEdges,
     control: &Arc<Control>,
     on_ready: impl FnOnce(),
 ) -> Result<(), Failure> {
     tokio::select! {
         biased;
         () = control.stopping() => return Ok(()),
-        fault = halted(member, &*edges) => return Err(Failure::Halted(fault)),
-        served = member.serve_clients(handler, edges.clone()) => served?,
+        fault = halted(member, edges) => return Err(Failure::Halted(fault)),
+        served = serving => served?,
     }
     on_ready();
     serve_owner(member, control.clone());
     tokio::select! {
         biased;
         () = control.stopping() => {}
-        fault = halted(member, &*edges) => return Err(Failure::Halted(fault)),
+        fault = halted(member, edges) => return Err(Failure::Halted(fault)),
     }
     tokio::select! {
         biased;
         () = control.killed() => {}
-        () = stop(member, &*edges) => {}
+        () = stop(member, edges) => {}
     }
     member.fault.take().map_or(Ok(()), |fault| Err(Failure::Halted(fault)))
 }
@@ -101,8 +99,7 @@ fn serve_owner<R: Runtime>(member: &Member<R>, control: Arc<Control>) {
             match request {
                 Request::Serve(io) => {
                     let (services, streams) = (services.clone(), streams.clone());
-                    let served = grpc::serve(io, Bytes::new(), services, streams, options.clone());
-                    runtime.spawn(async { drop(served.await) });
+                    runtime.spawn(on_tokio::serve_pipe(io, services, streams, options.clone()));
                 }
                 Request::ConnectedPeers(answer) => {
                     let mut connected = Vec::new();

@@ -11,7 +11,7 @@ use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::edge::HelperThreads;
-use holdfast_member::member::{Disks, Member};
+use holdfast_member::member::{Disks, on_tokio};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -131,7 +131,7 @@ pub(super) async fn run_until_stopped(
         .reusing_ports(config.reuse_port)
         .dialling_from(flags.and_then(Config::local_address));
     let tls = config.member.tls.clients.clone();
-    let member = Member::start(runtime, disks, helpers.into(), config.member, observer).await?;
+    let member = on_tokio::start(runtime, disks, helpers.into(), config.member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
     #[cfg(feature = "archive")]
     if let Some(flags) = config.archive {
@@ -144,13 +144,13 @@ pub(super) async fn run_until_stopped(
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
     let takeover = Takeover::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
     let services = member.sessions.clone();
-    let history =
+    let samples =
         Monitor { services, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
     let overview = Rc::new(Overview::new(&member, metrics.clone(), takeover.clone(), &disk));
     let times = flags
         .and_then(|flags| flags.archive.clone())
         .map(|flags| ArchiveTimes::new(move || archive::catalog(&flags.url, cluster)));
-    let console = flags.map(|flags| Console::new(&member, flags, overview.clone(), history, times));
+    let console = flags.map(|flags| Console::new(&member, flags, overview.clone(), samples, times));
     let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
     let probe = Rc::new(probe.with_readiness(member.readiness()).with_console(console.clone()));
 
@@ -171,7 +171,8 @@ pub(super) async fn run_until_stopped(
         web.start();
         console.inspect(|console| console.log_addresses());
     };
-    serve_until_stopped(&member, handler, threads, control, on_ready).await
+    let serving = on_tokio::serve_clients(&member, handler, threads.clone());
+    serve_until_stopped(&member, serving, &*threads, control, on_ready).await
 }
 
 fn open_archive(

@@ -15,8 +15,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
 use holdfast_core::api::rejection::Rejection;
+use holdfast_member::member::on_tokio;
 use holdfast_net::gateway::Route;
-use holdfast_net::grpc::{self, GrpcOptions, Services, Streams};
+use holdfast_net::grpc::{GrpcOptions, Services, Streams};
 use http::{HeaderMap, Request};
 use tokio::io::duplex;
 use tokio::sync::OwnedSemaphorePermit;
@@ -89,7 +90,7 @@ impl Call {
     pub async fn open(self) -> Result<Open, Status> {
         let (near, far) = duplex(PIPE_BYTES);
         let MemberServices { services, streams, options } = self.inside;
-        let served = grpc::serve(far, Bytes::new(), services, streams, options);
+        let served = on_tokio::serve_pipe(far, services, streams, options);
         let (mut client, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
