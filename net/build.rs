@@ -4,6 +4,9 @@
 //! (src/call.rs) and no framework's types. The clients are for the command line and for tests.
 //! Their common code is in src/proto/stub.rs.
 
+#[path = "../storage/build.rs"]
+mod test_aids;
+
 use std::error::Error;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -13,6 +16,7 @@ use prost_build::{Method, Service, ServiceGenerator};
 const PROTO_DIR: &str = "proto";
 
 fn main() -> Result<(), Box<dyn Error>> {
+    test_aids::main();
     println!("cargo::rerun-if-changed={PROTO_DIR}");
     let mut compiler = protox::Compiler::new([PROTO_DIR])?;
     compiler.include_imports(true).open_files(proto_files(Path::new(PROTO_DIR))?)?;

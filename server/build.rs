@@ -8,7 +8,15 @@ use std::process::Command;
 
 const VARIABLE: &str = "HOLDFAST_GIT_SHA";
 
+/// Most tests on real processes are ignored without this variable.
+const LONG_TESTS: &str = "HOLDFAST_LONG_TESTS";
+
 fn main() {
+    println!("cargo::rerun-if-env-changed={LONG_TESTS}");
+    println!("cargo::rustc-check-cfg=cfg(long_tests)");
+    if std::env::var_os(LONG_TESTS).is_some() {
+        println!("cargo::rustc-cfg=long_tests");
+    }
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     // A copy of the source may lie in the repository of another project.
     if std::env::var_os(VARIABLE).is_some_and(|given| !given.is_empty())

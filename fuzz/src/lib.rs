@@ -173,6 +173,3 @@ pub fn replay(target: fn(&[u8])) -> std::io::Result<()> {
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests;

@@ -9,18 +9,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The packages of the workspace that each package may name in its manifest, dev-dependencies
 /// included.
 const EDGES: &[(&str, &str)] = &[
     // Only the tests of `core` use the model.
     ("core", "model"),
-    ("storage", "core"),
+    // The tests of `storage` and `net` turn on a feature of their own package.
+    ("storage", "core storage"),
     ("storage/archive", "core"),
     ("storage/bolt", ""),
     ("storage/etcdfile", "bolt"),
     // Tests that cannot run on a machine report that through `storage`.
-    ("net", "core storage"),
+    ("net", "core net storage"),
     // Tests take certificates, folders and mock servers from the harness in `jepsen`.
     ("net/tls", "core jepsen net storage"),
     // Tests import the databases of recorded logs.
@@ -62,7 +64,8 @@ const EDGES: &[(&str, &str)] = &[
         "fuzz",
         "archive bolt border core etcdfile kubernetes member model net recovery sim storage tls",
     ),
-    ("fuzz/run", ""),
+    // Its tests run the corpus.
+    ("fuzz/run", "core fuzz storage"),
     ("jepsen", "core net report"),
     ("benches", "core jepsen member net storage"),
 ];
@@ -248,6 +251,18 @@ fn circle(mut imports: ModuleImports) -> Option<Vec<String>> {
             return Some(way.split_off(start));
         }
     }
+}
+
+#[test]
+fn the_server_of_cargo_run_has_no_test_features() {
+    let arguments = ["tree", "--offline", "--edges=normal", "--prefix=none", "--format={p} {f}"];
+    let tree = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output();
+    let tree = tree.expect("cargo runs");
+    let packages = String::from_utf8_lossy(&tree.stdout);
+    assert!(packages.contains("holdfast-server"), "{}", String::from_utf8_lossy(&tree.stderr));
+    let is_for_tests = |line: &&str| line.contains("test-aids") || line.contains("test-util");
+    let offenders: Vec<String> = packages.lines().filter(is_for_tests).map(String::from).collect();
+    assert_none("features for tests in the default members", &offenders);
 }
 
 #[test]

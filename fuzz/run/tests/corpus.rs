@@ -1,16 +1,12 @@
 //! Runs every fuzz target over its committed corpus and over mutations of it, in plain `cargo
-//! test`. `UPDATE=1` writes the seeds that `crate::seeds` makes. Other files in a corpus,
+//! test`. `UPDATE=1` writes the seeds that `holdfast_fuzz::seeds` makes. Other files in a corpus,
 //! such as inputs that once failed, remain and are run, too.
-//!
-//! These are unit tests on purpose. If the package had a folder `tests`, every `cargo test` would
-//! build and link all programs of `fuzz_targets`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::support::rng::Rng;
-
-use crate::{TARGETS, seeds};
+use holdfast_fuzz::{TARGETS, seeds};
 
 /// The number of mutations of each seed.
 const MUTATIONS: usize = 200;
@@ -21,7 +17,7 @@ const MUTATIONS_MANY: usize = 5000;
 const SHA1_DIGITS: usize = 40;
 
 fn folder(target: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus").join(target)
 }
 
 #[test]
