@@ -115,7 +115,7 @@ pub enum Until {
     /// Right after this revision.
     Revision(Revision),
     /// Before the first entry that its log object dates later. If clocks may have jumped, find the
-    /// entry with [`Inventory::locate`](holdfast_archive::inventory::History::locate) instead.
+    /// entry with [`Inventory::locate`](holdfast_archive::inventory::Inventory::locate) instead.
     Time(Time),
 }
 

@@ -1,6 +1,6 @@
 //! Adapts a request on an HTTP/2 connection to the handlers that also serve HTTP/1.
 //!
-//! Leaves out the connection ([`holdfast_net::grpc::pages`]).
+//! Leaves out the connection ([`holdfast_net::grpc::http_requests`]).
 //!
 //! Law: if a client reads nothing of its answer for too long, its stream is reset, and the memory of
 //! the answer is free.
