@@ -407,7 +407,7 @@ impl Plan {
                     let mut rate = None;
                     for (side, measure) in &mut sides {
                         let run = measure.as_mut().map_err(|what| what.clone());
-                        let run = run.and_then(|measure| measure.row(row, rate));
+                        let run = run.and_then(|measure| measure.row_at(row, rate));
                         let sample = run.as_ref().ok().filter(|_| self.has_equal_rates);
                         rate = sample.and_then(|sample| sample.get(Metric::Throughput));
                         let (title, name) = (row.title, side.name());

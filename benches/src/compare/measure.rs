@@ -74,8 +74,12 @@ impl<'a> Measure<'a> {
         loadgen::run(&config)
     }
 
+    pub fn row(&mut self, row: &Row) -> Run {
+        self.row_at(row, None)
+    }
+
     /// Measures a row. `rate` paces the calls of a row that has no rate of its own.
-    pub fn row(&mut self, row: &Row, rate: Option<f64>) -> Run {
+    pub(crate) fn row_at(&mut self, row: &Row, rate: Option<f64>) -> Run {
         self.cluster.check_alive()?;
         self.cluster.go_on()?;
         let sample = self.run(row, rate)?;
