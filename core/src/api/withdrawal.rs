@@ -24,7 +24,7 @@ impl Trouble {
     };
 
     /// The rest of a sentence whose subject is the member.
-    pub fn words(self) -> &'static str {
+    pub(crate) fn words(self) -> &'static str {
         match self {
             Trouble::Fenced => "is fenced",
             Trouble::LacksState => "waits for a snapshot of the state",

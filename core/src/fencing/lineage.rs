@@ -41,7 +41,7 @@ pub(crate) const LINEAGE_KEY: &[u8] = b"lineage";
 
 const VERSION: u8 = 1;
 
-pub const POINTS_MAX: usize = 256;
+pub(crate) const POINTS_MAX: usize = 256;
 
 /// An entry, and the fingerprint of the log up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Point {
 
 impl Point {
     /// Whether two logs have the same index and term here, and yet differ.
-    pub fn forks(self, other: Point) -> bool {
+    pub(crate) fn forks(self, other: Point) -> bool {
         self.at == other.at && self.fingerprint.zip(other.fingerprint).is_some_and(|(a, b)| a != b)
     }
 

@@ -48,8 +48,7 @@ impl Node {
         self.raft.is_installing()
     }
 
-    #[doc(hidden)]
-    pub fn conditions(&self) -> Conditions {
+    pub(crate) fn conditions(&self) -> Conditions {
         self.raft
             .conditions()
             .with(Condition::Leaves, self.members.is_leaving())

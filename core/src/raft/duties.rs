@@ -117,16 +117,16 @@ pub struct Conditions(u16);
 
 impl Conditions {
     #[must_use]
-    pub fn with(self, condition: Condition, holds: bool) -> Conditions {
+    pub(crate) fn with(self, condition: Condition, holds: bool) -> Conditions {
         let others = self.0 & !(1 << condition as u16);
         Conditions(others | u16::from(holds) << condition as u16)
     }
 
-    pub fn has(self, condition: Condition) -> bool {
+    pub(crate) fn has(self, condition: Condition) -> bool {
         self.0 & 1 << condition as u16 != 0
     }
 
-    pub fn allow(self, duty: Duty) -> bool {
+    pub(crate) fn allow(self, duty: Duty) -> bool {
         self.0 & FORBIDDING[duty as usize] == 0
     }
 }

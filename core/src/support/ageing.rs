@@ -26,7 +26,7 @@ impl<T> Ageing<T> {
     }
 
     /// Takes the present end of the sequence. Once in a period it returns the end of a period ago.
-    pub fn old(&mut self, now: Instant, end: T) -> Option<T> {
+    pub(crate) fn old(&mut self, now: Instant, end: T) -> Option<T> {
         if now < self.deadline {
             return None;
         }

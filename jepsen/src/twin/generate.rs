@@ -206,7 +206,7 @@ impl Generator {
     }
 
     /// Learns from etcd's answer.
-    pub fn record_answer(&mut self, step: &Step, lines: &[String]) {
+    pub(crate) fn record_answer(&mut self, step: &Step, lines: &[String]) {
         let known = &mut self.draw.known;
         for line in lines {
             if let Some(revision) = field(line, "header{revision:") {

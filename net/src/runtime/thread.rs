@@ -37,7 +37,7 @@ impl OwnedThread {
     }
 
     /// Waits for the thread without a limit.
-    pub fn join(mut self) {
+    pub(crate) fn join(mut self) {
         // The panic hook has already reported a panic of the thread.
         drop(self.handle.take().map(JoinHandle::join));
     }

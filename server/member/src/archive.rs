@@ -68,7 +68,7 @@ impl Archive {
 
     /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
     /// deadline may be earlier afterwards.
-    pub fn start_due_work(&mut self, now: Instant, driver: &mut Driver) {
+    pub(crate) fn start_due_work(&mut self, now: Instant, driver: &mut Driver) {
         self.applied(now, &mut driver.output.applied);
         let durable = driver.node().durable_last().index;
         let first = driver.wal().first_index().unwrap_or(durable.next());

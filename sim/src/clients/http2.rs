@@ -272,14 +272,14 @@ impl Http2Client {
     }
 
     /// Sends `bytes` of a longer message, and never its rest.
-    pub fn say_beginning(&mut self, stream: u32, bytes: usize) {
+    pub(crate) fn say_beginning(&mut self, stream: u32, bytes: usize) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.unsent.extend(&frame::framed(&vec![7; bytes])[..bytes]);
         self.send(stream);
     }
 
     /// The bytes of open calls that wait for a window.
-    pub fn unsent_bytes(&self) -> usize {
+    pub(crate) fn unsent_bytes(&self) -> usize {
         self.calls.values().map(|call| call.unsent.len()).sum()
     }
 

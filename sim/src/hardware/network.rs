@@ -102,7 +102,7 @@ impl Link {
     }
 
     /// Reverses one `cut`.
-    pub fn undo_cut(&mut self) {
+    pub(crate) fn undo_cut(&mut self) {
         self.cuts = self.cuts.saturating_sub(1);
     }
 

@@ -191,7 +191,7 @@ impl Inventory {
     }
 
     /// The log objects that follow an entry without a gap.
-    pub fn log_objects_after(&self, at: Position) -> Vec<Object> {
+    pub(crate) fn log_objects_after(&self, at: Position) -> Vec<Object> {
         let mut chosen = Vec::new();
         // Log objects that begin no later than the next entry. The one with the highest last entry is on
         // top.

@@ -73,7 +73,7 @@ impl OpenFolder {
     }
 
     /// What the path names instead of this folder, as a sentence.
-    pub fn misplacement(&self) -> Option<String> {
+    pub(crate) fn misplacement(&self) -> Option<String> {
         let look = self.is_at(&self.path);
         let failures = match look {
             Ok(true) => 0,

@@ -83,7 +83,7 @@ pub enum Tool {
 }
 
 impl Tool {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         if self == Tool::Ctl { "ctl" } else { "util" }
     }
 }

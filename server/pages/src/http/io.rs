@@ -138,12 +138,12 @@ impl HangUp {
     }
 
     /// For a call that is dropped when its client has gone.
-    pub fn never() -> HangUp {
+    pub(crate) fn never() -> HangUp {
         HangUp(Rc::new(RefCell::new(Endless)))
     }
 
     /// Returns when the client has gone, or has said that it will send no more.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         poll_fn(|cx| self.0.borrow_mut().poll_end(cx)).await;
     }
 }

@@ -258,7 +258,7 @@ impl Archived {
     ///
     /// # Errors
     /// It cannot be read or decrypted, is damaged, or belongs to another cluster.
-    pub fn log_object(&self, log: &Object) -> Result<LogObject, String> {
+    pub(crate) fn log_object(&self, log: &Object) -> Result<LogObject, String> {
         let read = self.read_log_object(log);
         if read.is_ok() {
             return read;

@@ -83,7 +83,7 @@ impl Overview {
     }
 
     /// The summary of this member. `docs/HTTP.md` describes it.
-    pub async fn summary(&self) -> Value {
+    pub(crate) async fn summary(&self) -> Value {
         let disk = self.disk.get().await;
         let services = self.services.borrow();
         let report = services.comparisons().lock().expect("nothing panics with the lock").clone();

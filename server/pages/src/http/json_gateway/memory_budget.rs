@@ -34,7 +34,7 @@ impl MemoryBudget {
     }
 
     /// Whether a message of this size fits into the budget.
-    pub fn fits(&self, bytes: usize) -> bool {
+    pub(crate) fn fits(&self, bytes: usize) -> bool {
         bytes / UNIT_BYTES <= self.all as usize
     }
 
