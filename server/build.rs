@@ -1,7 +1,7 @@
 //! Finds the commit for `holdfast --version`, unless the variable `HOLDFAST_GIT_SHA` names it.
 //!
-//! Each commit builds this package again. The script belongs here, because no inner crate depends on
-//! this one.
+//! Each commit causes a rebuild of this package. The script is here because no inner crate depends
+//! on this package.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,7 +24,7 @@ fn main() {
     {
         return;
     }
-    // cargo would take a missing file for a changed one.
+    // Missing files are left out, because cargo would treat them as changed.
     let heads =
         ["HEAD", "logs/HEAD"].into_iter().filter_map(|file| rev_parse(["--git-path", file]));
     for file in heads.filter(|file| Path::new(file).exists()) {

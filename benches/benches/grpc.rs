@@ -45,7 +45,6 @@ impl Services for Null {
     fn batch_end(&mut self) {}
 }
 
-/// The time since the server began.
 struct Since(Clock);
 
 impl Timer for Since {
@@ -62,8 +61,8 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts")
 }
 
-/// Serves one connection. First sends `tell` its address, and the file with the CPU time of its
-/// thread.
+/// Serves one connection. First sends the server's address, and the path of the file with its
+/// thread's CPU time, to `tell`.
 fn server(tell: &mpsc::Sender<(SocketAddr, String)>) {
     LocalSet::new().block_on(&runtime(), async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -100,8 +99,7 @@ impl Rig {
             let io = TcpStream::connect(address).await.expect("the server listens");
             io.set_nodelay(true).expect("TCP has it");
             let mut builder = h2::client::Builder::new();
-            // By default, the crate's client takes more than a hundred small answers in one read
-            // for a flood.
+            // By default, the `h2` client treats more than a hundred small answers in one read as a flood.
             builder.initial_max_send_streams(1000).data_frame_budget(64 << 20);
             let handshake = builder.handshake(io).await;
             let (sender, connection) = handshake.expect("the server speaks HTTP/2");
@@ -151,7 +149,6 @@ async fn call_many(sender: SendRequest<Bytes>, message: Bytes, calls: u64) {
     }
 }
 
-/// The message with gRPC's prefix.
 fn framed(message: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(message.len() + 5);
     out.put_u8(0);

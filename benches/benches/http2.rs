@@ -30,7 +30,6 @@ const REQUEST_BYTES: usize = 280;
 const ANSWER: Bytes =
     Bytes::from_static(&[10, 4, 8, 1, 16, 2, 24, 7, 32, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
 
-/// Makes the bytes of a client: its first frames, then batches of calls.
 struct Client {
     next: u32,
     timeout: bool,
@@ -104,7 +103,7 @@ struct Ours {
     events: Vec<FromClient>,
 }
 
-/// Uses slots as names: they are unique, because every call is answered before the next read.
+/// Uses slot numbers as stream ids. They are unique, because every call is answered before the next read.
 struct Slots;
 
 impl Names for Slots {

@@ -19,7 +19,7 @@ use holdfast_net::call::StreamId;
 
 use rig::{Rig, Times};
 
-/// Requests of one turn.
+/// The number of requests in one turn.
 const BATCH: i64 = 500;
 
 /// The TTL of the leases in seconds. All leases are renewed once after the last grant.
@@ -47,7 +47,6 @@ fn main() {
     rig.pieces.show("processor time of the turns");
 }
 
-/// Runs turns until all leases are revoked, with one put after the other.
 fn expire(rig: &mut Rig, leases: usize) {
     rig.facts();
     let (mut puts, mut reported, mut began) = (Times::default(), 0, None);

@@ -1,6 +1,6 @@
-//! Measures how long the removal of very many keys delays its member. It prints the times of the
-//! parts of each turn, for several sizes of slices, while two clients watch. The limits in
-//! `core/src/limits.rs` are chosen by these results.
+//! Measures how long the removal of very many keys delays a member. It prints the times of the
+//! parts of each turn while two clients watch, for several sizes of a slice (one turn's share of
+//! the work). The limits in `core/src/limits.rs` are chosen by these results.
 //!
 //! `cargo bench -p holdfast-benches --bench slice [-- KEYS]`; by default a million keys.
 
@@ -83,7 +83,6 @@ fn timed(rig: &mut Rig, what: &str, query: Query) -> AnswerBody {
     answer.body
 }
 
-/// Runs turns until neither the driver nor the edge has work.
 fn run_until_idle(rig: &mut Rig) {
     while rig.is_busy() || rig.edge.deadline() <= rig.now() {
         rig.turn();

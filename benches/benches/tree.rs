@@ -20,7 +20,7 @@ use holdfast_storage::tree::{Root, Tree};
 
 const BATCH: usize = 64;
 
-/// Measurements from which the ratio's medians are taken.
+/// The number of measurements for each median in a ratio.
 const ROUNDS: usize = 5_001;
 
 struct Rig {
@@ -58,7 +58,7 @@ impl Rig {
         took
     }
 
-    /// The first write of a tree whose every page is held by a snapshot.
+    /// Times the first write to a tree whose pages are all held by a snapshot.
     fn first_write(&mut self) -> Duration {
         self.publish();
         let key = key(self.rng.below(self.keys));

@@ -48,7 +48,6 @@ impl Rig {
         Rig { wal: wal.expect("an empty folder takes a log"), pool, wakes, last: 0 }
     }
 
-    /// Appends `records` of `length` bytes and waits until they are durable.
     fn durable(&mut self, records: u64, length: usize) {
         let data = bytes(length);
         let entry = |index| Entry {

@@ -2,10 +2,10 @@
 //! alternation, with the same load generator. The result is a table.
 //!
 //! A row is a workload, and a stage is a prepared database for several rows. Each stage of each
-//! round starts both sides with new folders and prepares them. Then each row runs on one side and
-//! at once on the other, and again, because the other load on a machine changes within seconds. The
-//! side that begins changes each time. Rows over TLS have their own stage, where all servers and
-//! clients show the same certificate. Leaves out users.
+//! round starts both sides with new folders and prepares them. Then each row runs on the two sides
+//! back to back, repeatedly, because the other load on a machine changes within seconds. The sides
+//! alternate in going first. Rows over TLS have their own stage, where all servers and clients show
+//! the same certificate. Leaves out users.
 //!
 //! Laws:
 //!  1. Only one side runs at a time. The processes of the other side are halted, so they do no
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quick_form_has_every_row_of_one_member_and_some_of_three() {
+    fn quick_mode_has_every_row_for_one_member_and_some_rows_for_three() {
         let (full, quick) = (options(&[]), options(&["--quick"]));
         assert_eq!(quick.selected(1).len(), full.selected(1).len());
         assert!(quick.selected(3).len() < full.selected(3).len());
@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_choose_stages_and_facts() {
+    fn the_rows_flag_selects_the_stages_and_facts_to_measure() {
         let options = options(&["--rows", "put,restart", "--members", "1"]);
         assert_eq!(options.member_counts(), [1]);
         assert!(!Plan::of(&options, 1, Stage::Puts).is_empty());
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_take_turns_at_being_first() {
+    fn the_side_that_runs_first_alternates_between_rounds() {
         let setting = Setting {
             sides: vec![(Side::Etcd, "a".into()), (Side::Holdfast, "b".into())],
             data: PathBuf::new(),

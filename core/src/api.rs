@@ -20,7 +20,7 @@ pub mod unread;
 #[doc(hidden)]
 pub mod withdrawal;
 
-// These paths are released.
+// These paths are part of a released API.
 #[doc(hidden)]
 pub use crate::fencing::marker;
 #[doc(hidden)]

@@ -34,14 +34,13 @@ pub struct HardState {
     pub commit: Index,
 }
 
-/// Entries that the log must make durable. `Input::Synced` confirms them by the number.
+/// Entries that the log must make durable. `Input::Synced` confirms them by `seq`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
     /// One more than the number of the previous append.
     pub seq: WalSeq,
-    /// The hard state after this batch.
     pub hard_state: HardState,
-    /// Consecutive entries. If the first one is not behind the end of the log, it replaces
-    /// everything from its index on, as a new leader may demand.
+    /// Consecutive entries. If the log already has the first one's index, they replace everything
+    /// from that index on, as a new leader may demand.
     pub entries: Vec<Entry>,
 }

@@ -5,21 +5,21 @@
 //!
 //! | mistake | evidence | consequence |
 //! |---|---|---|
-//! | A member starts without its data. | Peers know it by another birth (`admission.rs`). | Peers refuse it, and it halts (`disputes.rs`). With `--auto-replace` it gets a new id (`newcomer.rs`). |
-//! | Only some members were restored, or forced to start. | The handshakes show different markers (`marker.rs`, `standing.rs`). | The two sides refuse each other. A member halts if a majority is on the other side. |
+//! | A member starts without its data. | Peers know it by another birth, the random id of its data directory (`admission.rs`). | Peers refuse it, and it halts (`disputes.rs`). With `--auto-replace` it gets a new id (`newcomer.rs`). |
+//! | Only some members were restored, or forced to start. | The handshakes show different markers, which identify a history (`marker.rs`, `standing.rs`). | The two sides refuse each other. A member halts if a majority is on the other side. |
 //! | Most members start empty, and found the cluster again. | A peer of another history has keys. | The empty members are fenced (`findings.rs`). |
 //! | A removed member returns. | Peers refuse it as removed. | It halts, unless it still hears a leader. |
 //! | The only voter starts from an old copy. | A peer has a later list of members. | It halts, and marks its data directory. |
 //! | Several disks were rolled back. | The fingerprints of two logs differ (`lineage.rs`, `proofs.rs`). | The two ignore each other (`comparisons.rs`). A member is fenced if a majority contradicts it. |
 //! | One disk was rolled back. | Its log lacks an entry that it has acknowledged. | Nobody is fenced: it votes as if it had the entry (`raft/older_copy.rs`). |
-//! | A copy of a disk runs beside its original. | Its name and URLs are not the listed ones, or a peer has met both (`placement.rs`). | It is fenced, unless a peer dials it (`routes.rs`). |
+//! | A copy of a disk runs beside its original. | Its name and URLs are not those in the member list, or a peer has met both processes (`placement.rs`). | It is fenced, unless a peer dials it (`routes.rs`). |
 //! | A running member's data directory is moved. | The path leads to another folder. | It is fenced until the folder is back. |
 //!
 //! A *fenced* member stays up, but neither votes nor serves. A member that *halts* ends its process. Both log a
 //! [finding](advice::Finding) with the operator's remedy.
 //!
 //! The driver and the connections use `admission.rs` and `newcomer.rs`. The node owns the rest through
-//! `Fencing`, and asks it for a verdict and a review before a turn votes or proposes.
+//! `Fencing`. Before a turn votes or proposes, the node asks it whether the member must halt or be fenced.
 
 pub mod admission;
 #[doc(hidden)]
@@ -70,18 +70,18 @@ impl Fencing {
         Fencing { disputes, findings: Findings::new(now), routes, comparisons, placement }
     }
 
-    /// The finding for which this member is fenced.
+    /// The reason why this member is fenced, if it is.
     pub fn fence(&self) -> Option<Finding> {
         self.findings.with(Consequence::Fenced)
     }
 
-    /// Whether this member acts on a peer's messages.
     pub fn listens_to(&self, peer: MemberId) -> bool {
         self.fence().is_none() && !self.comparisons.is_contradicted_by(peer)
     }
 
-    /// Whether root may save a snapshot of this fenced member. One of an empty or partial state could overwrite
-    /// a good backup. Such a state may also lack the entry that has enabled authentication.
+    /// Whether root may save a snapshot of this fenced member. A snapshot of an empty or partial
+    /// state could overwrite a good backup. Such a state may also lack the entry that has enabled
+    /// authentication.
     pub fn offers_rescue(&self, state: Mark, raft: &Raft) -> bool {
         self.fence().is_some_and(|finding| finding != Finding::Empty)
             && !raft.lacks_state()
@@ -99,21 +99,22 @@ impl Fencing {
         self.findings.is_due = true;
     }
 
-    /// A peer knows another process of this member. The connections must learn of that in this turn, so that
-    /// they take no further messages.
+    /// Notes that a peer has seen another process with this member's id. The connections must learn
+    /// of that in this turn, so that they accept no further messages.
     pub fn meet_clone(&mut self, now: Instant) {
         self.placement.meet_clone(now);
         self.findings.is_due = true;
     }
 
-    /// A message has arrived. If the peer has dialled its connection, it has reached this process.
+    /// Notes a message from a peer. If the peer dialled the connection, this process is reachable
+    /// as its member.
     pub fn note_arrival(&mut self, from: MemberId) {
         if self.routes.of(from) != Route::Shared {
             self.placement.confirm();
         }
     }
 
-    /// Called once per heartbeat, because evidence gets old.
+    /// Called once per heartbeat, because evidence expires.
     pub fn tick(
         &mut self,
         node: &NodeContext<'_>,

@@ -72,15 +72,12 @@ impl WalSeq {
 }
 
 impl LeaseId {
-    /// No lease.
     pub const NONE: LeaseId = LeaseId(0);
 }
 
 impl Revision {
-    /// The revision of an empty store.
     pub const EMPTY: Revision = Revision(1);
 
-    /// The revision that the next change gets.
     pub fn next(self) -> Revision {
         Revision(self.0 + 1)
     }
@@ -158,8 +155,8 @@ impl RequestId {
         self.sequence == 0
     }
 
-    /// The edge that made the request with this number. Below [`EDGES_MAX`] for requests of this
-    /// run.
+    /// The index of the edge that made the request with this sequence number. Below [`EDGES_MAX`]
+    /// for requests of this process.
     pub const fn edge_of(sequence: u64) -> usize {
         (sequence >> COUNT_BITS) as usize
     }
@@ -168,7 +165,7 @@ impl RequestId {
         RequestId::edge_of(self.sequence)
     }
 
-    /// The number before the first request of an edge.
+    /// The sequence number just before that of an edge's first request.
     pub const fn first_of(edge: usize) -> u64 {
         (edge as u64) << COUNT_BITS
     }

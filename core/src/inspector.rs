@@ -1,16 +1,16 @@
 //! Compares the hashes of the members' data: decides when to ask for them, and which member is
 //! wrong.
 //!
-//! It does etcd's three checks. Every member keeps the time of the periodic check
+//! It does etcd's three checks. Every member runs the timers of the periodic check
 //! (`--corrupt-check-time`) and of the check of the last compactions (`--compact-hash-check-time`),
-//! but only the leader carries them out. A starting member does the initial check by itself (gate
-//! InitialCorruptCheck). Leaves out how a hash is made ([`crate::mvcc::hash`]), how hashes are
-//! compared ([`judge`]), and carrying out the orders.
+//! but only the leader carries these checks out. A starting member does the initial check by itself
+//! (feature gate InitialCorruptCheck). Leaves out how a hash is made ([`crate::mvcc::hash`]), how
+//! hashes are compared ([`judge`]), and carrying out the orders.
 //!
 //! Laws:
 //!  1. One round is in progress at a time, and each of its steps ends. A peer that does not answer,
 //!     or cannot, is given up after a timeout, and is not accused.
-//!  2. A peer that has not applied the revision yet, or was not reached, is asked again until then.
+//!  2. A peer that has not applied the revision yet, or was not reached, is asked again until the timeout.
 //!  3. Two hashes are compared only if both are of the same revision and the same compacted
 //!     revision.
 //!  4. The periodic check hashes twice. In between a read index confirms that this member has
@@ -38,18 +38,17 @@ mod judge;
 pub use compaction_hashes::{CompactionHashes, UnfinishedHash};
 pub use judge::Accusation;
 
-/// What is checked, and how long to wait for peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InspectorRules {
     pub member: MemberId,
     /// `--corrupt-check-time`; `None` never checks.
     pub every: Option<Duration>,
-    /// `--compact-hash-check-time` with the gate CompactHashCheck on; `None` with the gate off.
+    /// `--compact-hash-check-time`; `None` if the feature gate CompactHashCheck is off.
     pub compactions_every: Option<Duration>,
     /// How long to wait for the answers of peers. The periodic check waits for half its period if
     /// that is longer, up to ten minutes.
     pub patience: Duration,
-    /// How often a peer is asked until it answers.
+    /// The interval at which a peer is asked again until it answers.
     pub repeat: Duration,
 }
 
@@ -71,7 +70,6 @@ pub enum InspectorOrder {
     Concluded(Result<(), String>),
 }
 
-/// The member's situation when the inspector has a turn.
 #[derive(Clone, Debug)]
 pub struct Situation {
     pub leads: bool,
@@ -87,7 +85,7 @@ pub struct Inspector {
     rules: InspectorRules,
     next: Instant,
     next_compactions: Instant,
-    /// Whether the initial check is to begin.
+    /// Whether the initial check is due.
     initial: bool,
     /// The newest compaction at which all members agreed.
     agreed: Revision,
@@ -101,7 +99,7 @@ pub struct Inspector {
 pub enum Finished {
     /// The periodic check, with the number of peers that have answered.
     Periodic(usize),
-    /// The check of compactions, with the number of them that were compared on all members.
+    /// The check of compactions, with the number of compactions that were compared on all members.
     Compactions(usize),
 }
 
@@ -124,13 +122,9 @@ struct Round {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// This member hashes its data.
     Hashing,
-    /// The peers are asked for their hashes.
     Asking(Asking),
-    /// A read index was requested.
     Confirming(KvHash, BTreeMap<MemberId, HashAnswer>),
-    /// This member hashes its data again.
     Again(KvHash, BTreeMap<MemberId, HashAnswer>),
 }
 
@@ -144,7 +138,7 @@ struct Asking {
 }
 
 impl Inspector {
-    /// Begins to keep the time.
+    /// Creates an inspector, and starts its timers.
     pub fn new(rules: InspectorRules, now: Instant) -> Inspector {
         Inspector {
             next: after(now, rules.every),
@@ -180,7 +174,7 @@ impl Inspector {
         }
     }
 
-    /// Begins checks that are due, asks silent peers again, and gives them up after their time.
+    /// Begins checks that are due, asks silent peers again, and gives up on them after the timeout.
     pub fn turn(&mut self, now: Instant, scene: &Situation, out: &mut Vec<InspectorOrder>) {
         let Some(round) = &mut self.round else { return self.begin_due(now, scene, out) };
         let kind = round.kind;
@@ -253,7 +247,7 @@ impl Inspector {
         }
     }
 
-    /// The read index is confirmed, or could not be.
+    /// Takes the outcome of the read index.
     pub fn confirmed(&mut self, now: Instant, success: bool, out: &mut Vec<InspectorOrder>) {
         let Some(round) = &mut self.round else { return };
         let kind = round.kind;

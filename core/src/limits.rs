@@ -16,22 +16,22 @@ pub struct Limits {
     pub entry_commands_max: usize,
     /// Most log batches that are on their way to the disk at the same time.
     pub batches_in_flight_max: usize,
-    /// Longest time that a leader collects commands after a log batch before the next batch leaves,
-    /// as long as [`Limits::batches_in_flight_max`] allows another. Where batches are committed
-    /// faster, the next one leaves after the commit, as large as possible. Elsewhere several
-    /// batches are in flight at a time. Compared with three batches in flight at any time, this
-    /// gave 64 clients 10 to 14 % more puts, and 256 clients 7 to 10 %.
+    /// The longest time that a leader collects commands between two log batches, provided that
+    /// [`Limits::batches_in_flight_max`] allows another batch. If a batch commits sooner, the next
+    /// one leaves after that commit, and is as large as possible. Otherwise several batches are in
+    /// flight at a time. Compared with three batches in flight at any time, this gave 64 clients 10
+    /// to 14 % more puts, and 256 clients 7 to 10 %.
     pub batch_spacing: Duration,
-    /// Commands from which on a log batch is large. After a large batch the next one waits until it
-    /// is committed, and until most of as many new commands have come. After a smaller batch it
-    /// waits only for the leader's own disk.
+    /// A log batch with at least this many commands is large. After a large batch, the next one
+    /// waits for its commit, and for nearly as many new commands. After a smaller batch, the next
+    /// one waits only for the leader's own disk.
     pub large_batch_commands: usize,
     /// Commands admitted and not yet answered, beyond which requests are refused.
     pub pending_commands_max: usize,
     /// Bytes of commands admitted and not yet proposed, beyond which requests are refused.
     pub queued_bytes_max: usize,
-    /// Bytes proposed in one turn, and committed bytes taken from Raft at once. A larger command
-    /// goes alone. This keeps each log batch small.
+    /// The maximum bytes proposed in one turn, and the maximum committed bytes taken from Raft at
+    /// once. A larger command goes alone. This keeps each log batch small.
     pub turn_bytes_max: usize,
     /// Bytes proposed and not yet committed, or committed and not yet applied, beyond which
     /// proposals wait.
@@ -43,28 +43,29 @@ pub struct Limits {
     pub request_bytes_max: usize,
     /// Operations in one transaction (`--max-txn-ops`). With 0 only empty transactions pass.
     pub txn_ops_max: usize,
-    /// Entries applied between two checkpoints (`--snapshot-count`). More if each checkpoint
-    /// writes the whole index, and that costs more than the log of so many entries.
+    /// Entries applied between two checkpoints (`--snapshot-count`). The interval is longer if each
+    /// checkpoint writes the whole index, and that costs more than logging this many entries.
     pub checkpoint_entries: u64,
-    /// Bytes of applied entries, or of the records that they store, after which a checkpoint is made,
-    /// even if the entries are few. A restart replays them, and they are kept in memory until then.
-    /// If each checkpoint writes the whole index, and that is larger, its size counts instead.
+    /// A checkpoint is made after this many bytes of applied entries, or of the records that they
+    /// store, even if the entries are few. These bytes stay in memory until the checkpoint, and a
+    /// restart replays them. If each checkpoint writes the whole index, and the index is larger,
+    /// its size is the threshold instead.
     pub checkpoint_bytes: u64,
-    /// Bytes of records that are in no checkpoint yet, from which on a member applies no further
-    /// entry until a checkpoint has freed them. Writers wait from three quarters of this on.
+    /// The maximum bytes of records that are in no checkpoint yet. At this limit a member applies
+    /// no further entry until a checkpoint has freed them. Writers wait at three quarters of it.
     pub unsaved_bytes_max: u64,
-    /// Values that are unsaved for this period cause a checkpoint. Log entries and events leave memory within
-    /// half of it, and unused pieces of lists within a fifth.
+    /// Values that are unsaved for this period cause a checkpoint. Log entries and events leave
+    /// memory within half of this period, and unused pieces of cached lists within a fifth.
     #[doc(hidden)]
     pub ageing_period: Duration,
-    /// The fewest unsaved bytes that do so. Fewer are not worth a checkpoint.
+    /// The minimum unsaved bytes for a checkpoint after `ageing_period`. Fewer are not worth a checkpoint.
     #[doc(hidden)]
     pub aged_unsaved_bytes: u64,
-    /// Most bytes of unreadable records that stay on disk, or a third of the stored bytes if that
-    /// is more. A checkpoint frees them when they exceed this.
+    /// The maximum bytes of unreadable records that stay on disk, or a third of the stored bytes if
+    /// that is more. A checkpoint frees them when they exceed this.
     pub garbage_bytes: u64,
-    /// Replaces a larger `garbage_bytes` from a failed snapshot transfer until a complete one. A
-    /// snapshot includes the unreadable records, and the receiver may have a smaller disk.
+    /// Caps `garbage_bytes` after a failed snapshot transfer, until a transfer succeeds. A snapshot
+    /// includes the unreadable records, and the receiver may have a smaller disk.
     pub snapshot_garbage_bytes: Option<u64>,
     /// Entries before a checkpoint that the log keeps for slow followers
     /// (`--snapshot-catchup-entries`). A single member keeps none, nor does a member with a full
@@ -73,7 +74,7 @@ pub struct Limits {
     /// The log keeps fewer than `catchup_entries` if they and the later entries take more bytes
     /// than this on the disk. `None` without a limit.
     pub catchup_bytes: Option<u64>,
-    /// Most bytes on the disk that a leader's log keeps for a follower that gets a snapshot.
+    /// The maximum bytes of log that a leader keeps on disk for a follower that gets a snapshot.
     pub snapshot_log_bytes: u64,
     /// Time between the beginnings of two passes of the scrubber over all files (`--scrub-interval`).
     /// `None` if there are no passes.
@@ -86,21 +87,21 @@ pub struct Limits {
     /// key as eight. Later turns apply the rest of an entry, and only a whole entry is published.
     /// Together with `apply_slice_bytes` this is about a millisecond (`benches/benches/slice.rs`).
     pub apply_slice_keys: usize,
-    /// The same in bytes of keys and values.
+    /// Bytes of keys and values that the state machine may process in one turn.
     pub apply_slice_bytes: usize,
     /// Most events of one entry that watchers get with the new state. If there are more, watchers
     /// read them from the store.
     pub publication_events_max: usize,
-    /// Steps in one slice of a physical compaction (`--compaction-batch-limit`). A step examines one
+    /// Steps of a physical compaction in one turn (`--compaction-batch-limit`). A step examines one
     /// deleted key, or one page of the index without deleted keys.
     pub compaction_batch: usize,
-    /// Most expired leases whose revocation is proposed and not yet applied. They are proposed
-    /// together, many in an entry. The next ones follow when half of them are revoked.
+    /// The maximum number of expired leases whose revocation is proposed and not yet applied. They
+    /// are proposed together, many in an entry. The next ones follow when half of them are revoked.
     pub lease_revoke_batch: usize,
-    /// How often the leader notes in the log how much time a lease has left, if that is more than
-    /// this interval. So the next leader does not give it the whole TTL again. `None` means never.
+    /// The interval at which the leader logs a lease's remaining time, if that time exceeds the interval.
+    /// So the next leader does not give the lease its whole TTL again. `None` means never.
     pub lease_checkpoint_interval: Option<Duration>,
-    /// Most leases noted in one command, and in one tick.
+    /// The maximum number of leases whose remaining time is logged in one command, and in one tick.
     pub lease_checkpoint_batch: usize,
     /// Bytes that may be stored before puts are refused (`--quota-backend-bytes`); `None` without a
     /// limit.
@@ -111,27 +112,29 @@ pub struct Limits {
     pub audit_trail: usize,
     /// Keys that an edge reads in one turn of the driver, for all its calls and watches together.
     pub edge_slice_keys: usize,
-    /// The same in bytes. Both together are about a millisecond. More would delay heartbeats.
+    /// Bytes that an edge reads in one turn. With `edge_slice_keys` this is about a millisecond.
+    /// More would delay heartbeats.
     pub edge_slice_bytes: usize,
     /// Bytes that all answers of a member may hold in memory, from reading their values to writing
     /// them to the socket (`--answer-memory-bytes`).
     pub answer_bytes_max: usize,
-    /// A longer answer is sent in pieces of half this size, which are read while its client takes them.
+    /// The largest answer that is built as a whole. A longer one is sent in pieces of half this
+    /// size, which are read as its client receives them.
     #[doc(hidden)]
     pub whole_answer_bytes_max: usize,
     /// Bytes of lists that each edge keeps for clients that ask for the same list again.
     pub list_cache_bytes: usize,
-    /// Average bytes of a piece of such a list. Changing a key invalidates one piece.
+    /// Average bytes of a piece of a cached list. Changing a key invalidates one piece.
     pub list_piece_bytes: usize,
     /// Whether a change of members must leave a quorum of started and connected ones
     /// (`--strict-reconfig-check`).
     pub strict_reconfig_check: bool,
-    /// Learners at the same time (`--max-learners`).
+    /// The maximum number of learners (`--max-learners`).
     pub learners_max: u64,
     /// Whether a member that has lost its data returns by itself (`--auto-replace`).
     pub auto_replace: bool,
-    /// The difference between the ids of such a member and of its successor. All members must use
-    /// the same one. Only the simulator changes it, because it numbers its members.
+    /// The difference between the id of an auto-replaced member and that of its successor. All members
+    /// must use the same value. Only the simulator changes it, because it numbers its members.
     #[doc(hidden)]
     pub successor_id_step: u64,
 }
@@ -206,14 +209,14 @@ impl Limits {
         self.request_bytes_max.saturating_add(512 << 10)
     }
 
-    /// Bytes of committed entries that wait to be applied, from which on a member adds no entries to
-    /// its log. They stay in memory until they are applied.
+    /// When this many bytes of committed entries wait to be applied, a member adds no entries to
+    /// its log. Such entries stay in memory until they are applied.
     pub(crate) fn unapplied_bytes_max(&self) -> u64 {
         self.uncommitted_bytes_max.min(self.unsaved_bytes_max.div_ceil(2))
     }
 
-    /// Bytes of forwarded proposals that a leader keeps while it proposes nothing. It drops further
-    /// ones. The least value leaves room for the proposals of several turns.
+    /// Bytes of forwarded proposals that a leader buffers while it proposes nothing. It drops
+    /// further ones. The floor of 16 MiB leaves room for the proposals of several turns.
     pub(crate) fn gathered_bytes_max(&self) -> usize {
         let unsaved = usize::try_from(self.unsaved_bytes_max).unwrap_or(usize::MAX);
         self.queued_bytes_max.min(unsaved.max(16 << 20))
@@ -301,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shortest_lease_is_etcds() {
+    fn the_shortest_lease_ttl_is_the_same_as_in_etcd() {
         for (heartbeat, election, shortest) in
             [(100, 1000, 2), (100, 700, 1), (1000, 5000, 7), (500, 5000, 8), (10, 50, 1)]
         {

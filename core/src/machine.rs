@@ -20,14 +20,15 @@
 //!  3. The applied position moves with every entry, in the same batch as the entry's changes. All
 //!     commands of an entry, and all slices of a command, have the same position. So the state may
 //!     be published only when all of them are applied.
-//!  4. The row of a key names its newest record. Version 1 begins the life of a key, and a
-//!     tombstone has version 0.
+//!  4. A key's row in the index points to its newest record. Version 1 begins the life of a key,
+//!     and a tombstone has version 0.
 //!  5. A key is listed under a lease exactly if its row is attached to that lease.
 //!  6. While an alarm is up, the requests that it forbids are refused before anything else is
-//!     checked. Only the identity of a lease call and the role of a compaction come first, as in
-//!     etcd.
+//!     checked. Only two checks come first, as in etcd: a lease call needs an identity, and a
+//!     compaction needs root.
 //!  7. Physical compaction changes no read at or above the compacted revision, on any member.
-//!  8. A command is carried out only if the guard allows it, on the state just before it.
+//!  8. A command is carried out only if the permission check allows it, on the state just before
+//!     the command.
 //!
 //! Worked example, on an empty store:
 //!
@@ -137,7 +138,8 @@ pub struct Machine {
     /// Bytes that commands have stored since [`Machine::take_written_bytes`].
     written_bytes: u64,
     task: Option<Task>,
-    /// The form in which a mixed state applies the command in progress, if that is another one.
+    /// A replacement for the command in progress, if a cluster on etcd's log must apply it in
+    /// another form.
     substitute: Option<takeover::Substitute>,
     /// All alarms that are up, and whether the member concerned raised it itself.
     alarms: Vec<ActiveAlarm>,
@@ -162,8 +164,8 @@ impl Machine {
         }
     }
 
-    /// Bytes of live data and of readable history, as the quota counts them. Members that have
-    /// applied the same entries have the same number.
+    /// Bytes of live data and of readable old revisions, as the quota counts them. Members that
+    /// have applied the same entries have the same number.
     pub fn stored_bytes(&self) -> u64 {
         self.ledger.stored()
     }
@@ -184,7 +186,6 @@ impl Machine {
         self.ledger.digest()
     }
 
-    /// All alarms that are up, and whether the member concerned raised it itself.
     pub fn alarms(&self) -> &[ActiveAlarm] {
         &self.alarms
     }
@@ -204,9 +205,9 @@ impl Machine {
 
     /// Like [`Machine::apply`], but stops when the budget is spent. Returns whether the command is
     /// done. If not, the next call with the same command and the same `out` continues it. The
-    /// caller may take the events out of `out` in between. The result is there at the end. Until
-    /// then the state must not be published. After [damage](Fault::damage) the command continues in
-    /// the same way.
+    /// caller may take the events out of `out` in between. The result is in `out` only at the end,
+    /// and until then the state must not be published. A call that has failed with
+    /// [damage](Fault::damage) can be continued in the same way.
     ///
     /// The budget counts one key for each key examined, value compared and key put. A deletion
     /// counts as four keys, and as eight if the key is attached to a lease.
@@ -307,7 +308,6 @@ impl Machine {
         is_cut
     }
 
-    /// Finishes a command after its last step.
     fn end_command(
         &mut self,
         command: &Command,
@@ -354,7 +354,6 @@ impl Machine {
         }
     }
 
-    /// Which kinds of alarm are up.
     pub fn raised(&self) -> Raised {
         self.raised
     }
@@ -376,9 +375,9 @@ impl Machine {
         self.compaction.pending()
     }
 
-    /// Does one slice of the physical compaction: takes `compaction_batch` steps through the index,
-    /// and removes the tombstones that no read can need any more. Returns the compacted revision
-    /// after the last slice.
+    /// Does one turn's share of the physical compaction: takes `compaction_batch` steps through the
+    /// index, and removes the tombstones that no read can need any more. Returns the compacted
+    /// revision when the compaction is complete.
     ///
     /// Call this only when everything applied so far has been published (law 1 of
     /// [`crate::mvcc::resolve`]), and never between two commands of an entry.
@@ -423,7 +422,7 @@ fn decide(draft: &mut Draft<'_>, op: &Op, budget: &mut Budget) -> Result<Body, R
         Op::Alarm(op) => alarm::perform(draft, *op),
         // The node compares the digests. They do not change the state.
         Op::Audit(_) => Body::Done,
-        // The switch is final.
+        // The switch from etcd's log is final, so these commands have no effect after it.
         Op::Takeover(_) => Body::Done,
         Op::Publish { member, name, client_urls } => {
             cluster::publish(draft, *member, name, client_urls);

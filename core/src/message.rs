@@ -25,7 +25,6 @@ pub use space::SpaceNote;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum RaftKind {
-    /// A follower hands a proposal to the leader.
     Propose = 1,
     /// AppendEntries (thesis 3.5).
     Append = 2,
@@ -45,7 +44,6 @@ pub enum RaftKind {
     /// PreVote (thesis 9.6).
     RequestPreVote = 12,
     RequestPreVoteResponse = 13,
-    /// A follower asks the leader to hand over.
     TransferLeader = 14,
 }
 
@@ -94,7 +92,6 @@ pub struct RaftMessage {
     pub reject_hint: Index,
     /// The follower asks for a snapshot at this index.
     pub request_snapshot: Index,
-    /// The snapshot that a [`RaftKind::Snapshot`] installs.
     pub snapshot: Option<SnapshotMeta>,
     /// Read-index contexts and transfer reasons.
     pub context: Bytes,
@@ -106,13 +103,13 @@ pub struct RaftMessage {
     pub extension: Option<Box<Extension>>,
 }
 
-/// What Holdfast adds to one kind of Raft's messages.
+/// Extra data that Holdfast adds to certain kinds of Raft messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extension {
     /// In a heartbeat: the receiver has acknowledged this committed entry, and then lost it.
     LostEntry(Position),
-    /// In a proposal: only the leader of this term may take it. etcd and members with a peer
-    /// protocol below 3 name no term.
+    /// In a proposal: only the leader of this term may accept it. etcd and members with a peer
+    /// protocol below 3 send no term.
     ProposalTerm(Term),
 }
 
@@ -121,7 +118,6 @@ impl RaftMessage {
         self.kind == RaftKind::AppendResponse && !self.reject
     }
 
-    /// A message with these fields and no entries. Every other field is zero.
     pub fn new(kind: RaftKind, from: MemberId, to: MemberId, term: Term) -> RaftMessage {
         RaftMessage {
             kind,
@@ -155,9 +151,9 @@ impl RaftMessage {
         if let Extension::ProposalTerm(it) = self.extension.as_deref()? { Some(*it) } else { None }
     }
 
-    /// Appends the entries of `next` to this message, and returns `None`. Both must be appends of
-    /// one leader to one member, `next` must go on where this message ends, and the entries of both
-    /// may have at most `bytes_max`. Otherwise returns `next`.
+    /// Appends the entries of `next` to this message, and returns `None`. Both must be appends from
+    /// one leader to one member, `next` must continue where this message ends, and their entries
+    /// together must fit into `bytes_max`. Otherwise returns `next`.
     pub fn join(&mut self, next: RaftMessage, bytes_max: usize) -> Option<RaftMessage> {
         let goes_on = (self.kind, self.to, self.term) == (next.kind, next.to, next.term)
             && self.kind == RaftKind::Append
@@ -187,7 +183,8 @@ pub struct PeerHello {
     pub incarnation: Incarnation,
     /// The end of its durable log.
     pub last: Position,
-    /// The birth of its data directory ([`Started`](crate::api::membership::Started)); 0 if it has none.
+    /// The random id of its data directory ([`Started`](crate::api::membership::Started)); 0 if it
+    /// has none.
     pub birth: u64,
     /// Whether the member, as a leader, takes a proposal only in the term that the proposal names.
     pub checks_terms: bool,
@@ -219,12 +216,10 @@ pub enum Message {
     LeaseAnswer(LeaseAnswer),
     /// A piece of a snapshot transfer; storage made it, storage reads it.
     Transfer(Transfer),
-    /// The leader refuses to propose a membership change that was forwarded to it.
     ChangeRefused(ChangeRefused),
-    /// A member asks another for the hash of its data.
     HashAsk(HashAsk),
     HashAnswer(HashAnswer),
-    /// A member fetches what its disk has lost.
+    /// A member fetches from its peers what its disk has lost.
     Repair(Repair),
     /// A member with a full disk asks its leader whether the majority needs it.
     #[doc(hidden)]
@@ -232,7 +227,7 @@ pub enum Message {
     /// A member describes its log, so that the receiver can compare it with its own.
     #[doc(hidden)]
     Summary(Summary),
-    /// A member that cannot follow the log tells its peers.
+    /// A member tells its peers that it cannot follow the log.
     #[doc(hidden)]
     Health(HealthNote),
 }
@@ -240,7 +235,7 @@ pub enum Message {
 /// Asks for a hash. The asker is a leader that compares its members, or a member that starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashAsk {
-    /// Numbers the question within the asking member's run.
+    /// The sequence number of the question within the asking process.
     pub number: u64,
     /// The last revision whose records are hashed.
     pub revision: Revision,
@@ -263,15 +258,13 @@ pub enum HashOutcome {
     Compacted,
     /// The revision is not applied yet: ask again.
     Future,
-    /// The member cannot read its data.
     Unreadable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeRefused {
-    /// The number of the refused request within the asking member's run.
+    /// The sequence number of the refused request within the asking process.
     pub sequence: u64,
-    /// The run of the asking member.
     pub incarnation: Incarnation,
     /// Why: one of [`ChangeRefused::REASONS`], or [`Rejection::Unhealthy`] since peer protocol 10.
     pub why: Rejection,
@@ -283,13 +276,11 @@ impl ChangeRefused {
         [Rejection::MemberNotFound, Rejection::LearnerNotReady, Rejection::NotEnoughStarted];
 }
 
-/// A forwarded lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseAsk {
-    /// Numbers the question within the asking member's run.
+    /// The sequence number of the question within the asking process.
     pub number: u64,
     pub id: LeaseId,
-    /// Whether to renew the lease, or only to tell its time.
     pub renew: bool,
 }
 
@@ -322,7 +313,7 @@ pub enum LeaseOutcome {
 pub enum Transfer {
     /// The sender has a checkpoint for the receiver.
     Offer {
-        /// Numbers the transfer within the sender's run.
+        /// The sequence number of the transfer within the sending process.
         number: u64,
         meta: SnapshotMeta,
         /// The sender's term, for the Raft message that installs the snapshot.
@@ -338,12 +329,12 @@ pub enum Transfer {
         /// At most the configured chunk size.
         data: Bytes,
     },
-    /// The receiver has everything before this place on its disk.
+    /// The receiver has everything before this file and offset on its disk.
     Have {
         number: u64,
-        /// The next piece that it needs: the file's index …
+        /// The index of the file that the receiver needs next.
         file: u32,
-        /// … and the offset in it. `file` is the number of files once the snapshot is verified.
+        /// The offset in that file. `file` is the number of files once the snapshot is verified.
         offset: u64,
     },
     /// The sender has heard nothing for a while, and asks for a `Have`.
@@ -378,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_to_one_member_become_one_as_long_as_they_go_on_and_are_small() {
+    fn consecutive_appends_to_one_member_are_joined_up_to_a_size_limit() {
         let mut first = append(4, &[10, 10], 3);
         assert_eq!(first.join(append(6, &[10], 4), 30), None);
         assert_eq!(first.join(append(7, &[], 7), 30), None);

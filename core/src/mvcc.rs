@@ -5,9 +5,8 @@
 //! here takes a [`View`], so the state machine, the edge, watches and checkers read alike.
 //!
 //! Laws:
-//!  1. A read has a bound. Of each key it sees the newest change strictly below that. A read at
-//!     revision 17 has the bound r18.0. A range inside a transaction at r18, after two of its
-//!     changes, has r18.2.
+//!  1. A read has a *bound*, and sees each key's newest change strictly below it. A read at revision 17
+//!     has the bound r18.0. A range inside a transaction at r18, after two of its changes, has r18.2.
 //!  2. A read with a bound above the compacted revision needs no record that compaction may have
 //!     removed.
 //!
@@ -90,8 +89,8 @@ pub(crate) fn check_range(view: &dyn View, range: &Range) -> Result<(), Rejectio
     }
 }
 
-/// Visits pairs like [`View::pairs`]. If the budget allows no waiting, pauses it before the first
-/// pair that is not in memory.
+/// Visits pairs like [`View::pairs`]. If the budget allows no waiting, pauses the budget before the
+/// first pair that is not in memory.
 pub(crate) fn read_within(
     view: &dyn View,
     at: &[RevSub],
@@ -133,7 +132,7 @@ mod tests {
     use crate::machine::{Applied, Machine};
 
     #[test]
-    fn a_read_pauses_only_before_a_pair_on_disk_that_it_may_not_wait_for() {
+    fn a_read_pauses_before_a_pair_on_disk_only_if_its_budget_allows_no_waiting() {
         let (mut store, mut out) = (MemoryStore::default(), Applied::default());
         let mut machine = Machine::load(&Limits::default(), &store);
         let (key, value, lease) = ("a".into(), "b".into(), LeaseId::NONE);

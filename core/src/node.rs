@@ -1,16 +1,16 @@
 //! The core of one member: takes inputs, runs consensus and the state machine, and returns effects.
 //!
-//! Only [`Node::step`] changes a node. Most [`Input`]s are only stored. [`Input::Drained`],
-//! the last input of each turn, does the work: it proposes the queued commands, handles the
-//! `Ready`s of the crate `raft`, applies committed entries, publishes, answers, and orders
-//! checkpoints. All that arrives in one turn therefore normally becomes one log entry, one flush
-//! and one published snapshot. A turn applies at most one slice of the committed entries. If it has
-//! written to the log or sent messages, it leaves them to the next turn. [`Input::Idle`] lets the
-//! only voter apply an entry before it is committed (`node/applier/ahead.rs`). Nothing is published
-//! or answered then.
+//! Only [`Node::step`] changes a node. Most [`Input`]s are only stored. [`Input::Drained`], the last input
+//! of each turn, does the work: it proposes the queued commands, handles the `Ready`s of the crate `raft`,
+//! applies committed entries, publishes, answers, and orders checkpoints. All that arrives in one turn
+//! therefore normally becomes one log entry, one flush and one published snapshot. A turn applies only a
+//! bounded part of the committed entries. A turn that has written to the log or sent messages leaves those
+//! entries to the next turn. [`Input::Idle`] lets the only voter apply an entry before it is committed
+//! (`node/applier/ahead.rs`). Nothing is published or answered then.
 //!
-//! The node consists of parts. Each part owns its state, and borrows others only for a call. A part that needs
-//! many has a *handler*, whose fields list them. `node/queries.rs` computes what follows from several parts.
+//! The node consists of parts. Each part owns its state, and borrows other parts only for a call. A
+//! part that needs many others has a *handler*, a struct whose fields list them. `node/queries.rs`
+//! computes what follows from several parts.
 //!
 //! | part | decides |
 //! |---|---|
@@ -29,9 +29,9 @@
 //! | [`Space`] | when the NOSPACE alarm is raised and cleared, and what a full disk stops |
 //! | [`Health`] | when a member that cannot follow the log sends its clients away |
 //! | [`Repairs`] | what a member with a damaged disk asks of its peers |
-//! | [`Takeover`] | what a member does differently beside etcds |
+//! | [`Takeover`] | what a member does differently in a cluster with etcd members |
 //! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
-//! | [`Leadership`] | when a leader is replaced whose process has ended, and when one with a slow disk hands over |
+//! | [`Leadership`] | when a leader whose process has ended is replaced, and when a leader with a slow disk hands over |
 //!
 //! Laws:
 //!  1. A `Publish` precedes every `Reply` of its turn.
@@ -117,10 +117,10 @@ use turn::{LastTurn, NextPublication};
 pub struct NodeConfig {
     pub member: MemberId,
     pub incarnation: Incarnation,
-    /// Bounds and periods, validated.
     pub limits: Limits,
     pub seed: u64,
-    /// Birth and version that the member publishes to the cluster; `None` publishes nothing.
+    /// The birth (id of the data directory) and version that the member publishes to the cluster;
+    /// `None` publishes nothing.
     pub started: Option<Started>,
     /// Adds each applied entry to [`Output::applied`], for the archive.
     pub tells_entries: bool,
@@ -128,7 +128,6 @@ pub struct NodeConfig {
     pub advertised: Option<Advertised>,
 }
 
-/// What a starting member has found on its disk.
 pub struct Recovered {
     pub boot: Boot,
     pub losses: Losses,
@@ -136,7 +135,7 @@ pub struct Recovered {
     /// The log has begun after a checkpoint, as it does after a restore. A restore by a build with a
     /// peer protocol below 5 leaves no other sign.
     pub log_began_late: bool,
-    /// The births and the removed ids of a state that cannot be loaded.
+    /// The births (ids of data directories) and the removed ids of a state that cannot be loaded.
     pub lost_membership: Option<Membership>,
 }
 
@@ -149,9 +148,9 @@ impl Recovered {
 
 #[derive(Clone, Debug)]
 enum IndexWaiter {
-    /// A request of a client of this member.
     Request(RequestId),
-    /// A write that has arrived during a NOSPACE alarm (`node/space.rs`, law 4).
+    /// A write during a NOSPACE alarm. It waits for a read index, because the alarm may be cleared
+    /// already (`node/space.rs`, law 4).
     Write(RequestId),
     /// The archive ([`Input::Confirm`]).
     Archive,
@@ -382,7 +381,7 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
         self.fencing.disputes.set_membership(machine::membership(store));
-        // Messages of a removed leader are dropped, so its order to take over would be lost.
+        // Messages of a removed leader are dropped, so its TimeoutNow would be lost.
         let is_gone = |id: &MemberId| *id != node.member && self.members.is_removed(*id);
         if let Some(leader) = node.leader.filter(is_gone) {
             self.leadership.peer_ended(&node, leader, &mut self.raft);
@@ -419,7 +418,7 @@ impl Node {
         if self.raft.is_installing() {
             released = self.raft.installed(&meta);
             self.appends.restart(meta.at);
-            // A full disk cannot wait for the next checkpoint to get the room of the former log.
+            // With a full disk, free the old log at once instead of at the next checkpoint.
             let purge = Effect::Purge { upto: meta.at.index };
             out.effects.extend(self.space.is_disk_full().then_some(purge));
         } else {
@@ -448,7 +447,8 @@ impl Node {
             takeover, health,
             // `installed` updates these in a fixed order, because they depend on each other.
             raft: _, appends: _, repairs: _, machine: _, config: _, fencing: _,
-            // What these know of clients, peers, the log and the time stays true.
+            // These parts know only of clients, peers, the log and the time, which a snapshot does
+            // not change.
             requests: _, reads: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
             log_ageing: _,
@@ -521,7 +521,7 @@ impl Node {
         }
         let summary = self.fencing.begin_comparison(now, peer, hello.incarnation, &self.raft);
         summary.into_iter().for_each(|summary| out.send(peer, summary));
-        // A member of etcd does not tell the end of its log.
+        // An etcd member does not report the end of its log.
         if !self.is_etcd(peer) && self.raft.connected(peer, hello) {
             out.facts.push(Fact::MatchedLowered { peer, last: hello.last });
         }
@@ -587,10 +587,9 @@ impl Node {
         }
     }
 
-    /// Passes a raft message to consensus. Commands that a follower has forwarded wait for the next
-    /// log batch before that (`node/proposer/gathering.rs`). Drops messages in another member's
-    /// name, and proposals that cannot be decoded: such an entry would halt every member that
-    /// applies it.
+    /// Passes a raft message to consensus. Commands that a follower has forwarded are first buffered until
+    /// the next log batch (`node/proposer/gathering.rs`). Drops messages in another member's name, and
+    /// proposals that cannot be decoded: such an entry would halt every member that applies it.
     fn receive_raft(&mut self, now: Instant, from: MemberId, mut received: RaftMessage) {
         if let Some(first) = self.space.first_refused(&received, &self.raft) {
             self.note_dropped(&received);
@@ -638,8 +637,8 @@ impl Node {
     fn send(&self, messages: Vec<RaftMessage>, out: &mut Output) {
         let send =
             |message: RaftMessage| Effect::Send { to: message.to, message: Message::Raft(message) };
-        // A leader sends the missing entries again for each answer to a heartbeat, and each of its reads
-        // causes a heartbeat. A full member would cost an etcd that work for nothing.
+        // A leader resends the missing entries for each heartbeat response, and each of its reads causes a
+        // heartbeat. A member with a full disk would cause an etcd leader that work for nothing.
         let is_in_vain = |kind| kind == RaftKind::HeartbeatResponse && self.is_full_beside_etcd();
         // A leader that is being fenced still hands over.
         let may_leave = |it: &RaftMessage| {

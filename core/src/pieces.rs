@@ -4,10 +4,11 @@
 //! (`server/member/src/services/long_messages.rs`).
 //!
 //! Laws:
-//!  1. A piece needs nothing of the earlier ones but the [`Unread`] that the last one has returned. So a
-//!     message whose client does not read keeps no values in memory beside those that it has sent.
-//!  2. A piece has at least one pair or event, and takes its memory from the memory for answers.
-//!  3. The pieces have exactly the measured length together. A read fails before it breaks this law.
+//!  1. Reading a piece needs only the [`Unread`] that the previous piece has returned. So if a
+//!     client does not read, its message keeps no values in memory except those already sent.
+//!  2. A piece has at least one pair or event, and counts against the memory budget for answers.
+//!  3. The lengths of the pieces add up exactly to the message's measured length. Otherwise the
+//!     read fails.
 //!  4. Events are measured by a first read that keeps nothing. So a watcher gets no event of a revision
 //!     before all of them were read once.
 //!
@@ -32,7 +33,6 @@ use crate::watch::long_revision;
 /// The most changes that are read from the disk at the same time.
 const TOGETHER: usize = 128;
 
-/// The read of the next piece.
 #[derive(Debug)]
 pub struct PieceRead {
     rest: Unread,
@@ -49,7 +49,7 @@ enum Work {
 /// The next bytes of a message.
 #[derive(Debug)]
 pub struct Piece {
-    /// The chunks return their memory when they were sent. A read that has measured events has none.
+    /// The chunks release their memory once they are sent. Empty if the read has only measured events.
     pub chunks: Vec<Bytes>,
     /// The number of pairs or events in the chunks.
     pub count: usize,
@@ -84,7 +84,7 @@ impl PieceRead {
         PieceRead { rest, bytes_max, work }
     }
 
-    /// The ticket of the piece's hold, if the last step has stopped for lack of memory.
+    /// The ticket (place in the queue for memory), if the last step has stopped for lack of memory.
     pub fn starved(&self) -> Option<u64> {
         match &self.work {
             Work::Scan(scan) => scan.starved(),
@@ -123,7 +123,7 @@ impl PieceRead {
         Ok(is_complete && hold.cover(pairs.held_bytes()))
     }
 
-    /// The piece, after a step has returned true. `asked` is what the read has begun with.
+    /// The piece, after a step has returned true. `asked` is the unread content at the start of the read.
     ///
     /// # Errors
     /// The piece does not fit the measured length (law 3).
@@ -151,7 +151,7 @@ impl PieceRead {
     }
 }
 
-/// Moves the content behind the pairs of a piece. Returns whether anything is left.
+/// Advances `content` past the pairs of a piece. Returns whether anything is left.
 fn pass(content: &mut Content, pairs: &Pairs) -> bool {
     match content {
         Content::Keys { range, count, .. } => {

@@ -1,10 +1,10 @@
-//! Wraps the crate `raft`, and keeps the rules for calling it. They avoid faults of the crate, or
-//! speed it up:
+//! Wraps the crate `raft`, and enforces the rules for calling it. The rules avoid bugs of the
+//! crate, or speed it up:
 //!
 //!  1. After each call that may change the role, the term or the leader, this file chooses the
-//!     election timeout. Followers of one leader get different ones, so that their votes are not
-//!     split. All others draw it from the member's own generator. The crate draws from a
-//!     thread-local one, which makes runs impossible to repeat.
+//!     election timeout. Followers of one leader get different timeouts, so that their votes are
+//!     not split. Any other member draws its timeout from its own seeded generator. The crate would
+//!     use a thread-local generator, which makes runs impossible to repeat.
 //!  2. While a snapshot is being installed, the crate gets no ticks and no messages. It would panic
 //!     if it started an election then, and Raft tolerates lost messages.
 //!  3. A batch is reported as persisted only when every earlier one is.
@@ -15,8 +15,8 @@
 //!  7. The crate is told the end of every snapshot transfer, also after a timeout.
 //!  8. Entries that are no longer in memory are read from the log, on a thread of the disk
 //!     (`Effect::Fetch`, `Input::Fetched`).
-//!  9. The crate never decodes bytes from the network. `raft/gate.rs` drops the messages at which
-//!     it would panic.
+//!  9. The crate never decodes bytes from the network. `raft/validation.rs` drops the messages at
+//!     which it would panic.
 //! 10. A snapshot is also used if its sender no longer leads. It contains only committed entries,
 //!     which every later leader has.
 //! 11. Entries are sent again only when a follower has shown that it lacks them
@@ -24,8 +24,8 @@
 //! 12. A follower does not answer an append that only brings a new commit index
 //!     (`raft/raw/commit_notices.rs`).
 //!
-//! The timeouts of rule 1 follow the order of the members' ids. The longest is less than twice the
-//! shortest, so in large clusters the last ones can be equal.
+//! The followers' timeouts (rule 1) follow the order of the members' ids. The longest is less than
+//! twice the shortest, so in large clusters the longest timeouts can be equal.
 //!
 //! Only `raft/raw.rs` can reach the inner fields of the crate.
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
@@ -85,8 +85,8 @@ pub struct Boot {
     pub force_new: bool,
 }
 
-/// A `Ready` whose log batch `seq` is not durable yet. With that batch `term` becomes durable, and
-/// `messages` may leave.
+/// A `Ready` whose log batch `seq` is not durable yet. Once that batch is durable, so is `term`,
+/// and `messages` may be sent.
 #[derive(Debug)]
 struct UnsyncedReady {
     number: u64,
@@ -95,8 +95,8 @@ struct UnsyncedReady {
     messages: Vec<RaftMessage>,
 }
 
-/// What the parts of a node need to know of it. `role` and `leader` are copies: make a new value
-/// after each call that may change them.
+/// What the parts of a node need to know about the node. `role` and `leader` are copies: make a new
+/// value after each call that may change them.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeContext<'a> {
     pub now: Instant,
@@ -194,7 +194,8 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Begins with a virtual tail, if the log has lost entries, and perhaps without a state.
+    /// Starts Raft. `tail` is the last entry that this member may have acknowledged, if the log has
+    /// lost entries.
     pub(crate) fn start(&mut self, tail: Option<Position>, lacks_state: bool) -> Result<(), Fault> {
         self.older_copies = OlderCopies::new(tail);
         self.set(Condition::LacksState, lacks_state);
@@ -243,7 +244,7 @@ impl Raft {
             self.check_heartbeat(&mut received);
         }
         if !self.may(Duty::TakePart) || received.kind == RaftKind::Snapshot {
-            return; // `staged` takes snapshots, after their files
+            return; // `staged` handles a snapshot once its files have arrived
         }
         let is_answer =
             matches!(received.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse);
@@ -270,7 +271,7 @@ impl Raft {
             && received.log < self.least_candidate
     }
 
-    /// Whether another member's request for a read index has not arrived before.
+    /// Whether another member's request for a read index is new, and not a duplicate.
     fn takes_read(&mut self, received: &RaftMessage) -> bool {
         let mut contexts = received.entries.iter().map(|entry| &entry.data);
         contexts.all(|context| self.read_requests.take(received.from, context))
@@ -386,9 +387,9 @@ impl Raft {
         self.forget_fitness(peer);
     }
 
-    /// A long message from a peer is arriving, and heartbeats or their answers wait behind it. A leader
-    /// counts the peer as active. A follower of the peer acts as if a heartbeat had come, three times in
-    /// an election timeout. Neither confirms a read or an entry.
+    /// Records that a long message from a peer is arriving, which delays heartbeats and their
+    /// answers. A leader counts the peer as active. A follower of the peer acts as if a heartbeat
+    /// had come, three times per election timeout. Neither confirms a read or an entry.
     pub(crate) fn arriving(&mut self, peer: MemberId) {
         if self.role() == Role::Leader {
             self.raw.set_active(peer);
@@ -407,9 +408,9 @@ impl Raft {
         self.voters().contains(&self.raw.id())
     }
 
-    /// Asks for votes at once, with PreVote first: a leader that the majority still hears stays. The
-    /// crate does not check that this member has a vote. It also panics if the only voter wins
-    /// before its whole log is durable.
+    /// Asks for votes at once. PreVote comes first, so a leader that the majority still hears is
+    /// not deposed. The crate does not check that this member is a voter. It also panics if the
+    /// only voter wins before its whole log is durable.
     pub fn campaign(&mut self) {
         let early = self.raw.has_one_voter() && !self.is_log_durable();
         if !early && self.raw.is_voter() && self.may(Duty::Lead) {
@@ -426,8 +427,8 @@ impl Raft {
         self.log_mut().forget_fetched();
     }
 
-    /// Hands leadership to the working voter that has acknowledged most of the log. Its part of the log
-    /// must reach `least`. Returns that voter. It is one of those in `tried` only if there is no other.
+    /// Transfers the leadership to the working voter that has acknowledged most of the log, at
+    /// least up to `least`. Returns that voter. Picks a voter in `tried` only if there is no other.
     pub(crate) fn hand_over(&mut self, least: Index, tried: &[MemberId]) -> Option<MemberId> {
         let heirs = self.heirs(least).into_iter().filter(|id| self.works(*id));
         let heir = heirs.max_by_key(|id| (!tried.contains(id), self.matched(*id), *id))?;
@@ -493,7 +494,7 @@ impl Raft {
     }
 
     pub(crate) fn conditions(&self) -> Conditions {
-        // Each request asks for the conditions, and the last term needs a search.
+        // Avoids `last()` if possible: it searches for a term, and this function runs for each request.
         let defers =
             self.least_candidate != Position::default() && self.least_candidate > self.last();
         self.conditions
@@ -506,12 +507,12 @@ impl Raft {
         self.conditions().allow(duty)
     }
 
-    /// Keeps logs that end before this entry from winning an election, this member's own one too.
+    /// Keeps any log that ends before `committed` from winning an election, including this member's log.
     pub(crate) fn defer_to(&mut self, committed: Position) {
         self.least_candidate = committed;
     }
 
-    /// Begins or ends a condition that does not follow from the log.
+    /// Sets or clears a condition that is not derived from the log.
     pub(crate) fn set(&mut self, condition: Condition, holds: bool) {
         let is_new = self.conditions.has(condition) != holds;
         self.conditions = self.conditions.with(condition, holds);
@@ -530,7 +531,6 @@ impl Raft {
         self.raw.snapshot().or(self.installing.as_ref().map(|installing| installing.meta.at))
     }
 
-    /// Whether this member leads and has the only vote.
     pub fn leads_alone(&self) -> bool {
         self.role() == Role::Leader && self.raw.has_one_voter()
     }
@@ -563,7 +563,7 @@ impl Raft {
         HardState { term: self.term(), vote: self.raw.vote(), commit: self.commit() }
     }
 
-    /// Calls the crate and restores rule 1 afterwards.
+    /// Calls the crate, and then chooses the election timeout again if necessary (rule 1).
     fn call<R>(&mut self, call: impl FnOnce(&mut Raw) -> R) -> R {
         let result = call(&mut self.raw);
         if self.basis() != self.seen || self.raw.timeout() != self.timeout {
@@ -585,8 +585,9 @@ impl Raft {
         let follows = self.role() == Role::Follower && leader.is_some();
         let timeout = match follows {
             true if self.conditions.has(Condition::Yields) => 2 * low - 1,
-            // One tick more than the time for which the others refuse their votes, because the
-            // ticks of two members do not come at the same moment. Two ticks for each election.
+            // The shortest timeout is one tick longer than the time for which the peers refuse
+            // votes, because the ticks of two members are not in phase. Each earlier voter gets two
+            // ticks for its election.
             true => {
                 let voters = self.voters();
                 let before =

@@ -2,7 +2,7 @@
 //!
 //! [`View`] reads one consistent state. [`Store`] is the state that the core changes; the driver
 //! lends it to `Node::step`. Published snapshots implement [`View`], too. So the state machine, the
-//! edges, watches that read history and the checkers of the simulator share their reading code.
+//! edges, watches that read past events and the checkers of the simulator share their reading code.
 //!
 //! Laws:
 //!  1. A [`Batch`] always names the [`Position`] of the entry that produced it, and the engine
@@ -39,7 +39,7 @@ pub struct Row {
     /// Revision of the put that created the key, after its last deletion if there was one; 0 for a
     /// tombstone.
     pub created: Revision,
-    /// Number of puts since then, that one included; 0 for a tombstone.
+    /// Number of puts since `created`, including the creating put; 0 for a tombstone.
     pub version: i64,
     /// The lease it is attached to; `NONE` for a tombstone.
     pub lease: LeaseId,
@@ -81,7 +81,8 @@ pub enum Table {
     Members = 4,
     /// Removed member id → nothing.
     Removed = 5,
-    /// Name → value: compaction progress, stored bytes, first members, births, cluster version.
+    /// Name → value: compaction progress, stored bytes, first members, births (data directory ids),
+    /// cluster version.
     Meta = 6,
     /// Member id and kind → 01 if the member raised the alarm itself, else nothing.
     Alarms = 7,
@@ -113,7 +114,7 @@ pub struct Mark {
     /// The last log entry whose effects are included.
     pub applied: Position,
     pub revision: Revision,
-    /// Revisions below this cannot be read; -1 before the first compaction (etcd's marker).
+    /// Revisions below this cannot be read; -1 before the first compaction, as in etcd.
     pub compacted: Revision,
 }
 
@@ -129,7 +130,6 @@ pub type VisitRow<'v> = dyn FnMut(&[u8], &Row) + 'v;
 
 pub type VisitPair<'v> = dyn FnMut(Pair<'_>) -> ControlFlow<()> + 'v;
 
-/// Reads one consistent state.
 pub trait View {
     fn mark(&self) -> Mark;
 
@@ -165,7 +165,7 @@ pub trait View {
     }
 
     /// Visits the tombstones among the rows from the key `from` on, in key order. A step visits one
-    /// of them, or passes some other rows. Returns the key to continue with if the steps run out.
+    /// tombstone, or skips some other rows. Returns the key to continue with if the steps run out.
     fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
         let keys = KeyRange { start: Bytes::copy_from_slice(from), end: RangeEnd::Open };
         let (mut steps, mut next) = (0..steps.max(1), None);
@@ -186,19 +186,19 @@ pub trait View {
     /// compaction has not reached it.
     fn record(&self, at: RevSub) -> Result<Record, Fault>;
 
-    /// Like [`View::record`], for a version that a search only passes. A large one is not cached.
+    /// Like [`View::record`], for a version that a search only skips over. A large record is not cached.
     #[doc(hidden)]
     fn passed_record(&self, at: RevSub) -> Result<Record, Fault> {
         self.record(at)
     }
 
-    /// About the memory of the records from [`View::resident`] on.
+    /// The approximate memory use of the records from [`View::resident`] on.
     #[doc(hidden)]
     fn resident_bytes(&self) -> u64 {
         0
     }
 
-    /// All records from here on are in memory.
+    /// The change from which on all records are in memory.
     fn resident(&self) -> RevSub {
         RevSub { main: Revision(i64::MAX), sub: u32::MAX }
     }
@@ -223,14 +223,15 @@ pub trait View {
         Ok(())
     }
 
-    /// Like [`View::pairs`], for a list that keeps what it reads. A cache need not keep these pairs.
+    /// Like [`View::pairs`], for a caller that keeps the pairs that it reads. So a cache need not
+    /// keep them.
     #[doc(hidden)]
     fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
         self.pairs(at, visit)
     }
 
-    /// Like [`View::pairs`], but ends before the first pair that is only on disk. Pairs from
-    /// [`View::resident`] on are always in memory, and never end it.
+    /// Like [`View::pairs`], but stops before the first pair that is only on disk. Pairs from
+    /// [`View::resident`] on are always in memory.
     fn pairs_in_memory(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
         let sealed = at.iter().position(|at| *at < self.resident());
         self.pairs(&at[..sealed.unwrap_or(at.len())], visit)
@@ -243,13 +244,13 @@ pub trait View {
             is_found = true;
             ControlFlow::Break(())
         });
-        // A fault needs no waiting either. The read reports it.
+        // An error counts as in memory, because it needs no waiting either. The read reports the error.
         is_found || looked.is_err()
     }
 
-    /// Lets the disk begin to read those of some changes that are not in memory, all at the same
-    /// time. Returns whether the caller should do other work first. Does not wait for them. A
-    /// [`Store`] that returns true must also implement [`Store::is_prefetching`].
+    /// Starts parallel disk reads for those of the given changes that are not in memory, and does
+    /// not wait for them. Returns whether the caller should do other work first. A [`Store`] that
+    /// returns true must also implement [`Store::is_prefetching`].
     fn prefetch(&self, _at: &[RevSub]) -> bool {
         false
     }
@@ -310,7 +311,7 @@ pub enum Change {
     },
 }
 
-/// Changes, and the mark of the state after them (law 1).
+/// Changes, and the log position and revisions of the state after them. Both are saved together (law 1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     mark: Mark,
@@ -327,7 +328,6 @@ impl Batch {
         self.changes.push(change);
     }
 
-    /// The mark of the state after the batch.
     pub fn mark(&self) -> Mark {
         self.mark
     }

@@ -1,6 +1,6 @@
-//! The take-over of a running etcd cluster. The cluster is *mixed* while it may have members of etcd, and
-//! follows etcd's [`Rules`] until its *switch*. The state machine and the node act on these rules in
-//! one file each: `machine/takeover.rs` and `node/takeover.rs`.
+//! The take-over of a running etcd cluster. The cluster is *mixed* while it may have members of
+//! etcd, and follows etcd's [`Rules`] until its *switch* to Holdfast's own log. The state machine
+//! and the node act on these rules in one file each: `machine/takeover.rs` and `node/takeover.rs`.
 //!
 //! ```text
 //! Table::Meta  "etcd"  → 01 major minor patch (major minor)?   mixed: etcd's release, a downgrade's target
@@ -10,12 +10,13 @@
 //! A cluster that Holdfast has founded has no such row. Leaves out etcd's protocol (`net/takeover`).
 //!
 //! Laws:
-//!  1. A mixed state stores nothing that a snapshot of etcd would lose: no births, no digest, no entry
-//!     of a lease's grant, and no origin of an alarm. So members have equal tables at the switch,
-//!     whether they have followed the log or imported a snapshot. Only their counts of bytes may differ.
+//!  1. A mixed state stores nothing that a snapshot of etcd would lose: no births (data directory
+//!     ids), no digest, no log index of a lease's grant, and no origin of an alarm. So members have
+//!     equal tables at the switch, whether they have followed the log or imported a snapshot. Only
+//!     their counts of bytes may differ.
 //!  2. A command has the effect that it has in etcd (`takeover/release.rs`).
-//!  3. The switch names all members, and is refused if the members are others by then. Its proposer
-//!     has met each of them over Holdfast's protocol. So no member of etcd is left.
+//!  3. The switch command lists all members, and is refused if the membership has changed by then.
+//!     Its proposer has met each of them over Holdfast's protocol. So no member of etcd is left.
 //!  4. A switched state never becomes mixed again.
 //!
 //! As in etcd, a write to a mixed cluster can time out when the leader changes, and a late expiry
@@ -56,33 +57,34 @@ impl Rules {
         Mixed::of(view).map_or(Rules::Holdfast, Rules::Etcd)
     }
 
-    /// The rules after further entries. Only a mixed state is read again (law 4).
+    /// The rules after further entries. Only etcd's rules are read again, because Holdfast's are
+    /// final (law 4).
     pub fn advanced(self, view: &dyn View) -> Rules {
         if self == Rules::Holdfast { self } else { Rules::of(view) }
     }
 
-    /// A simple token names the entry that lies this far before the entry of its login.
+    /// The distance from the log index in a simple token to the later index of its login.
     pub fn token_lag(self) -> u64 {
         u64::from(self != Rules::Holdfast)
     }
 
-    /// Law 1.
+    /// Whether the state stores births (data directory ids). With etcds it does not (law 1).
     pub fn records_births(self) -> bool {
         self == Rules::Holdfast
     }
 
-    /// The entry that a lease records as its grant (law 1).
+    /// The log index that a lease records for its grant: 0 in a cluster with etcds (law 1).
     pub(crate) fn recorded_grant(self, granted: Index) -> Index {
         if self == Rules::Holdfast { granted } else { Index(0) }
     }
 
-    /// Whether a refusal must come before the log, because members of etcd might apply the command.
+    /// Whether a command must be refused before it is proposed, because members of etcd might apply it.
     pub(crate) fn refuses_before_log(self) -> bool {
         self != Rules::Holdfast
     }
 }
 
-/// What a mixed state knows about its members of etcd.
+/// What the state of a mixed cluster (one that may have etcds) records about its etcds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mixed {
     /// The release of the etcd that has sent the last command, or the snapshot.
@@ -92,7 +94,7 @@ pub struct Mixed {
 }
 
 impl Mixed {
-    /// `None` if the state is not mixed.
+    /// `None` if the cluster has switched to Holdfast's own log, or never had etcds.
     pub fn of(view: &dyn View) -> Option<Mixed> {
         let row = view.table(Table::Meta, KEY)?;
         let [MIXED, major, minor, patch, ref target @ ..] = row[..] else { return None };
@@ -111,13 +113,13 @@ impl Mixed {
     }
 }
 
-/// The entry that has switched a state that was mixed.
+/// The entry at which the cluster has switched from etcd's log to Holdfast's, if it has.
 pub fn switched_at(view: &dyn View) -> Option<Index> {
     let row = view.table(Table::Meta, KEY)?;
     Some(Index(u64::from_be_bytes(row.strip_prefix(&[SWITCHED])?.try_into().ok()?)))
 }
 
-/// The row's value after a switch.
+/// The value of the row "etcd" after the switch to Holdfast's log at the entry `at`.
 pub(crate) fn switched_value(at: Index) -> Bytes {
     [&[SWITCHED][..], &at.0.to_be_bytes()].concat().into()
 }

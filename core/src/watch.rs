@@ -1,14 +1,14 @@
 //! Watch streams: their requests and responses as types, and the state machines between them.
 //!
-//! Each publication enters [`Hub::published`] once. The key index finds the watchers that it
-//! concerns, and they note the places of their events in the list of recent events. Polling their
-//! stream turns these into responses. A watcher that starts in the past, or is too slow for that
-//! list, reads the store's records instead, a bounded page in each poll. If its keys have few changes,
-//! the store's key index finds these. [`hub`] has the laws.
+//! Each published state enters [`Hub::published`] once. An index of the watched keys finds the
+//! affected watchers, which note where their events are in the list of recent events. Polling their
+//! stream turns these events into responses. A watcher that starts in the past, or is too slow for
+//! that list, reads the store's records instead, a bounded batch in each poll. If its keys have few
+//! changes, the store's key index finds these. [`hub`] has the laws.
 //!
 //! Leaves out permissions, encoding and transport.
 //!
-//! Worked example: the hub is at r4. A client creates a watcher on `a`, and is answered `created`
+//! Worked example: the store is at r4. A client creates a watcher on `a`, and is answered `created`
 //! at r4. A put of `a` is published at r5. [`Hub::next_ready`] names the stream, and polling it
 //! gives one response with header r5 and one event.
 
@@ -95,17 +95,18 @@ pub struct WatchResponse {
     pub compact_revision: Revision,
     /// Why a creation was refused.
     pub cancel_reason: String,
-    /// Whether more of the same response follows.
+    /// Whether more fragments of the same response follow.
     pub fragment: bool,
     /// In revision order.
     pub events: Vec<WatchEvent>,
-    /// Stands for the events of one long revision. Only a stream of [`Hub::send_in_pieces`] gets this.
+    /// A placeholder for the events of one revision that is too long for a response. Set only on
+    /// streams with [`Hub::send_in_pieces`].
     #[doc(hidden)]
     pub unread: Option<Box<Unread>>,
 }
 
 impl WatchResponse {
-    /// Whether `other` has the same content. Pairs are compared by their place in memory, not read.
+    /// Whether `other` has the same content. Pairs are compared by their address, not by their bytes.
     pub fn shares_all_of(&self, other: &WatchResponse) -> bool {
         let same = |a: &Bytes, b: &Bytes| (a.as_ptr(), a.len()) == (b.as_ptr(), b.len());
         let shared = |(a, b): (&WatchEvent, &WatchEvent)| {
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_told_the_same_shares_all_of_it() {
+    fn two_responses_share_all_only_if_their_fields_and_buffers_are_the_same() {
         let (kv, prev) = (Bytes::from(vec![1; 9]), Bytes::from(vec![2; 9]));
         let event = WatchEvent { delete: false, kv: kv.clone(), prev_kv: Some(prev) };
         let first = WatchResponse { events: vec![event.clone()], ..WatchResponse::default() };

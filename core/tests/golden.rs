@@ -37,7 +37,7 @@ mod runner;
 use golden::world::World;
 
 #[test]
-fn scripts_print_what_they_claim() {
+fn state_machine_scripts_print_their_expected_output() {
     runner::check(&["mvcc", "txn", "lease", "compaction", "auth", "members", "alarm"], 40, || {
         let mut world = World::new();
         move |command: &str| world.command(command)

@@ -80,7 +80,7 @@ mod runner;
 use raft_golden::script::Script;
 
 #[test]
-fn scripts_print_what_they_claim() {
+fn raft_scripts_print_their_expected_output() {
     runner::check(&["raft", "snapshot", "membership", "space", "takeover"], 101, || {
         let mut script = Script::default();
         move |command: &str| script.command(command)

@@ -1,4 +1,4 @@
-//! Runs the golden scripts of the watch hub, in `tests/scripts/watch`.
+//! Runs the golden scripts of the watch hub (all watch streams of an edge), in `tests/scripts/watch`.
 //!
 //! A line that starts with `> ` is a command, and one with `#` a comment. The other lines are the
 //! hub's answers. `UPDATE=1 cargo test -p holdfast-core watch_scripts` rewrites the answers; check
@@ -46,14 +46,13 @@ use naive::{NaiveStore, Write};
 struct Runner {
     store: NaiveStore,
     hub: Hub,
-    /// Budget of each poll.
     budget: Budget,
     now: Instant,
-    /// Events that are written but not published, while holding.
+    /// Events that are written but not published, while the script holds publications back.
     held: Option<Vec<Event>>,
 }
 
-/// The streams that have something to say, each once, by id.
+/// The streams that have something to send, each once, by id.
 fn ready(hub: &mut Hub) -> BTreeSet<WatchStreamId> {
     std::iter::from_fn(|| hub.next_ready()).collect()
 }
@@ -125,7 +124,8 @@ impl Runner {
         }
     }
 
-    /// Compacts the store. The hub gets the state from before, as it does from an edge.
+    /// Compacts the store. The watch streams get the state from before the compaction, as they do
+    /// from an edge.
     fn compact(&mut self, revision: Revision) -> String {
         let (before, first) = (self.store.clone(), self.store.mark().compacted);
         self.store.compact(revision);
@@ -299,7 +299,7 @@ fn options(words: &str) -> HubOptions {
 }
 
 #[test]
-fn watch_scripts() {
+fn watch_scripts_print_their_expected_output() {
     runner::check(&["watch"], 23, || {
         let mut runner = Runner::new(HubOptions::default());
         move |command: &str| {

@@ -11,7 +11,6 @@ impl<'a> Choices<'a> {
         Choices(bytes)
     }
 
-    /// Whether all bytes are used up.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -17,7 +17,7 @@ use prost::{Message, encoding};
 
 use crate::patch::patched;
 
-/// A byte that no UTF-8 has, and that the largest numbers of protobuf do not need.
+/// A byte that never occurs in UTF-8, and that even the largest protobuf varints can avoid.
 pub const SEPARATOR: u8 = 0xfe;
 
 const NAME: &str = "0000000000000000-0000000000000000.wal";
@@ -54,7 +54,7 @@ fn snapshot_file(json: &[u8]) -> Vec<u8> {
 }
 
 fn log_file<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    // A file begins with a sum and the id of its member.
+    // A file begins with a checksum record and the id of its member.
     let mut records: Vec<(u8, Vec<u8>)> = vec![(4, Vec::new()), (1, vec![0x08, 1])];
     let (mut index, mut patches) = (0, Vec::<u8>::new());
     for (first, rest) in parts.filter_map(<[u8]>::split_first) {

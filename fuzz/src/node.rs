@@ -42,7 +42,6 @@ use crate::choices::Choices;
 
 const SELF: MemberId = MemberId(1);
 
-/// The most steps of one program.
 const STEPS_MAX: usize = 400;
 
 /// The node, its store, and the unfinished operations of its disk.
@@ -206,7 +205,7 @@ impl Rig {
             message.entries.push(Entry { at, ..entry(choices) });
             before = at;
         }
-        // The decoder finds the extensions in these fields.
+        // Encodes and decodes the message, because the decoder extracts the extensions from its fields.
         let mut bytes = BytesMut::new();
         encode_frame(&Message::Raft(message), &mut bytes);
         let frame = Frame { kind: Kind::Raft, payload: bytes.freeze().slice(HEADER..) };
@@ -301,7 +300,7 @@ mod tests {
     use crate::seeds::corpus;
 
     #[test]
-    fn the_corpus_reaches_a_leader() {
+    fn a_corpus_input_makes_the_node_the_leader() {
         let seeds = corpus("node_inputs");
         let campaign = seeds.iter().find(|(name, _)| *name == "campaign").expect("it is there");
         assert!(play(&campaign.1));

@@ -1,8 +1,8 @@
 //! Damages valid files, as the bytes of an input describe.
 //!
-//! A patch has six bytes: file, offset (three bytes, little-endian), what, with. File and offset
-//! are taken modulo the number of files and the length of the file, and `what` modulo 6. So every
-//! input is valid.
+//! A patch has six bytes: the file, the offset (three bytes, little-endian), the operation `what`,
+//! and its operand `with`. File and offset are taken modulo the number of files and the length of
+//! the file, and `what` modulo 6. So every input is valid.
 //!
 //! ```text
 //! what  0 xor the byte with `with` (or 1)       3 cut the file off there

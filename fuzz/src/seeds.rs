@@ -113,8 +113,8 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
     }
 }
 
-/// A file in PEM, a key of each kind in DER, and two alternative names. OpenSSL has made the corpus'
-/// further chains, which have name constraints and policies.
+/// A file in PEM, a key of each kind in DER, and two alternative names. The other chains in the
+/// corpus, which have name constraints and policies, were made with OpenSSL.
 fn certificates() -> Vec<(&'static str, Vec<u8>)> {
     let der = |file: &[u8]| holdfast_tls::pem::Blocks::of(file).whole[0].contents().to_vec();
     vec![
@@ -187,7 +187,7 @@ fn etcd_logs() -> Vec<(&'static str, Vec<u8>)> {
         v2("PUT", "/0/members/7/attributes", field(4, r#"{"name":"one"}"#)),
         change(1, ""),
     ];
-    // The entry 1@1, a snapshot up to 2@2, the commit of that, and the entry 3@2.
+    // The entry 1@1, a snapshot up to 2@2, the commit of 2@2, and the entry 3@2.
     let snapshot = [
         Vec::<u8>::new(),
         vec![2, 0x10, 1, 0x18, 1],
@@ -318,7 +318,7 @@ pub(crate) fn engine(disk: Arc<MemoryDisk>, member: MemberId) -> Engine {
         .expect("an empty disk takes an engine")
 }
 
-/// The puts from this one on are saved in a change file and a compressed value file.
+/// The puts from this number on are saved in a change file and a compressed value file.
 const CHANGES_FROM: u64 = 550;
 
 fn make_checkpoint(keys: u64) -> Image {

@@ -34,7 +34,8 @@ use prost::Message as _;
 
 use crate::patch::patched;
 
-/// Translates what an etcd sends. Accepted entries can be applied, and return with the same bytes.
+/// Translates what an etcd sends. Accepted entries must be applicable, and must translate back to
+/// the same bytes.
 pub fn etcd_peer(data: &[u8]) {
     let Some((&first, rest)) = data.split_first() else { return };
     let release = if first < 128 { Release(3, 7, 1) } else { Release(3, 6, 7) };
@@ -156,7 +157,7 @@ fn append(kind: i32, all: impl IntoIterator<Item = Bytes>) -> Message {
     }
 }
 
-/// The first inputs. They have each command as a request of Holdfast, and as one of etcd.
+/// The seed inputs. They have each command as a request of Holdfast, and as a request of etcd.
 pub(crate) fn seeds(commands: &[Command]) -> Vec<(&'static str, Vec<u8>)> {
     let sent = |command| {
         let data = codec::encode_entry(&[command]);

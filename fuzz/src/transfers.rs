@@ -96,7 +96,6 @@ fn damaged(message: Transfer, how: u8) -> Transfer {
     }
 }
 
-/// One engine and its disk.
 struct End {
     engine: Engine,
     disk: Arc<MemoryDisk>,

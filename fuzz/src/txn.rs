@@ -2,9 +2,9 @@
 //! all requests alike.
 //!
 //! Requests are encoded and pass through the server's decoder, so only valid requests of clients
-//! arrive. Commands are applied in slices, with several commands in some entries. They are answered
-//! as by a member: from the state that is published after the entry. In between the machine
-//! compacts, makes checkpoints, and restarts from one.
+//! arrive. Commands are applied in small steps, with several commands in some entries. As on a
+//! member, they are answered from the state that is published after the entry. In between, the
+//! state machine compacts, makes checkpoints, and restarts from one.
 //!
 //! Not tested here: consensus, users, alarms, watches, and time.
 //!
@@ -46,7 +46,6 @@ use crate::seeds;
 
 mod draw;
 
-/// The most steps of one program.
 const STEPS_MAX: usize = 200;
 
 /// A command with its revision, its result and the model's answer, until its entry is published.
@@ -130,7 +129,7 @@ impl Pair {
         self.apply(op, usize::from(choices.byte()));
     }
 
-    /// Applies a command in slices of `keys` keys, or at once if `keys` is 0.
+    /// Applies a command in steps of `keys` keys, or at once if `keys` is 0.
     fn apply(&mut self, op: Op, keys: usize) {
         let (id, identity) = (RequestId::default(), Identity::default());
         let command = Command::new(id, identity, op.clone());
@@ -191,7 +190,7 @@ impl Pair {
         self.machine = Machine::load(&self.limits, &self.engine);
     }
 
-    /// Checks law 3.
+    /// Checks that keys, leases, members and all readable revisions equal the model's (law 3).
     fn compare_states(&self) {
         let state = self.engine.snapshot();
         assert_eq!(equals_model(&state, &self.model), Ok(()), "law 3");

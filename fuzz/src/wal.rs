@@ -14,9 +14,9 @@ use holdfast_storage::wal::{LogInspection, Wal, WalIdentity, WalOptions, fuzz_re
 
 use crate::patch::patched;
 
-/// The first byte of an input whose other bytes are a segment.
+/// If an input begins with this byte, its other bytes are used as a segment.
 pub const RAW: u8 = 0xff;
-/// The bit by which patches change batches instead of files, and the checksums are corrected.
+/// With this bit, patches change batches instead of files, and the checksums are corrected.
 const FORGES: u8 = 2;
 /// The bit that selects the reader of `util check` instead of recovery.
 const INSPECTS: u8 = 4;
@@ -152,7 +152,7 @@ mod tests {
 
     /// A target that refuses every log would pass, and test nothing.
     #[test]
-    fn whole_and_forged_logs_are_accepted() {
+    fn intact_logs_and_logs_with_corrected_checksums_are_accepted() {
         let counts = [0, 1, 2, 3].map(|mode| replay(mode, &[]).map(|entries| entries.len()));
         assert_eq!(counts, [4, 10, 4, 10].map(Some));
         let forged =

@@ -21,26 +21,23 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::mvccpb::KeyValue;
 
-/// The longest time for connecting.
+/// The timeout for connecting.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// The longest time for a call.
+/// The timeout for a call.
 const CALL: Duration = Duration::from_secs(6);
 
 /// The number of pairs that are read with one call.
 const PAGE: i64 = 5_000;
 
-/// A connection to one member.
 #[derive(Clone)]
 pub struct Client {
     kv: KvClient,
 }
 
-/// The result of a read.
 pub struct Found {
     /// The revision of the answer's header.
     pub revision: i64,
-    /// The pair, if the key exists.
     pub pair: Option<KeyValue>,
 }
 
@@ -108,10 +105,10 @@ impl Client {
         Ok(Found { revision, pair: answer.kvs.pop() })
     }
 
-    /// Compacts the history below a revision.
+    /// Compacts the old revisions below `revision`.
     ///
     /// # Errors
-    /// After any error the history may have been compacted.
+    /// After any error the compaction may have taken effect.
     pub async fn compact(&mut self, revision: i64) -> Result<(), Status> {
         self.kv.compact(CompactionRequest { revision, physical: false }).await.map(drop)
     }

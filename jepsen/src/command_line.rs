@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_taken() {
+    fn the_flags_of_the_kill_test_are_parsed_into_its_options() {
         let line = "kill --binary b --minutes 2 --rounds 7 --seed 0 --dir d -- --pre-vote=false";
         let (options, temporary) = parsed(line).expect("all is there");
         assert_eq!((options.time, options.rounds), (Duration::from_secs(120), 7));

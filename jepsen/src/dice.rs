@@ -24,7 +24,7 @@ impl Dice {
         self.0.next()
     }
 
-    /// A number below `bound`, which is above 0.
+    /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound)
     }
@@ -33,7 +33,6 @@ impl Dice {
         self.below(times) == 0
     }
 
-    /// A random duration below `span`.
     pub fn within(&mut self, span: Duration) -> Duration {
         Duration::from_micros(self.below(span.as_micros().max(1) as u64))
     }

@@ -6,9 +6,9 @@
 //! | `plan` | derives the settings, workloads and faults of a round from its seed |
 //! | `testbed` | runs the members, with their network, disks and clocks |
 //! | `injector` | injects faults and heals them |
-//! | `clients` | runs the workloads, and records a `history` |
+//! | `clients` | runs the workloads, and records an operation history (`history`) |
 //! | `go_client` | counts the failed calls and silent watches of etcd's own client |
-//! | `checkers` | judge a history |
+//! | `checkers` | judge an operation history |
 //! | `round` | joins these for one cluster |
 //! | `summary`, `page` | show the results |
 //!
@@ -46,7 +46,7 @@ pub use summary::Summary;
 /// Runs the test, and blocks until it has ended. `progress` gets the lines about each round.
 ///
 /// # Errors
-/// The test could not run. What it has found is in [`Summary::failures`].
+/// The test could not run. Failures that the test finds are in [`Summary::failures`] instead.
 pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary, String> {
     let scratch = Folder::within(&options.out, "tools");
     let scratch = scratch.map_err(|cause| format!("--out must be a writable folder: {cause}"))?;
@@ -94,7 +94,7 @@ fn play(
     out: &Path,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(Record, bool), String> {
-    // An earlier run of the same seed keeps its evidence.
+    // A unique folder, so that the evidence of an earlier run with the same seed is kept.
     let folder = tempfile::Builder::new().prefix(&format!("seed-{}-", plan.seed)).tempdir_in(out);
     let mut folder = folder.map_err(at(out))?;
     let length = Duration::from_secs(options.seconds.into());
@@ -124,7 +124,7 @@ fn play(
     Ok((record, has_failed))
 }
 
-/// Whether all findings came after a fault that etcd is known not to survive.
+/// Whether all anomalies and failures came after a fault that etcd is known not to survive.
 fn shows_only_known_weakness(record: &Record) -> bool {
     let mut episodes = record.episodes.iter();
     let first = episodes.find(|episode| episode.faults.iter().any(|fault| fault.defeats_etcd()));

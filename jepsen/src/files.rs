@@ -9,7 +9,7 @@
 //!
 //! Laws:
 //! 1. Holdfast passes every procedure, or fails at the step for which the procedure names a difference.
-//! 2. The text of a named difference is in `docs/DIFFERENCES.md`, and Holdfast does differ.
+//! 2. The text of a named difference is in `docs/DIFFERENCES.md`, and Holdfast really fails at that step.
 //! 3. etcd passes every step before `etcd-may-fail`. Otherwise the procedure itself is wrong.
 
 mod keys;
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_excuse_covers_only_its_side_and_its_steps() {
+    fn an_expected_failure_covers_only_its_own_program_and_steps() {
         let text = "== a 1\nstart, differs a folder\nstop, etcd-may-fail, start";
         let procedure = table::parse(text, "It is a folder.").expect("it is valid").remove(0);
         let verdict = |side, step: Option<usize>| {

@@ -1,7 +1,7 @@
 //! Runs clusters of real processes on this machine: Holdfast, or a real etcd.
 //!
-//! The kill test, the twin, the tests of the program `holdfast` and the comparison of costs all use
-//! this harness. It has no workloads, and judges no answers.
+//! The kill test, the command `twin`, the tests of the program `holdfast` and the comparison of
+//! costs all use this harness. It has no workloads, and judges no answers.
 //!
 //! | type | what it owns |
 //! |---|---|
@@ -13,7 +13,7 @@
 //! | [`Authority`], [`Tls`] | certificates |
 //!
 //! [`mock_s3`] stands in for the bucket of an archive, and [`seccomp`] for a hardened systemd unit.
-//! `etcd` runs the random histories of real etcds.
+//! `etcd` runs random scenarios on real etcds.
 //!
 //! Laws:
 //! 1. No process outlives its [`Process`]. [`kill_all`] is for panics that abort, because an abort

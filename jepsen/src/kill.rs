@@ -8,7 +8,7 @@
 //! Then it kills a random member, sometimes two, and in some rounds all of them. It starts them
 //! again after a moment, and waits until every member answers a linearizable read.
 //!
-//! The fault test also kills members, but its episodes last seconds, and its clusters are new after 20
+//! The fault test also kills members, but its faults last seconds, and it replaces its cluster after 20
 //! seconds. This test kills one ageing cluster a thousand times, and that cluster may have one member.
 //!
 //! Laws:
@@ -16,7 +16,7 @@
 //! 2. A member that ends without being killed fails the test.
 //! 3. A failure names the lost writes, when they were acknowledged, and the last lines of the
 //!    members' logs.
-//! 4. A run fails if no write could be lost in it.
+//! 4. A run fails if it has tested nothing: it had no round, no acknowledged write, or no answered read.
 //!
 //! Worked example: `run(&Options::new(binary, dir, 3), &mut |line| println!("{line}"))`.
 
@@ -43,7 +43,6 @@ use worker::{Shared, Worker};
 /// The longest time until a cluster must be healthy again.
 pub const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
-/// The number of connections to each member.
 const CONNECTIONS: usize = 4;
 
 const REGISTERS: usize = 12;
@@ -63,7 +62,6 @@ pub struct Options {
     pub seed: u64,
     /// No round begins after this time.
     pub time: Duration,
-    /// More flags for the members.
     pub flags: Vec<String>,
 }
 
@@ -84,11 +82,9 @@ impl Options {
     }
 }
 
-/// The report of a successful test.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub rounds: u64,
-    /// The number of killed processes.
     pub kills: u64,
     /// The number of rounds in which all members were killed.
     pub all_at_once: u64,
@@ -96,9 +92,8 @@ pub struct Report {
     pub pauses: u64,
     /// The longest time until all members answered again.
     pub slowest: Duration,
-    /// The counts of the clients.
     pub totals: Totals,
-    /// The number of pairs that every member has at the end.
+    /// The number of key-value pairs that every member has at the end.
     pub pairs: usize,
     pub revision: i64,
 }
@@ -279,8 +274,7 @@ impl Test<'_> {
         Ok(())
     }
 
-    /// Compacts the history, so that restarts also happen with a compacted store. Errors are
-    /// ignored.
+    /// Compacts old revisions, so that restarts also happen with a compacted store. Errors are ignored.
     async fn compact(&self) {
         let floor = self.shared.history.borrow().floor;
         if let Ok(mut client) = Client::connect(&self.cluster.client_url(0)).await {
@@ -336,7 +330,7 @@ impl Test<'_> {
         })
     }
 
-    /// Reads all pairs of a member at a revision. Waits until the member has reached it.
+    /// Waits until a member has reached `revision`, and reads all its key-value pairs at that revision.
     async fn pairs(&mut self, at: usize, revision: i64) -> Result<Vec<KeyValue>, String> {
         let start = Instant::now();
         loop {
@@ -362,7 +356,7 @@ impl Test<'_> {
     }
 }
 
-/// Checks law 4.
+/// Fails a run that has tested nothing (law 4).
 fn is_test(rounds: u64, totals: &Totals) -> Result<(), String> {
     let missing = match (rounds, totals.acked(), totals.reads) {
         (0, ..) => "no round was played",
@@ -422,7 +416,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_tested_nothing_fails() {
+    fn a_run_without_rounds_writes_or_reads_fails() {
         let totals = |puts, reads| Totals { puts, reads, ..Totals::default() };
         assert_eq!(is_test(1, &totals(1, 1)), Ok(()));
         for (rounds, puts, reads) in [(0, 1, 1), (1, 0, 1), (1, 1, 0)] {

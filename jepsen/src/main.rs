@@ -74,7 +74,7 @@ fn run_blocking_test(test: impl FnOnce() -> ExitCode + Send + 'static) -> ExitCo
 }
 
 fn run_fault_test(options: faults::Options) -> ExitCode {
-    // The exit code has the verdict even if nobody reads the output.
+    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
     let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
     let out = options.out.clone();
     let (sender, ended) = tokio::sync::oneshot::channel();

@@ -8,9 +8,10 @@
 //! | `operator` | chooses the steps and the kills |
 //! | `visitor` | watches every revision, compacts, and keeps a lease |
 //! | `kubernetes` | runs an API server, and a client of it |
-//! | `control` | a test of its own: compares Holdfast's effect on etcd's clients with that of another etcd |
+//! | `control` | a separate test: compares Holdfast's effect on etcd's clients with that of another etcd |
 //!
-//! Worked example: with two folders of etcd, seed 3 takes the second one and goes back before the switch.
+//! Worked example: with two folders of etcd binaries, seed 3 uses the second one, and returns to
+//! etcd instead of switching to Holdfast's log.
 
 pub mod control;
 mod kubernetes;
@@ -85,7 +86,7 @@ struct Plan {
 
 /// Runs the test, and prints the result of each run.
 pub fn main(options: &Options) -> ExitCode {
-    // The exit code has the verdict even if nobody reads the output.
+    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
     let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
     if options.etcd.is_empty() {
         print("skipped: there is no etcd; name its folder with --etcd");

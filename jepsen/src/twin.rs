@@ -1,11 +1,11 @@
 //! Sends the same requests, in the same order, to a real etcd and to Holdfast, and compares every
 //! field, code and text of their answers.
 //!
-//! Requests are generated from a seed ([`generate`]) or read from a [`script`]. A difference that
-//! counts ([`differences`]) is reported with both answers, and makes the command's exit code 1.
+//! Requests are generated from a seed ([`generate`]) or read from a [`script`]. An unexpected
+//! difference ([`differences`]) is reported with both answers, and makes the command's exit code 1.
 //!
-//! Calls go by gRPC or through the JSON gateway ([`client`]), with TLS or without. Some areas use
-//! the gRPC proxy, `ctl` or `util`. Leaves out everything that depends on the speed of a server.
+//! Calls go by gRPC or through the JSON gateway ([`client`]), with TLS or without. Some values of `--area`
+//! use the gRPC proxy, `ctl` or `util`. Nothing that depends on the speed of a server is compared.
 //!
 //! Worked example: `twin --area kv --seed 7 --requests 500` finds a difference at step 31. Then
 //! `twin --script target/twin/kv-7.txt --until 31` repeats it, and `--shrink` makes the script

@@ -21,7 +21,7 @@ pub struct StreamId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[doc(hidden)]
 pub struct ConnectionId {
-    /// Counts the worker's connections from 1 on.
+    /// The connection's number within its worker, from 1.
     pub number: u64,
     /// The client's address, if it is known.
     pub client: Option<IpAddr>,
@@ -171,7 +171,8 @@ impl Method {
         matches!(self, Method::Watch | Method::LeaseKeepAlive)
     }
 
-    /// Whether no part of the request is kept after the call. Such messages may share memory.
+    /// Whether no part of the request is kept after the call. The request may then share a buffer
+    /// with other requests.
     pub fn request_ends_with_call(self) -> bool {
         matches!(self, Method::Range | Method::Put | Method::DeleteRange | Method::Txn)
     }
@@ -223,7 +224,7 @@ pub enum FromClient {
     Cancelled {
         stream: StreamId,
     },
-    /// The transport takes more messages of this stream, after it had reported
+    /// The stream can take messages again, after the transport had reported
     /// [`Taken::Full`](crate::http2::Taken::Full).
     Writable {
         stream: StreamId,
@@ -245,13 +246,15 @@ pub enum Reply {
     Part {
         stream: StreamId,
         part: Payload,
-        /// The bytes that further parts have together.
+        /// The number of bytes of the message that follow in later parts.
         rest: usize,
         /// Whether the call ends after this part. Then `rest` is 0.
         last: bool,
     },
-    /// The call ends with this status.
-    End { stream: StreamId, status: GrpcStatus },
+    End {
+        stream: StreamId,
+        status: GrpcStatus,
+    },
 }
 
 /// gRPC status codes, with gRPC's numbers.
@@ -283,6 +286,6 @@ pub enum Code {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrpcStatus {
     pub code: Code,
-    /// The text, which etcd's clients compare.
+    /// The text of the error. etcd's clients compare it.
     pub message: String,
 }

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_but_four_has_a_path() {
+    fn every_method_but_health_and_range_stream_has_a_path() {
         let routed: Vec<Method> = PATHS.iter().map(|(_, method)| *method).collect();
         let pool = DescriptorPool::decode(DESCRIPTORS).expect("the build has written them");
         let of = |service: ServiceDescriptor| -> Vec<String> {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_lead_to_calls() {
+    fn paths_are_routed_to_their_methods() {
         let streams: Vec<String> = Route::paths()
             .filter(|path| Route::find(path).expect("a path has a route").is_stream)
             .collect();

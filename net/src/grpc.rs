@@ -59,7 +59,7 @@ pub use streams::{EndListener, Streams};
 pub trait Services {
     fn handle(&mut self, event: FromClient);
 
-    /// All events of one wake-up were handled. The services can now pass them on as a batch.
+    /// Signals that all events of one wake-up were handled. The services can now pass them on as a batch.
     fn batch_end(&mut self);
 }
 
@@ -91,7 +91,7 @@ impl GrpcOptions {
         GrpcOptions { certified_user: None, remote: None, http2, timer, http_requests: None }
     }
 
-    /// Lets the connection pass requests for pages to `server`, which must not wait.
+    /// Makes the connection pass HTTP requests that are not gRPC to `server`, which must not block.
     #[doc(hidden)]
     pub fn serve_http(&mut self, mode: HttpMode, server: impl Fn(HttpRequest) + 'static) {
         self.http_requests = Some((mode, Rc::new(server)));
@@ -161,7 +161,7 @@ pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     task.certified_user = certified_user;
     task.http_requests = http_requests;
     task.receive(&first);
-    // This buffer would be half of an idle connection's memory.
+    // Frees the buffer, which would otherwise be half of an idle connection's memory.
     drop(first);
     poll_fn(|cx| task.poll(cx)).await
 }

@@ -20,13 +20,12 @@
 //!  the h2 crate          3.1      3.1      3.0  us a call
 //! ```
 //!
-//! Tests: the scripts of `tests/scripts/http2`, one behaviour each; the `h2` crate as a random
-//! client (`tests/grpc/twin.rs`); the fuzz target `http2`; the simulator, whose clients have an
-//! HTTP/2 implementation of their own; and h2spec, whose 145 cases all pass (CONTRIBUTING.md has
-//! the command).
+//! Tests: the scripts of `tests/scripts/http2`, one behaviour each; the `h2` crate as a random client
+//! (`tests/grpc/random_clients.rs`); the fuzz target `http2`; the simulator, whose clients have an HTTP/2
+//! implementation of their own; and h2spec, whose 145 cases all pass (CONTRIBUTING.md has the command).
 //!
-//! The requests of h2spec are not gRPC. Their answers have a body, which its flow control cases
-//! need.
+//! The requests of h2spec are not gRPC. They are answered with a body, because h2spec's flow
+//! control cases need one.
 //!
 //! Not handled here: sockets, tasks and timers ([`crate::grpc`]), TLS, and etcd's methods
 //! ([`crate::call`]).

@@ -8,7 +8,7 @@
 //!
 //! Laws: (1) the pieces of a payload, joined in order, are its bytes, and no piece is empty; (2)
 //! shared bytes belong to an answer, never to a receive buffer; (3) a payload that has to wait is
-//! detached first. So a small waiting payload keeps only its own bytes in memory, not a chunk.
+//! detached first: its small pieces are copied, so that it does not keep a whole chunk in memory.
 //!
 //! Worked example: a range of 10,000 pairs is a header of 20 bytes, 47 chunks of 64 KiB, and a
 //! buffer with the rest of the pairs and the count.
@@ -111,11 +111,10 @@ pub struct PayloadBuilder {
     /// Shared pieces, each with the position in `bytes` before which it belongs.
     shared: Vec<(usize, Bytes)>,
     shares: bool,
-    /// The parts of a long message up to its last unread field.
+    /// The parts of a long message, up to its last field whose data is read later.
     earlier: Vec<Part>,
 }
 
-/// A part of a long message.
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Part {
@@ -133,8 +132,7 @@ impl Part {
 }
 
 impl PayloadBuilder {
-    /// Creates an assembly that shares large parts. `chunk` must be empty; its spare capacity is
-    /// used.
+    /// Creates a builder that shares large parts. `chunk` must be empty; its spare capacity is used.
     pub fn sharing(chunk: BytesMut) -> PayloadBuilder {
         PayloadBuilder { bytes: chunk, shared: Vec::new(), shares: true, earlier: Vec::new() }
     }
@@ -144,7 +142,7 @@ impl PayloadBuilder {
         PayloadBuilder { bytes, shared: Vec::new(), shares: false, earlier: Vec::new() }
     }
 
-    /// Appends bytes. Large ones are not copied if this assembly shares.
+    /// Appends bytes. Large ones are not copied if this builder shares.
     #[inline]
     pub fn share(&mut self, piece: &Bytes) {
         if self.shared_len(piece) > 0 {
@@ -244,7 +242,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Compares an assembly that shares with one that copies.
+        /// Compares a builder that shares with one that copies.
         #[test]
         fn a_payload_has_the_bytes_that_were_written(
             parts in vec((any::<bool>(), prop_oneof![0..20usize, 900..9000usize]), 0..20),

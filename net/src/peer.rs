@@ -43,14 +43,7 @@ pub use link::{Link, LinkError, LinkEvent, LinkOptions, LocalPeer, Refusal, Role
 pub use member_list as roster;
 pub use member_list::{MemberList, MemberListRequest};
 
-/// The oldest and the newest protocol that this build supports. Protocol 2 adds the messages for
-/// comparing hashes. Since protocol 3, a leader checks the term that a proposal names. Since protocol
-/// 4, a snapshot may have change files and compressed values. Since protocol 5, a Hello names the
-/// sender's history. Protocol 6 adds the messages of repairs. Since protocol 7, a process without data
-/// can ask to replace a member. Since protocol 8, members compare their logs by content, and report
-/// full disks. Since protocol 9, several chunks of a snapshot may be in flight. Since protocol 10, a
-/// member reports that it cannot follow the log, a Hello says whether its sender may be a clone, and a
-/// connection may carry messages both ways.
+/// The oldest and the newest protocol that this build supports. `net/PEER.md` lists what each one adds.
 pub const PROTOCOLS: (u16, u16) = (1, 11);
 
 /// The default limit for the size of a frame.

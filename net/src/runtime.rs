@@ -24,7 +24,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::grpc::{Sleep, Timer};
 
-/// Network, tasks and clock.
 #[expect(async_fn_in_trait, reason = "every implementation runs on one thread")]
 pub trait Runtime: Clone + 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
@@ -36,25 +35,25 @@ pub trait Runtime: Clone + 'static {
     /// Opens a listener on `host:port`.
     ///
     /// # Errors
-    /// Those of the system: the address is in use, or does not belong to this machine.
+    /// An error of the system: the address is in use, or does not belong to this machine.
     async fn listen(&self, address: &str) -> io::Result<Self::Listener>;
 
     /// The next connection.
     ///
     /// # Errors
-    /// Those of the system. Most concern only one connection, and the next call may succeed.
+    /// An error of the system. Most concern only one connection, and the next call may succeed.
     async fn accept(&self, listener: &mut Self::Listener) -> io::Result<Self::Stream>;
 
     /// Opens a connection to `host:port`.
     ///
     /// # Errors
-    /// Those of the system: nobody listens there, or nobody answers.
+    /// An error of the system: nobody listens there, or nobody answers.
     async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
 
     /// Like [`Runtime::connect`], from this address of the machine if the runtime can choose one.
     ///
     /// # Errors
-    /// The same, or the machine does not have the address.
+    /// As for `connect`, or the machine does not have the source address.
     #[doc(hidden)]
     async fn connect_from(&self, _source: IpAddr, address: &str) -> io::Result<Self::Stream> {
         self.connect(address).await
@@ -65,7 +64,7 @@ pub trait Runtime: Clone + 'static {
         None
     }
 
-    /// Does `work` that takes long or reads files, on another thread if there are any.
+    /// Runs `work` that takes long or reads files, on another thread if the runtime has threads.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -10,7 +10,6 @@
 /// The first bytes of every HTTP/2 connection (RFC 9113, 3.4).
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The methods of HTTP/1 that are recognized.
 const METHODS: [&[u8]; 9] =
     [b"GET", b"HEAD", b"POST", b"PUT", b"DELETE", b"OPTIONS", b"PATCH", b"TRACE", b"CONNECT"];
 
@@ -28,7 +27,6 @@ pub enum Sniffed {
     Garbage,
 }
 
-/// Detects the protocol from the first bytes of a connection.
 pub fn sniff(bytes: &[u8]) -> Sniffed {
     let common = bytes.len().min(PREFACE.len());
     if bytes[..common] == PREFACE[..common] {
@@ -57,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_preface_is_http2_and_only_when_whole() {
+    fn only_the_whole_preface_is_detected_as_http2() {
         for length in 0..PREFACE.len() {
             assert_eq!(sniff(&PREFACE[..length]), Sniffed::More, "{length} bytes");
         }
@@ -66,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn methods_are_http1() {
+    fn http_methods_are_detected_as_http1() {
         for line in
             ["GET /health HTTP/1.1\r\n", "POST /v3/kv/put", "PUT /", "PATCH /", "OPTIONS * "]
         {
@@ -76,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_is_refused_soon() {
+    fn other_protocols_are_refused_after_few_bytes() {
         assert_eq!(sniff(b"PRI * HTTP/1.1"), Sniffed::Garbage);
         assert_eq!(sniff(b"get /"), Sniffed::Garbage);
         assert_eq!(sniff(b" "), Sniffed::Garbage);

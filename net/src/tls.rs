@@ -10,7 +10,7 @@
 //!
 //! Laws:
 //! 1. At most [`PLAIN_MAX`] bytes are encrypted before the socket takes them. So a client that does
-//!    not read keeps no more in memory.
+//!    not read ties up no more memory than that.
 //! 2. One poll reads a limited number of times, however many records without content a client
 //!    sends.
 //! 3. A connection may end without TLS's `close_notify`. gRPC and HTTP detect incomplete messages
@@ -25,8 +25,8 @@ use std::task::{Context, Poll, ready};
 use rustls::{AlertDescription, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The bytes that are encrypted at once. With the headers of the records they just fit into one TCP
-/// segment within a machine.
+/// The most bytes that are encrypted at once. With the record headers, they just fit into one TCP
+/// segment on loopback.
 pub const PLAIN_MAX: usize = 64_800;
 
 /// The most bytes that a record can contain.
@@ -35,7 +35,8 @@ const RECORD_MAX: usize = 16 << 10;
 /// The most reads of the socket in one poll that yield no data for the caller.
 const READS_MAX: usize = 8;
 
-/// Go's message for an alert of the other side. Scripts wait for it, and people search for it.
+/// Go's error text for a TLS alert from the other side. Scripts wait for this text, and people
+/// search for it.
 #[doc(hidden)]
 pub fn remote_error(alert: AlertDescription) -> String {
     let name = match alert {
@@ -224,7 +225,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<IO> {
         }
         buf.advance(count);
         if count == 0 && !stream.ended {
-            // Law 2: other tasks run first.
+            // Yields, so that records without content cannot starve other tasks (law 2).
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -247,7 +248,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<IO> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let stream = self.get_mut();
-        // Law 1.
+        // Sends the earlier records before encrypting more, which bounds the buffer (law 1).
         ready!(stream.poll_send(cx))?;
         let count = stream.session.writer().write_vectored(slices)?;
         match stream.poll_send(cx) {

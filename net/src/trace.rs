@@ -63,7 +63,7 @@ mod tests {
     const GOOD: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[test]
-    fn a_parent_is_read() {
+    fn a_valid_traceparent_is_parsed() {
         let parent = TraceParent::parse(GOOD.as_bytes()).expect("it is good");
         assert_eq!((parent.trace[0], parent.trace[15]), (0x0a, 0x9c));
         assert_eq!((parent.span[0], parent.span[7], parent.is_sampled), (0xb7, 0x31, true));
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_passed_over() {
+    fn an_invalid_traceparent_is_ignored() {
         let zeros = "0".repeat(32);
         for bad in [
             "",
@@ -94,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_parent_is_read_back(trace: u128, span: u64, is_sampled: bool) {
+        fn every_written_traceparent_is_parsed_back(trace: u128, span: u64, is_sampled: bool) {
             let text = format!("00-{trace:032x}-{span:016x}-{:02x}", u8::from(is_sampled));
             let parent = TraceParent { trace: trace.to_be_bytes(), span: span.to_be_bytes(), is_sampled };
             let expected = (trace != 0 && span != 0).then_some(parent);
@@ -102,7 +102,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(at in 0..55_usize, byte: u8, rest: Vec<u8>) {
+        fn parsing_any_bytes_does_not_panic(at in 0..55_usize, byte: u8, rest: Vec<u8>) {
             let mut value = GOOD.as_bytes().to_vec();
             value[at] = byte;
             value.extend(rest);

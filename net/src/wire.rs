@@ -135,8 +135,8 @@ pub fn decode_query(
     }
 }
 
-/// Encodes the response message. A small one is cut from `chunk`, which must be empty, and whose
-/// rest is kept there for the next message.
+/// Encodes the response message. A small message is cut from `chunk`, which must be empty. The
+/// unused capacity stays in `chunk` for the next message.
 pub fn answer_payload(origin: Origin, answer: &Answer, chunk: &mut BytesMut) -> Payload {
     let mut out = PayloadBuilder::sharing(std::mem::take(chunk));
     assemble_answer(origin, answer, &mut out);
@@ -145,7 +145,7 @@ pub fn answer_payload(origin: Origin, answer: &Answer, chunk: &mut BytesMut) -> 
     payload
 }
 
-/// Encodes the response message of an answer with unread pairs.
+/// Encodes the response message of an answer whose key-value pairs are read later, in parts.
 #[doc(hidden)]
 pub fn answer_parts(origin: Origin, answer: &Answer) -> Vec<Part> {
     let mut out = PayloadBuilder::sharing(BytesMut::new());

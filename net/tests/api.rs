@@ -15,7 +15,7 @@ use prost_reflect::{
 const TABLE: &str = include_str!("api.txt");
 
 #[test]
-fn proto_files_say_what_etcd_says() {
+fn the_proto_files_match_etcds_api() {
     let expected: BTreeSet<&str> = TABLE.lines().collect();
     let facts = facts();
     let found: BTreeSet<&str> = facts.iter().map(String::as_str).collect();
@@ -28,7 +28,7 @@ fn proto_files_say_what_etcd_says() {
 }
 
 #[test]
-fn table_is_complete() {
+fn the_table_of_etcds_api_has_all_rpcs() {
     let count = |kind: &str| TABLE.lines().filter(|line| line.starts_with(kind)).count();
     assert_eq!(count("rpc "), 49 + 3, "etcd has 49 rpcs, the health service 3");
     assert!(count("field ") > 250 && count("enum ") > 30);

@@ -234,7 +234,7 @@ proptest! {
 /// As in etcd, the headers inside a transaction have only a revision. The header of a nested
 /// transaction is present but empty.
 #[test]
-fn headers_inside_a_transaction() {
+fn headers_inside_a_transaction_have_only_a_revision() {
     let nested = TxnAnswer { succeeded: true, ops: vec![OpAnswer::Put(Revision(17), None)] };
     let answer = TxnAnswer { succeeded: true, ops: vec![OpAnswer::Txn(nested)] };
     let bytes = b"\x0a\x12\x08\xc1\x01\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x18\x11\x20\x04\
@@ -244,7 +244,7 @@ fn headers_inside_a_transaction() {
 
 /// An answer is appended. Earlier bytes in the buffer, such as the head of a frame, remain.
 #[test]
-fn answers_are_appended() {
+fn answers_are_appended_to_the_buffer() {
     let mut out = BytesMut::from(&b"head"[..]);
     let answer = Answer { header: HEADER, body: AnswerBody::Compact };
     encode_answer(ORIGIN, &answer, &mut out);
@@ -252,9 +252,8 @@ fn answers_are_appended() {
     assert!(out.starts_with(b"head\x0a"));
 }
 
-/// The headers of the Lease service and of Compact have a revision.
 #[test]
-fn lease_answers() {
+fn the_headers_of_lease_and_compact_answers_have_a_revision() {
     let compacted: pb::CompactionResponse = decode(AnswerBody::Compact);
     assert_eq!(compacted.header, header(17));
     let granted: pb::LeaseGrantResponse =
@@ -283,7 +282,7 @@ fn lease_answers() {
 
 /// The headers of the Cluster service have no revision.
 #[test]
-fn member_list() {
+fn the_header_of_a_member_list_has_no_revision() {
     let member = Member {
         id: MemberId(0xabc),
         name: "infra1".into(),
@@ -302,9 +301,9 @@ fn member_list() {
     assert_eq!((list.header, list.members), (header(0), vec![expected]));
 }
 
-/// The versions, the quota, and the field downgradeInfo, which is always present.
+/// The field downgradeInfo is always present.
 #[test]
-fn status() {
+fn a_status_answer_has_the_versions_the_quota_and_the_downgrade_info() {
     let status = Status {
         term: Term(4),
         leader: Some(MemberId(9)),
@@ -341,9 +340,8 @@ fn status() {
     assert_eq!(found.db_size_quota, 2_147_483_648);
 }
 
-/// The numbers of the alarm types.
 #[test]
-fn alarms() {
+fn alarms_are_encoded_with_etcds_type_numbers() {
     let alarms = [AlarmKind::NoSpace, AlarmKind::Corrupt]
         .map(|kind| Alarm { member: MemberId(5), kind })
         .to_vec();
@@ -355,7 +353,7 @@ fn alarms() {
 /// In grpc.health.v1, SERVING is 1, NOT_SERVING 2 and SERVICE_UNKNOWN 3. The name of the whole
 /// server is empty.
 #[test]
-fn health_answers() {
+fn health_answers_have_the_numbers_of_grpcs_health_service() {
     let rows = [(Serving::Serving, 1), (Serving::NotServing, 2), (Serving::ServiceUnknown, 3)];
     for (serving, status) in rows {
         let mut out = BytesMut::new();

@@ -82,9 +82,8 @@ fn range_checks_its_key_before_its_sort_options() {
     assert_eq!((found.order, found.target), (SortOrder::Descend, SortTarget::Value));
 }
 
-/// Each option of a RangeRequest is decoded into its own field.
 #[test]
-fn range_options_arrive() {
+fn each_range_option_is_decoded_into_its_own_field() {
     let sent = pb::RangeRequest {
         key: "a".into(),
         range_end: "z".into(),
@@ -159,7 +158,7 @@ fn empty_keys_are_refused_everywhere_but_in_a_watch() {
 
 /// The limit applies to the replicated form, which is 18 bytes longer than the request.
 #[test]
-fn size_is_checked_last_and_only_of_what_is_replicated() {
+fn the_size_is_checked_last_and_only_for_replicated_requests() {
     let limits = WireLimits { request_bytes_max: 1000, ..WireLimits::default() };
     let of = |method, message: Bytes| decode_query(method, &message, &limits);
     let put_of = |len: usize| {
@@ -183,8 +182,8 @@ fn size_is_checked_last_and_only_of_what_is_replicated() {
     assert_eq!(of(Method::DeleteRange, bytes(&delete)), refused(Rejection::RequestTooLarge));
 }
 
-/// The longest of the three lists counts. The transactions nested in them may only have the rest of
-/// the operations.
+/// The longest of a transaction's three lists counts against the limit. Its nested transactions get
+/// only the rest of the limit.
 #[test]
 fn operations_are_budgeted_per_level() {
     let limits = WireLimits { txn_ops_max: 3, ..WireLimits::default() };
@@ -223,7 +222,7 @@ fn nesting_is_bounded() {
 
 /// A request with several errors gets the one that etcd finds first.
 #[test]
-fn txn_errors_have_an_order() {
+fn txn_errors_are_found_in_etcds_order() {
     let empty = pb::RequestOp { request: None };
     let of = |success: Vec<_>, failure: Vec<_>| {
         let txn = pb::TxnRequest { success, failure, ..Default::default() };
@@ -282,7 +281,7 @@ fn writes_of_one_branch_must_not_overlap() {
 /// Unknown numbers in a Compare are decoded as unknown. A union member that does not fit the target
 /// counts as zero.
 #[test]
-fn compares_arrive() {
+fn compares_are_decoded() {
     let of = |compare: pb::Compare| {
         let compare = pb::Compare { key: "k".into(), ..compare };
         let txn = pb::TxnRequest { compare: vec![compare], ..Default::default() };
@@ -320,9 +319,8 @@ fn compares_arrive() {
     }
 }
 
-/// The requests of the Lease service. A TTL that is too long is not refused here.
 #[test]
-fn lease_requests_arrive() {
+fn lease_requests_are_decoded() {
     let grant = |ttl, id| query(Method::LeaseGrant, &pb::LeaseGrantRequest { ttl, id });
     // A TTL that is too long is refused when the command is applied, after the checks of alarms and
     // identity.
@@ -344,9 +342,8 @@ fn lease_requests_arrive() {
     assert_eq!(of(Method::LeaseLeases, &Bytes::new), Ok(Query::LeaseLeases));
 }
 
-/// The requests of Compact, MemberList and Status.
 #[test]
-fn the_other_requests_arrive() {
+fn compact_member_list_and_status_requests_are_decoded() {
     let compact = pb::CompactionRequest { revision: -4, physical: true };
     let compacted = Query::Write(Write::Compact { revision: -4, physical: true });
     assert_eq!(query(Method::Compact, &compact), Ok(compacted));
@@ -355,9 +352,9 @@ fn the_other_requests_arrive() {
     assert_eq!(query(Method::Status, &pb::StatusRequest {}), Ok(Query::Status));
 }
 
-/// The requests of Alarm. An unknown type of alarm is not an error.
+/// An unknown type of alarm is not an error.
 #[test]
-fn alarms_arrive() {
+fn alarm_requests_are_decoded() {
     let ask = |action, alarm| {
         let alarm = pb::AlarmRequest { action, member_id: 7, alarm };
         query(Method::Alarm, &alarm).map_err(|status| (status.code, status.message))
@@ -379,7 +376,7 @@ fn alarms_arrive() {
 
 /// The requests of HashKV, Hash, Defragment and MoveLeader.
 #[test]
-fn maintenance_requests_arrive() {
+fn maintenance_requests_are_decoded() {
     let hash = pb::HashKvRequest { revision: -2 };
     assert_eq!(query(Method::HashKv, &hash), Ok(Query::HashKv { revision: -2 }));
     assert_eq!(query(Method::Hash, &pb::HashRequest {}), Ok(Query::Hash));
@@ -389,9 +386,8 @@ fn maintenance_requests_arrive() {
     assert_eq!(query(Method::MoveLeader, &hand_over), Ok(Query::MoveLeader { to }));
 }
 
-/// The requests of a Watch stream.
 #[test]
-fn watch_requests_arrive() {
+fn watch_requests_are_decoded() {
     let of = |union: Option<RequestUnion>| {
         decode_watch(&bytes(&pb::WatchRequest { request_union: union }))
     };
@@ -424,7 +420,6 @@ fn watch_requests_arrive() {
     assert_eq!(decode_watch(&Bytes::from_static(b"\x22\x00")), Ok(None), "a kind of the future");
 }
 
-/// The health service.
 #[test]
 fn health_knows_only_the_whole_server() {
     let sent = health::HealthCheckRequest { service: "etcd".into() };
@@ -509,7 +504,7 @@ const UNAVAILABLE: &[Rejection] = &[
 
 /// Each refusal has etcd's code, including the wrong ones.
 #[test]
-fn codes_are_etcds() {
+fn refusals_have_etcds_status_codes() {
     use Rejection::*;
     let codes: &[(Code, &[Rejection])] = &[
         (Code::InvalidArgument, BAD_ARGUMENTS),
@@ -566,12 +561,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(20_000))]
 
     #[test]
-    fn any_bytes_are_answered(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+    fn any_bytes_are_decoded_or_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
         fuzz_wire(&bytes);
     }
 
     #[test]
-    fn damaged_messages_are_answered(bytes in nearly_a_txn()) {
+    fn damaged_messages_are_decoded_or_refused_without_a_panic(bytes in nearly_a_txn()) {
         fuzz_wire(&bytes);
     }
 }

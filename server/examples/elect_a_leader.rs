@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 const ELECTION: &str = "scheduler";
 
-/// How long the others wait for a leader that has crashed.
+/// How long the other copies wait for a leader that has crashed.
 const TTL: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]

@@ -2,11 +2,11 @@
 //!
 //! Often one thread frees the memory that another one has allocated, and the sizes change with each
 //! batch. Under this load mimalloc takes 7 to 14 % less CPU than glibc's allocator (the Kubernetes
-//! mix of `benches`). It returns memory to the system one second after it was freed. Version 2 does
-//! so after 10 ms and takes 10 % more CPU. Huge pages are off (`no_thp`), because the kernel clears
-//! each of them as a whole while clients wait.
+//! mix of `benches`). It returns memory to the system one second after it was freed. mimalloc 2
+//! does so after 10 ms and takes 10 % more CPU. Huge pages are off (`no_thp`), because the kernel
+//! clears each of them as a whole while clients wait.
 //!
-//! mimalloc's own statistics are too slow for a release.
+//! mimalloc's own statistics are too slow for a release build.
 #![expect(unsafe_code, reason = "an allocator is an unsafe trait; proofs below")]
 
 use std::alloc::{GlobalAlloc, Layout};

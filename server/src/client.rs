@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 
-/// Longer than a member tries a request with the default election timeout.
+/// Longer than a member's own request timeout, with the default election timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of a [`Member`](crate::Member) or a [`Cluster`](crate::Cluster) in this process, or of
@@ -80,7 +80,7 @@ impl Client {
         }
     }
 
-    /// The transport for a call that begins now.
+    /// The transport for a call whose timeout starts now.
     fn timed(&self) -> Transport {
         match Instant::now().checked_add(self.timeout) {
             Some(deadline) => self.transport.until(deadline),

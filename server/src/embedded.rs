@@ -1,8 +1,8 @@
 //! The handle of a member in this process.
 //!
 //! Laws:
-//!  1. A member has one outcome. It is set after the member's tasks, ports and temporary folder are
-//!     gone.
+//!  1. A member's outcome (the result of its run) is set once, after its tasks, ports and temporary
+//!     folder are gone.
 //!  2. Each call that reports the outcome joins the member's thread first, and so does a drop.
 //!
 //! Worked example: `stop` orders the stop through the member's `Control`. The member's thread
@@ -31,7 +31,7 @@ use crate::client::Client;
 use crate::error::Error;
 use config::{Config, Prepared};
 
-/// The stack of a program's main thread on Linux, on which `holdfast` runs its member.
+/// The stack size of a main thread on Linux. The program `holdfast` runs its member on such a thread.
 const STACK_BYTES: usize = 8 << 20;
 
 /// How long a stop waits for the lookup of a peer's name, which cannot be interrupted.
@@ -105,7 +105,7 @@ impl Member {
     /// the handle and runs on the member's event loop, so it must not block. Returns the result of
     /// `operate` when the member has ended, too.
     ///
-    /// The member then behaves as that of the program `holdfast`:
+    /// The member then behaves as in the program `holdfast`:
     /// - It waits for a data directory that is in use.
     /// - Its memory budget covers the whole process.
     /// - It serves profiles if its flags ask for them.
@@ -166,9 +166,9 @@ impl Member {
         Client::new([self.shared.clone() as Arc<dyn LocalMember>])
     }
 
-    /// Stops the member in order. It hands over the leadership, lets open calls end, and saves its
-    /// state. A member that is not ready yet stops at once, but waits for the recovery of the data, for
-    /// an import of etcd's data, and for the lookup of a peer's name.
+    /// Stops the member gracefully. It hands over the leadership, lets open calls end, and saves
+    /// its state. A member that is not ready yet stops at once, but waits for the recovery of the
+    /// data, for an import of etcd's data, and for the lookup of a peer's name.
     ///
     /// The stop waits for the disk without a limit. It waits five seconds for a helper thread that
     /// hangs, and less for the lookup of a name. A thread that is left behind ends later by itself.
@@ -240,7 +240,8 @@ impl Member {
 }
 
 impl Drop for Member {
-    /// An orderly stop waits for clients. They may need the very thread that this drop blocks.
+    /// Kills the member. A graceful stop would wait for clients, which may need the thread that
+    /// this drop blocks.
     fn drop(&mut self) {
         self.shared.control.stop(Stop::Abrupt);
         self.join();

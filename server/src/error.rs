@@ -44,14 +44,14 @@ pub enum Error {
     /// The connection broke during the call, or the cluster has no leader. A write may still take
     /// effect.
     Unavailable {
-        /// The details, for people.
+        /// A human-readable description.
         reason: String,
     },
     /// The lease of a lock or of a candidate has ended, or its key was deleted.
     LockLost,
     /// The member gave an answer that this client does not know.
     Unexpected {
-        /// The details, for people.
+        /// A human-readable description.
         reason: String,
     },
 }
@@ -110,8 +110,8 @@ impl Error {
         }
     }
 
-    /// Translates a message. etcd's protocol tells refusals apart only by their texts, and the end
-    /// of a watch can have gRPC's code before the text.
+    /// Translates an error message. etcd's protocol distinguishes refusals only by their texts.
+    /// When a watch ends, a gRPC code may precede the text.
     pub(crate) fn of_reason(reason: &str) -> Error {
         match Rejection::ALL.iter().find(|known| reason.ends_with(known.text())) {
             Some(

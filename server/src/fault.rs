@@ -1,9 +1,10 @@
-//! The library's [`Fault`], and its conversion from and to the member's own, which also has a kind.
+//! The library's [`Fault`], and its conversion from and to the member's internal fault, which also
+//! has a kind.
 //!
-//! Programs build this struct and take it apart by its three fields, so it cannot gain another one.
+//! Programs construct and destructure this struct by its three fields, so no field can be added.
 //!
-//! Worked example: a removed member ends. Its fault loses the kind here, and
-//! [`Error::Removed`](crate::Error::Removed) says the same.
+//! Worked example: a removed member ends. The conversion drops the kind of its fault, which
+//! [`Error::Removed`](crate::Error::Removed) expresses instead.
 
 use std::fmt;
 
@@ -49,7 +50,8 @@ impl From<store::Fault> for Fault {
     }
 }
 
-/// Damage and findings get their kinds back, because each has a fixed `what`.
+/// Recovers the kind from `what`, which is a fixed text for damage and for each finding (a known,
+/// named problem).
 impl From<Fault> for store::Fault {
     fn from(Fault { what, place, cause }: Fault) -> store::Fault {
         let damage = store::Fault::damage(&place, &cause);

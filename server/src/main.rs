@@ -46,7 +46,7 @@ fn serve(args: &[OsString]) -> ExitCode {
         Ok(Command::Version(text)) => {
             print(&option_env!("HOLDFAST_GIT_SHA").map_or(text, config::version_of_commit))
         }
-        // A mistyped command starts no member, so no collector of logs reads the answer.
+        // A mistyped command starts no member, so the advice is plain text and not a log line.
         Err(error) if let Some(advice) = advice(args) => {
             ctl::complain(&format!("Error: {}\n{advice}\n", error.cause()));
             ExitCode::from(error.exit_code)
@@ -59,7 +59,7 @@ fn serve(args: &[OsString]) -> ExitCode {
 }
 
 fn print(text: &str) -> ExitCode {
-    // A closed output is no error: its reader has read enough.
+    // A write error is ignored: the reader may close the output early.
     let _ = std::io::stdout().write_all(text.as_bytes());
     ExitCode::SUCCESS
 }
@@ -107,7 +107,7 @@ fn run_proxy(proxy: Proxy, args: &[OsString]) -> ExitCode {
             Err(code) => code,
         },
         Err(text) => {
-            // There is nowhere to report a failure to.
+            // A failed write to the standard error cannot be reported.
             let _ = writeln!(std::io::stderr(), "{text}");
             ExitCode::FAILURE
         }

@@ -78,7 +78,7 @@ pub fn main(mut args: Vec<OsString>) -> ExitCode {
         ));
         return ExitCode::from(OWN_FAILURE);
     }
-    // It raises the limit of open files. The relay needs two more for each connection.
+    // This call raises the limit of open files. The relay needs two more files for each connection.
     start::connections_max();
     let ended =
         supervisor::event_loop().map_err(Error::from).and_then(|it| it.block_on(run(&arguments)));
@@ -155,7 +155,7 @@ async fn run(arguments: &Arguments) -> Result<ExitStatus, Error> {
 fn start_command(command: &[OsString], endpoints: &str) -> Result<Option<Child>, u8> {
     let Some((program, args)) = command.split_first() else {
         for variable in VARIABLES {
-            // A closed output is no error: its reader has read enough.
+            // A write error is ignored: the reader may close the output early.
             let _ = writeln!(std::io::stdout(), "export {variable}={endpoints}");
         }
         say("three members serve; ctrl-c stops them and removes their data");
@@ -200,6 +200,6 @@ async fn serve_until_end(
 }
 
 fn say(text: impl Display) {
-    // One write keeps the line whole between those of the command. A failure cannot be reported.
+    // A single write keeps the line from mixing with the command's output. A failure cannot be reported.
     let _ = std::io::stderr().write_all(format!("test-cluster: {text}\n").as_bytes());
 }

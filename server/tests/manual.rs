@@ -1,15 +1,15 @@
-//! Runs the commands in the manual. Those of one page run in their order, in an empty folder, as a
-//! reader types them.
+//! Runs the commands in the manual. The commands of one document run in order, in an empty folder,
+//! as a reader types them.
 //!
 //! Code blocks marked `sh` are commands. A block marked `text` right after them is their expected
 //! output, where `…` stands for any text. `manual/terminal.sh` defines how a command is run. Ports
 //! are replaced by free ones.
 //!
-//! A new page needs a test here. `jepsen/clients/kubernetes/run` runs the commands of
+//! A new document needs a test here. `jepsen/clients/kubernetes/run` runs the commands of
 //! `docs/KUBERNETES.md`.
 //!
-//! Worked example: a page whose second command fails ends its test with that command, and with all
-//! output so far.
+//! Worked example: if the second command of a document fails, the test fails and shows that command
+//! and all output so far.
 
 mod manual {
     mod findings;
@@ -29,22 +29,22 @@ struct Step {
 }
 
 #[test]
-fn readme() {
+fn the_commands_of_the_readme_work() {
     run("readme", steps("README.md"));
 }
 
 #[test]
-fn backup() {
+fn the_commands_of_the_backup_page_work() {
     run("backup", steps("docs/BACKUP.md"));
 }
 
 #[test]
-fn archive() {
+fn the_commands_of_the_archive_page_work() {
     run("archive", steps("docs/ARCHIVE.md"));
 }
 
-/// The moves with downtime are marked `shell`. The blocks marked `sh` need a running etcd, and
-/// `jepsen/src/takeover` runs all of those.
+/// Runs the blocks marked `shell`, which migrate with downtime. The blocks marked `sh` need a
+/// running etcd, and `jepsen/src/takeover` runs all of those.
 #[test]
 fn migration() {
     let mut all = steps("docs/README.md");
@@ -53,12 +53,12 @@ fn migration() {
 }
 
 #[test]
-fn install() {
+fn the_commands_of_the_install_page_work() {
     run("install", steps("docs/INSTALL.md"));
 }
 
 #[test]
-fn tls() {
+fn the_commands_of_the_tls_page_work() {
     run("tls", steps("docs/TLS.md"));
 }
 
@@ -71,26 +71,26 @@ fn http() {
 }
 
 #[test]
-fn monitoring() {
+fn the_commands_of_the_monitoring_page_work() {
     run("monitoring", steps("docs/monitoring/README.md"));
 }
 
 #[test]
-fn proxy() {
+fn the_commands_of_the_proxy_page_work() {
     run("proxy", after_three_members("docs/PROXY.md"));
 }
 
 #[test]
-fn troubleshooting() {
+fn the_commands_of_the_troubleshooting_page_work() {
     run("troubleshooting", after_three_members("docs/TROUBLESHOOTING.md"));
 }
 
 #[test]
-fn tuning() {
+fn the_commands_of_the_tuning_page_work() {
     run("tuning", after_three_members("docs/TUNING.md"));
 }
 
-/// The steps of a page that needs the cluster of three members.
+/// The steps of a document that needs the cluster of three members.
 fn after_three_members(page: &str) -> Vec<Step> {
     let mut all = steps("docs/README.md");
     assert_eq!(all.len(), 1, "the manual's first page starts three members in one block");
@@ -155,7 +155,7 @@ fn run(name: &str, mut steps: Vec<Step>) {
     }
 }
 
-/// Replaces the ports, programs and machines of a page by those of this test.
+/// Replaces the ports, programs and machines of a document by those of this test.
 fn here() -> impl Fn(&str) -> String {
     let ports = free_ports();
     move |text| {
@@ -195,8 +195,8 @@ fn fits(line: &str, expected: &str) -> bool {
     open || rest.is_empty()
 }
 
-/// Three numbers of four digits. The pages use such a number as a port, also with 1, 2 or 3 before
-/// it, and with 0 after it. All these ports are free, and no two tests get the same.
+/// Three numbers of four digits. The documents use such a number as a port, also with 1, 2 or 3
+/// before it, and with 0 after it. All these ports are free, and no two tests get the same.
 fn free_ports() -> Vec<String> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let next = || 1300 + (std::process::id() + TRIED.fetch_add(1, Ordering::Relaxed)) % 800;
@@ -223,7 +223,7 @@ fn write_etcd(folder: &Path) {
     }
 }
 
-/// Makes the reader's folder. It is removed unless the test has failed.
+/// Makes the folder in which the commands run. It is removed unless the test has failed.
 fn prepare(name: &str) -> Folder {
     let folder = Folder::within(env!("CARGO_TARGET_TMPDIR").as_ref(), &format!("manual-{name}"));
     let folder = folder.expect("the target folder can be written");
@@ -237,7 +237,6 @@ fn prepare(name: &str) -> Folder {
     folder
 }
 
-/// Runs a script. Returns its output.
 fn bash(folder: &Path, script: &str) -> String {
     let file = folder.join("script");
     std::fs::write(&file, script).expect("the folder can be written");

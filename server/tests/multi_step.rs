@@ -3,8 +3,8 @@
 //! its first comment states. `UPDATE=1 cargo test -p holdfast-server --test multi_step` rewrites
 //! the expected output. Read the difference before you trust it.
 //!
-//! Leaves out sessions, full streams and the real watch hub: `tests/process/api/services.rs` tests
-//! them.
+//! Leaves out sessions, full streams and the real dispatch of watch events:
+//! `tests/process/api/services.rs` tests them.
 //!
 //! ```text
 //! A = lock NAME [LEASE]             A = campaign NAME VALUE [LEASE]     A = observe NAME
@@ -23,8 +23,8 @@
 //! bytes N                           `--max-request-bytes`, for calls that begin then
 //! ```
 //!
-//! After each command, all calls that are not held do their steps until they wait. A pair prints as
-//! `a="1" c2 m3 l7`: created at r2, modified at r3, lease 7. Leases are hexadecimal, as in keys.
+//! After each command, every call that the script has not held runs until it blocks. A pair prints
+//! as `a="1" c2 m3 l7`: created at r2, modified at r3, lease 7. Leases are hexadecimal, as in keys.
 
 mod multi_step {
     pub mod show;
@@ -37,7 +37,7 @@ mod runner;
 use multi_step::world::World;
 
 #[test]
-fn scripts_print_what_they_claim() {
+fn multi_step_scripts_print_their_expected_output() {
     let folders = ["multi_step/election", "multi_step/lock", "multi_step/range_stream"];
     runner::check(&folders, 10, || {
         let mut world = World::new();

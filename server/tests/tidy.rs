@@ -33,7 +33,7 @@ const EDGES: &[(&str, &str)] = &[
     ("server/kubernetes", ""),
     ("server/member", "archive bolt border core etcdfile net storage tls"),
     ("server/settings", "archive core http jepsen member net storage tls"),
-    // These three do not know each other, so they build side by side.
+    // The next three packages do not depend on each other, so they build in parallel.
     (
         "server/recovery",
         "archive bolt client core etcdfile http jepsen member net settings storage tls",
@@ -123,7 +123,7 @@ fn assert_none(what: &str, offenders: &[String]) {
 }
 
 #[test]
-fn crates_know_only_whom_they_may() {
+fn crates_have_only_their_allowed_dependencies() {
     let mut offenders = Vec::new();
     for (package, allowed) in EDGES {
         let manifest = fs::read_to_string(root().join(package).join("Cargo.toml"));
@@ -157,7 +157,7 @@ fn edges(manifest: &str) -> BTreeSet<String> {
     edges
 }
 
-/// Whoever reads one module of a circle must read all of them.
+/// An import cycle forces a reader of one of its modules to read all of them.
 #[test]
 fn modules_do_not_import_each_other_in_a_circle() {
     let sources = sources();
@@ -180,7 +180,6 @@ fn a_circle_is_found_among_other_modules() {
     assert_eq!(circle(circular), Some(["b", "d", "b"].map(str::to_owned).to_vec()));
 }
 
-/// The imports of each module, by its name.
 type ModuleImports = BTreeMap<String, BTreeSet<String>>;
 
 /// The top-level modules of a package, and the names behind `crate::` in the code of each, without
@@ -211,7 +210,8 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
     imports
 }
 
-/// The top-level module of a path. Fencing has files below and above Raft, so each of them counts by itself.
+/// The top-level module of a path. The module `fencing` has files in layers both below and above
+/// Raft, so each file counts as a module.
 fn module_of<'a>(mut path: impl Iterator<Item = &'a str>) -> String {
     match (path.next().unwrap_or_default(), path.next()) {
         ("fencing", Some(file)) if file.starts_with(char::is_lowercase) => {
@@ -231,9 +231,9 @@ fn test_modules(name: &str, text: &str) -> Vec<String> {
     declared.map(|(_, module)| format!("{folder}/{module}")).collect()
 }
 
-/// A way from a module through its imports back to it, if there is one.
+/// Returns an import cycle, if there is one.
 fn circle(mut imports: ModuleImports) -> Option<Vec<String>> {
-    // Without the modules that import none of the others, each of the rest leads to a circle.
+    // Removes the modules that import no remaining module. Each one that is left then leads to a cycle.
     while let Some(end) = imports
         .iter()
         .find(|(_, used)| !used.iter().any(|module| imports.contains_key(module)))
@@ -266,7 +266,7 @@ fn the_server_of_cargo_run_has_no_test_features() {
 }
 
 #[test]
-fn every_package_has_its_row() {
+fn every_package_is_in_the_table_of_allowed_dependencies() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the workspace's manifest");
     let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
     let (members, _) = members.expect("the workspace lists its members");
@@ -275,7 +275,7 @@ fn every_package_has_its_row() {
     assert_eq!(members, rows);
 }
 
-/// A listing is the first diagram. `foo.rs` and `foo/` count as one entry.
+/// A folder's listing should give an overview of its code. `foo.rs` and `foo/` count as one entry.
 #[test]
 fn folders_are_few_and_small() {
     let mut entries: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
@@ -296,7 +296,7 @@ fn folders_are_few_and_small() {
 }
 
 #[test]
-fn files_have_heads() {
+fn files_begin_with_a_head_comment() {
     let without = sources().into_iter().filter(|(_, text)| !text.starts_with("//!"));
     let without: Vec<String> = without.map(|(name, _)| name).collect();
     assert_none("files that do not open with `//!`, what they are and leave out", &without);
@@ -374,7 +374,8 @@ fn starts_function(code: &str) -> bool {
         && !code.ends_with('}')
 }
 
-/// The product's code without its tests. The simulators and the harness read messages as an operator does.
+/// The product's code without its tests. Leaves out the simulators and the harness, which read
+/// messages as an operator does.
 fn product_sources() -> Vec<(String, String)> {
     let is_product = |name: &str| {
         ["core/", "storage/", "net/", "server/"].iter().any(|top| name.starts_with(top))
@@ -390,7 +391,7 @@ fn product_sources() -> Vec<(String, String)> {
 fn no_decision_depends_on_the_text_of_an_error() {
     let texts = ["cause", ".what", "why", "error", "error.to_string()", "fault.to_string()"];
     let searches = ["contains(", "starts_with(", "ends_with(", "find(", "split_once(", "strip_"];
-    // These read the errors of other processes, which gRPC and etcd tell apart only by their texts.
+    // These files read the errors of other processes, which gRPC and etcd distinguish only by their texts.
     let readers = ["client/src/link.rs", "ctl/commands/maintenance.rs", "compare/hash_calls.rs"];
     let mut offenders = Vec::new();
     let mut sources = product_sources();
@@ -409,7 +410,7 @@ fn no_decision_depends_on_the_text_of_an_error() {
 
 /// The `what` of a fault is the message of the member's last log line.
 #[test]
-fn faults_say_that_something_has_failed() {
+fn fault_messages_are_constant_and_begin_with_cannot() {
     let mut offenders = Vec::new();
     for (name, code) in product_sources() {
         let constructors = ["Fault::new(", "Fault::of(", "Fault::disk(", "Fault::system("];
@@ -429,7 +430,7 @@ fn faults_say_that_something_has_failed() {
 /// Only the library in `server` has documentation tests. The other manifests switch them off,
 /// because building them takes half a minute.
 #[test]
-fn no_example_is_left_to_tests_of_documentation() {
+fn crates_without_documentation_tests_have_no_examples_in_comments() {
     let mut offenders = Vec::new();
     let is_tested = |name: &str| name.starts_with("server/src/") && !name.ends_with("/main.rs");
     for (name, text) in sources().into_iter().filter(|(name, _)| !is_tested(name)) {
@@ -488,7 +489,7 @@ fn is_in_manual(name: &str) -> bool {
     name == "README.md" || name.starts_with("docs/") && name.ends_with(".md")
 }
 
-/// The table of flags is looked up, and not read.
+/// The table of flags does not count, because it is a reference that nobody reads through.
 #[test]
 fn the_manual_is_short() {
     let is_read = |name: &str| is_in_manual(name) && name != "docs/CONFIGURATION.md";
@@ -498,7 +499,7 @@ fn the_manual_is_short() {
     assert!(words <= MANUAL_WORDS_MAX, "{words} words: move corners into error messages");
 }
 
-/// Cargo compiles these files. Their heads are no part of the examples.
+/// Cargo compiles the examples' source files. Their head comments are not part of the examples.
 #[test]
 fn each_example_in_the_manual_is_a_whole_source_file() {
     let is_head = |line: &&str| {
@@ -556,7 +557,7 @@ fn mentions(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_machine_is_named() {
+fn no_file_contains_a_path_of_a_developers_machine() {
     let machines = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/Us", "ers/")];
     let work = concat!("/wo", "rk/");
     let mut offenders = Vec::new();

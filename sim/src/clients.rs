@@ -3,7 +3,7 @@
 //! [`wire`] and [`http2`] share no code with the server, so that a mistake of the server's encoding
 //! cannot cancel itself out.
 //!
-//! Leaves out the way of a request to a member and back (`traffic.rs`).
+//! Leaves out the transport of a request to a member and back (`traffic.rs`).
 
 pub(crate) mod go_client;
 pub mod history;

@@ -3,8 +3,8 @@
 //! A member has a disk, a clock and, while it runs, a process with the shipped driver and edges
 //! ([`member`]). Members are named by their index, also those that the operator may add later.
 //!
-//! Law: when a member restarts, only its disk remains. The code of the server opens driver and edges
-//! again.
+//! Law: when a member restarts, only its disk remains. The server's own code recreates the driver
+//! and edges.
 //!
 //! Leaves out clients (`traffic.rs`), and the decision when something fails (`faults.rs`).
 
@@ -40,7 +40,7 @@ pub(crate) mod takeover;
 pub(crate) struct Cluster {
     members: Vec<Slot>,
     pub network: Network,
-    /// Only a take-over has this queue.
+    /// Pending work for the take-over from etcd. `None` in all other runs.
     pub takeover: Option<VecDeque<takeover::TakeoverWork>>,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
@@ -130,7 +130,6 @@ impl Cluster {
             .find(|n| !self.members[*n].started && !cx.model().removed().contains(&member_id(*n)))
     }
 
-    /// Starts a new member with an empty disk.
     pub(crate) fn start_spare(&mut self, place: usize, cx: &mut Context) {
         let slot = &mut self.members[place];
         if !slot.started {
@@ -146,14 +145,13 @@ impl Cluster {
         }
     }
 
-    /// Takes back one cut of each of these links.
+    /// Undoes one cut of each of these links.
     pub(crate) fn undo_cuts(&mut self, links: &[(usize, usize)]) {
         for (from, to) in links {
             self.network.link(*from, *to).undo_cut();
         }
     }
 
-    /// Changes the rate of a member's clock.
     pub(crate) fn set_rate(&mut self, member: usize, rate: u64, cx: &mut Context) {
         let now = cx.now();
         self.members[member].clock.set_rate(now, rate);
@@ -161,7 +159,8 @@ impl Cluster {
         self.wake_soon(member, cx);
     }
 
-    /// The log says that a member has removed all others.
+    /// Checks R13 when the log says that member `id` has removed all others: the operator must have
+    /// forced it.
     pub(crate) fn check_forced(&mut self, id: MemberId, cx: &mut Context) {
         let place = place_of(id).filter(|place| *place < self.members.len());
         match place {

@@ -34,15 +34,10 @@ pub(crate) const TAKEOVER_PLACES: usize = 15;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum RngPurpose {
-    /// Sizes and limits.
     Limits = 1,
-    /// Link qualities.
     Quality,
-    /// Disk latencies.
     Latency,
-    /// Clock rates and origins.
     Clocks,
-    /// The schedule of faults.
     Faults,
     /// The requests of clients.
     Workload,
@@ -52,7 +47,6 @@ pub enum RngPurpose {
     ClientLinks,
     /// Latencies and crashes of disks.
     Disks,
-    /// The random generators of the members.
     Members,
     /// The order of simultaneous events.
     Ties,
@@ -62,11 +56,9 @@ pub enum RngPurpose {
     Transport,
     /// Users and their requests.
     Users,
-    /// Membership changes.
     Membership,
     /// Quotas, and clients' requests about alarms.
     Space,
-    /// The number of edges of each member.
     Edges,
     /// The amount that a member applies in one turn.
     Apply,
@@ -106,7 +98,6 @@ pub struct FaultMix {
     pub crash: u64,
     /// Power failures of all members at once.
     pub power_cut: u64,
-    /// Pauses of a process.
     pub pause: u64,
     /// Partitions and cut links.
     pub cut: u64,
@@ -114,11 +105,9 @@ pub struct FaultMix {
     pub disk: u64,
     /// Changes of a clock's rate.
     pub clock: u64,
-    /// Connection resets.
     pub reset: u64,
     /// Fixed combinations of faults that random choice would almost never produce.
     pub recipe: u64,
-    /// Membership changes.
     pub members: u64,
 }
 
@@ -181,7 +170,6 @@ pub struct StorageMix {
 #[derive(Clone, Debug)]
 pub struct SeedConfig {
     pub seed: u64,
-    /// The number of members at the start.
     pub members: usize,
     /// The number of members that can be added later.
     pub spares: usize,
@@ -193,14 +181,11 @@ pub struct SeedConfig {
     pub peers: Quality,
     /// The links between clients and members while faults happen.
     pub clients: Quality,
-    /// The latency of every disk.
     pub latency: Latency,
-    /// Each member's clock rate.
     pub rates: Vec<u64>,
     /// Each member's quota, in bytes.
     pub quotas: Vec<Option<u64>>,
     pub faults: FaultMix,
-    /// The behaviour of clients.
     pub work: WorkMix,
     /// The HTTP/2 connections between clients and members, in seeds that have them.
     pub transport: Option<TransportMix>,
@@ -208,7 +193,7 @@ pub struct SeedConfig {
     pub edges: Vec<usize>,
     /// The comparisons of hashes between members. Each kind is off in half of the seeds.
     pub hash_checks: HashChecks,
-    /// The pieces of long reads.
+    /// The size and duration of the pieces in which long reads run.
     pub readers: ReadersMix,
     /// The longest delay until an edge on a thread of its own reacts.
     pub edge_delay: Duration,
@@ -299,7 +284,8 @@ impl SeedConfig {
         config
     }
 
-    /// With bad disks the scrubber must find all damage before the run ends.
+    /// In seeds with bad disks, draws a scrub interval short enough to find all damage before the
+    /// run ends.
     fn draw_scrubbing(&mut self) {
         if self.has_bad_disks() {
             let seconds = *pick(&mut RngPurpose::BadDisks.rng(self.seed).fork(2), &[2, 5, 10]);
@@ -307,8 +293,8 @@ impl SeedConfig {
         }
     }
 
-    /// A real member derives these limits from the size of its volume. In a quarter of the seeds they
-    /// cut the kept log short.
+    /// Draws the limits that a real member derives from the size of its volume. In a quarter of the
+    /// seeds they shorten the log that is kept for followers.
     fn draw_volume(&mut self) {
         let mut rng = RngPurpose::Memory.rng(self.seed).fork(2);
         let (large, small) = (Some(1 << 30), Some(rng.between(20 << 10, 400 << 10)));
@@ -317,8 +303,8 @@ impl SeedConfig {
         self.limits.snapshot_log_bytes = self.limits.catchup_bytes.unwrap_or(1 << 20);
     }
 
-    /// The pool for unsent messages in the half of the seeds whose connections share their memory.
-    /// With the smallest one, a watch gets only what can leave at once.
+    /// The pool size for unsent messages, in the half of the seeds whose connections share memory.
+    /// With the smallest pool, a watch gets only messages that can be sent at once.
     pub(crate) fn unsent_pool_bytes(&self) -> Option<usize> {
         *pick(&mut RngPurpose::Memory.rng(self.seed).fork(1), &[None, None, Some(0), Some(8 << 10)])
     }
@@ -328,9 +314,9 @@ impl SeedConfig {
         RngPurpose::BadDisks.rng(self.seed).chance(50)
     }
 
-    /// In a quarter of the seeds the memory for unsaved records holds some forty entries. A member
-    /// that catches up from the log gets more than that. Writers wait for checkpoints in these seeds,
-    /// so a checkpoint takes few disk operations.
+    /// In a quarter of the seeds, limits the memory for unsaved records to about forty entries,
+    /// fewer than a member may get when it catches up from the log. Writers then wait for
+    /// checkpoints, so checkpoints are set to need few disk operations.
     fn draw_unsaved(&mut self, rng: &mut Rng) {
         if rng.chance(25) {
             self.limits.unsaved_bytes_max = 5 * self.work.value_bytes_max + 1_200;
@@ -368,14 +354,13 @@ impl SeedConfig {
     }
 }
 
-/// The cluster id of all runs.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x0c1a_57e5);
 
 pub(crate) fn member_id(place: usize) -> MemberId {
     MemberId(0x10 + place as u64)
 }
 
-/// The index of the member with this id. The markers of histories are no members.
+/// The index of the member with this id. `None` for the pseudo-ids that mark a new history.
 #[doc(hidden)]
 pub fn place_of(id: MemberId) -> Option<usize> {
     id.0.checked_sub(0x10).filter(|place| *place <= u64::from(u32::MAX)).map(|place| place as usize)
@@ -413,8 +398,8 @@ fn draw_limits(rng: &mut Rng) -> Limits {
     limits
 }
 
-/// Draws the slices of an edge, with a random generator of their own, so that other draws do not
-/// depend on them.
+/// Draws how much work an edge does per turn. Has its own random generator, so that other draws do
+/// not depend on it.
 fn draw_slices(rng: &mut Rng, limits: Limits) -> Limits {
     let limits = Limits {
         edge_slice_keys: *pick(rng, &[2048, 256, 64, 16]),
@@ -425,8 +410,8 @@ fn draw_slices(rng: &mut Rng, limits: Limits) -> Limits {
     limits
 }
 
-/// Draws how a member applies entries. Most seeds split deletes and revocations of a few keys into
-/// several slices, and publish fewer events than these create. Three of four seeds note the
+/// Draws how a member applies entries. In most seeds, a delete or revocation of a few keys already
+/// takes several turns, and creates more events than are published. Three of four seeds log the
 /// remaining time of leases.
 fn draw_apply(rng: &mut Rng, limits: Limits) -> Limits {
     let limits = Limits {
@@ -444,8 +429,8 @@ fn draw_apply(rng: &mut Rng, limits: Limits) -> Limits {
     limits
 }
 
-/// Draws sizes so small that even a state of a few pages needs several disk operations. Some states
-/// end with a full piece, and others within a piece.
+/// Draws sizes so small that even a state of a few pages is written in several pieces. The last
+/// piece is sometimes full, and sometimes partial.
 fn draw_storage(limits: &mut Rng, rng: &mut Rng) -> StorageMix {
     let mix = StorageMix {
         segment_bytes: *pick(limits, &[64 << 10, 128 << 10, 256 << 10]),
@@ -474,7 +459,7 @@ fn draw_storage(limits: &mut Rng, rng: &mut Rng) -> StorageMix {
     mix
 }
 
-/// The comparisons are so frequent that some meet crashes, compactions and elections.
+/// Draws hash comparisons so frequent that some coincide with crashes, compactions and elections.
 fn draw_hash_checks(rng: &mut Rng) -> HashChecks {
     let periods = [None, None, Some(1_000), Some(5_000)];
     let mut period = || pick(rng, &periods).map(Duration::from_millis);

@@ -111,7 +111,6 @@ impl Context {
         self.verifier.history()
     }
 
-    /// Schedules an event for a time.
     pub(crate) fn at(&mut self, when: Moment, event: impl Into<Event>) {
         if when != Moment::NEVER {
             self.queue.insert(when.max(self.now), self.ties.next(), event.into());
@@ -149,12 +148,10 @@ impl Context {
         }
     }
 
-    /// Shows an event to the checkers.
     pub(crate) fn see(&mut self, seen: &Seen<'_>) {
         self.verifier.see(seen, false, self.now, &self.config);
     }
 
-    /// Shows the checkers an event from before this run.
     pub(crate) fn see_past(&mut self, seen: &Seen<'_>) {
         self.verifier.see(seen, true, self.now, &self.config);
     }
@@ -165,7 +162,6 @@ impl Context {
     }
 }
 
-/// The members with which a cluster begins.
 pub(crate) fn founders(config: &SeedConfig) -> Vec<Member> {
     let founder = |n| Member {
         id: member_id(n),

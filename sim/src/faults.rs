@@ -1,4 +1,4 @@
-//! The faults of a run: begins and ends each fault of the [`schedule`], and ends all at last.
+//! Begins and ends each fault of the [`schedule`], and finally ends all remaining faults.
 //!
 //! This file has the faults of links, clocks and the speed of disks. Each other fault has a module.
 
@@ -62,13 +62,12 @@ struct Active {
     member: usize,
     /// The links that it cuts, as sender and receiver.
     cuts: Vec<(usize, usize)>,
-    /// The links that it slows down.
     slow_links: Vec<(usize, usize)>,
     /// Whether the member's disk is slow or full.
     disk: bool,
     /// Whether the rate of the member's clock was changed.
     clock: bool,
-    /// The event during the snapshot that follows.
+    /// What happens to the member during the snapshot that it needs after this fault.
     then: Option<Then>,
 }
 
@@ -183,7 +182,6 @@ impl FaultHandler<'_> {
         }
     }
 
-    /// Gives the operator a new goal.
     fn give_order(&mut self, order: MemberOrder) {
         let goal = match order {
             MemberOrder::Replace(target) => Goal::Replace(resolve(target, self.cluster)),
@@ -288,7 +286,7 @@ impl FaultHandler<'_> {
                 self.cluster.disconnect(*from, *to, self.cx);
             }
         }
-        // The messages that still wait have their times of arrival, so they end with their connections.
+        // Queued messages already have their late arrival times, so closing the connections discards them.
         for (from, to) in active.slow_links {
             self.cluster.network.link(from, to).set_quality(self.cx.config.peers.clone());
             self.cluster.disconnect(from, to, self.cx);
@@ -404,7 +402,7 @@ impl FaultHandler<'_> {
     }
 }
 
-/// The member that a target means now.
+/// Resolves a target to the member that has this role now.
 fn resolve(target: Target, cluster: &Cluster) -> usize {
     let leads = |n: &usize| {
         let status = cluster[*n].status()?;

@@ -48,7 +48,7 @@
 //! | K4 | serializable reads | A serializable read returns the exact state of the revision in its header. | `laws/kv/k4_past_states.rs` |
 //! | K5 | old revisions | A read at an old revision returns exactly that revision, or is rightly refused. | `laws/kv/k5_old_revisions.rs` |
 //! | K6 | duplicate keys | Exactly the transactions that could write a key twice are refused for that reason. | `laws/kv/k6_duplicate_keys.rs` |
-//! | K7 | HashKV | HashKV returns the hash of the history that it names, on every member. | `laws/kv/k7_hash_kv.rs` |
+//! | K7 | HashKV | HashKV returns the hash of the revisions that it names, on every member. | `laws/kv/k7_hash_kv.rs` |
 //! | K9 | header revision | An answer from a member's own state shows exactly the revision in its header. | `laws/kv/k9_named_state.rs` |
 //! | K10 | physical compaction | A physical compaction is always answered, but not before the member has done it. | `laws/kv/k10_carried_out.rs` |
 //! | W1 | event order | A watcher receives revisions in ascending order. | `laws/watch/w1_order.rs` |
@@ -191,8 +191,8 @@ pub use state_comparison::equals_model;
 /// restored cluster has from its archive.
 const OF_THIS_RUN: [&str; 2] = ["L10", "R8"];
 
-/// Laws that read the state of a member, which a damaged member cannot show. The answers of such a
-/// member are checked like all others, and so is its state once it has healed.
+/// Laws that read a member's state, which they cannot do while the member is damaged. Its answers
+/// are still checked, and its state is checked again once it has healed.
 const READ_STATES: [&str; 5] = ["R5", "R6", "A2", "A3", "L3"];
 
 /// Laws about what a member does without its peers. They skip a simulated etcd.
@@ -202,7 +202,6 @@ const OF_ONE_MEMBER: [&str; 5] = ["A5", "A7", "K9", "K10", "U1"];
 pub struct Violation {
     /// The id of the law.
     pub checker: &'static str,
-    /// The time at which the checker noticed it.
     pub at: Moment,
     /// A sentence with the observed and the expected result.
     pub what: String,
@@ -257,7 +256,7 @@ impl Scene<'_> {
 
     /// The digest of the published state. It is kept, because A2 and R5 both use it.
     fn digest(&self, shown: &dyn View) -> Result<u32, String> {
-        // A member that joins after the switch of a take-over begins with other founders.
+        // A member that joins after a take-over has switched to Holdfast's log begins with other founders.
         if self.model.is_from_etcd() && shown.mark().applied.index.0 == 0 {
             return Ok(0);
         }
@@ -265,7 +264,7 @@ impl Scene<'_> {
     }
 }
 
-/// Connects the requests of the history with the commands of the log.
+/// Maps the client requests of the operation history to the commands of the log.
 #[derive(Clone, Debug, Default)]
 pub struct Requests {
     /// The client request of each request id.
@@ -274,7 +273,6 @@ pub struct Requests {
     pub steps: BTreeMap<OpId, usize>,
 }
 
-/// Read access to a member's log.
 pub trait Terms {
     /// The term of the entry at `index`, or `None` if the log does not have this entry.
     fn term_at(&self, index: Index) -> Option<Term>;
@@ -291,12 +289,10 @@ pub enum Seen<'a> {
         member: usize,
         /// The term that it found on its disk.
         term: Term,
-        /// Its log at this time.
         terms: &'a dyn Terms,
         /// Its recovered state.
         view: &'a dyn View,
     },
-    /// A member could not recover.
     BootFailed {
         member: usize,
         why: &'a str,
@@ -350,7 +346,6 @@ pub enum Seen<'a> {
     Elected {
         member: usize,
         term: Term,
-        /// Its log at this time.
         terms: &'a dyn Terms,
     },
     /// A member leads at the end of a turn.
@@ -361,7 +356,6 @@ pub enum Seen<'a> {
         commit: Index,
         /// The last entry that is durable on its disk.
         durable: Index,
-        /// Its log at this time.
         terms: &'a dyn Terms,
     },
     /// A member is the first to apply a command. The model has just applied it too.
@@ -387,7 +381,7 @@ pub enum Seen<'a> {
         /// Whether the state comes from another member's snapshot.
         restored: bool,
     },
-    /// An edge has looked into its mailbox, as it does before it handles a request.
+    /// An edge has checked its mailbox, as it does before it handles a request.
     EdgeLooked {
         member: usize,
         edge: usize,
@@ -432,7 +426,6 @@ pub enum Seen<'a> {
     Full {
         member: usize,
     },
-    /// A client sends a request.
     Asked {
         op: OpId,
     },
@@ -451,12 +444,12 @@ pub enum Seen<'a> {
         /// The login that gave that token.
         login: Option<OpId>,
     },
-    /// A watcher learns something.
+    /// A watcher receives a response.
     Noticed {
         spec: &'a WatchSpec,
         notice: &'a Notice,
     },
-    /// Something happens on an HTTP/2 connection whose client keeps the protocol.
+    /// An event on an HTTP/2 connection whose client follows the protocol.
     Line {
         connection: u64,
         member: usize,
@@ -478,7 +471,7 @@ pub enum Seen<'a> {
     Settled,
     /// The linearizability search has examined all registers.
     Searched {
-        /// The number of searched histories. The error names a register that is not linearizable.
+        /// The number of searched registers. The error names a register that is not linearizable.
         found: &'a Result<k1b_register_search::Searched, String>,
     },
 }
@@ -503,7 +496,7 @@ pub trait Checker {
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String>;
 }
 
-/// The id itself, if the table of this module has such a law.
+/// Returns `id` as a static string, if the table of this module has such a law.
 pub fn law_named(id: &str) -> Option<&'static str> {
     Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
 }
@@ -557,7 +550,7 @@ impl Checkers {
         // The order matters, because the first violation ends the run. L3 comes before R6, whose
         // message would be less precise.
         let all: Vec<Box<dyn Checker>> = vec![
-            // For the same reason, R10 and R11 come before R1 and R2.
+            // R10 and R11 come before R1 and R2, whose messages would be less precise.
             Box::new(r10_who_votes::WhoVotes::default()),
             Box::new(r11_majorities_meet::MajoritiesMeet::default()),
             Box::new(r12_lost_data::LostData::default()),
@@ -583,7 +576,7 @@ impl Checkers {
             Box::new(a5_local_rights::LocalRights::default()),
             Box::new(a6_logins::Logins::default()),
             Box::new(a7_tokens_end::TokensEnd::default()),
-            // So do K3, K5 and K6.
+            // K3, K5 and K6 also come before K1, which would report the same wrong answers.
             Box::new(k3_range_options::RangeOptions),
             Box::new(k5_old_revisions::OldRevisions),
             Box::new(k6_duplicate_keys::DuplicateKeys),

@@ -27,7 +27,7 @@ pub mod simulator;
 mod traffic;
 pub mod world;
 
-/// The parts that the madsim world shares with this one.
+/// The parts that the madsim simulator shares with this simulator.
 #[doc(hidden)]
 pub mod shared {
     pub use crate::cluster::asked::Asked;

@@ -6,8 +6,8 @@
 //! contains the bugs.
 //!
 //! Laws:
-//!  1. A bug counts as caught only by its own checker. All other checkers are off, so that none can
-//!     hide behind another.
+//!  1. A bug counts as caught only by its own checker. All other checkers are off, so that they
+//!     cannot mask a checker that misses its bug.
 //!  2. Each bug is caught within [`SEEDS_MAX`] seeds, and nine of ten within [`SEEDS_MOST`].
 //!  3. Without the bug, no checker reports anything for the same seed.
 //!
@@ -35,7 +35,6 @@ pub const SEEDS_MAX: u64 = 5_000;
 /// Nine of ten bugs must be caught within this number of seeds.
 pub const SEEDS_MOST: u64 = 200;
 
-/// One planted bug.
 #[derive(Clone, Copy, Debug)]
 pub struct Mutant {
     /// The number in `MUTANTS.md`: 1 is M1.
@@ -49,13 +48,13 @@ pub struct Mutant {
 }
 
 impl Simulator {
-    /// The bugs that this world must catch.
+    /// The bugs that this simulator must catch.
     pub fn mutants(&self) -> &'static [Mutant] {
         if self.is_madsim { &table::OF_MADSIM } else { &MUTANTS }
     }
 
-    /// Searches for the bugs of this world, or for those in the variable `SIM_MUTANT`. Returns the
-    /// numbers of those that no seed catches.
+    /// Searches for this simulator's bugs, or for those in the variable `SIM_MUTANT`. Returns the
+    /// numbers of the bugs that no seed catches.
     pub fn survivors(&self) -> Vec<u16> {
         let number = |text: &str| {
             let mut known = MUTANTS.iter().chain(&table::OF_MADSIM).map(|mutant| mutant.number);
@@ -158,7 +157,7 @@ impl Mutant {
         report.violation.is_some().then_some(report)
     }
 
-    /// The failure of a seed without any bug, which must be `None` (law 3).
+    /// Runs a seed without any planted bug, and returns its failure. Law 3 requires `None`.
     pub fn said_without(seed: u64) -> Option<String> {
         run(RunOptions { seed, ..RunOptions::default() }).failure()
     }

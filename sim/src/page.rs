@@ -1,10 +1,10 @@
-//! Describes a run of either world as an HTML page.
+//! Describes a run of either simulator as an HTML page.
 //!
-//! Runs are deterministic, so they need not keep a page in case that they fail. The program repeats
-//! the seed with a [`PageWanted`] instead.
+//! Runs are deterministic, so they need not keep an HTML page in case they fail. The program
+//! repeats the seed with a [`PageWanted`] instead.
 //!
-//! Worked example: K1 reports that request 310, a read of `k/3`, has got an old state. The page shows
-//! this request after the last three acknowledged writes of `k/3`.
+//! Worked example: K1 reports that request 310, a read of `k/3`, has got an old state. The HTML
+//! page shows this request after the last three acknowledged writes of `k/3`.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,33 +21,33 @@ use crate::hardware::clock::Moment;
 use crate::laws::verifier::Verifier;
 use crate::laws::{Violation, statement, title};
 
-/// The most requests that a finding shows beside the one whose outcome has broken the law.
+/// The most requests that the report of a violation shows beside the one that has broken the law.
 const RELATED_MAX: usize = 3;
 
-/// The most bytes of a value, and the most pairs of an answer, that the text of a request has.
+/// The text of a request shows at most this many bytes of a value, and this many pairs of an answer.
 const VALUE_BYTES_MAX: usize = 16;
 const PAIRS_MAX: usize = 3;
 
 thread_local!(static WANTED: RefCell<Option<PageWanted>> = const { RefCell::new(None) });
 
-/// Receives the page of a seed.
+/// Receives the HTML page of a seed.
 #[derive(Clone, Default)]
 pub struct PageWanted(Arc<Mutex<Option<Page>>>);
 
 impl PageWanted {
-    /// Asks for the page of the seed that this thread is going to run.
+    /// Asks for the HTML page of the seed that this thread is going to run.
     pub fn of_this_thread(&self) {
         WANTED.set(Some(self.clone()));
     }
 
-    /// The page, once the seed has run.
+    /// The HTML page, once the seed has run.
     pub fn take(&self) -> Option<Page> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// Makes the page of a run that has ended, if it is wanted. A seed may run several clusters. Its
-/// page shows the first one that breaks a law, or else the first one.
+/// Makes the HTML page of a finished run, if it is wanted. A seed may run several clusters. The
+/// page shows the first cluster that breaks a law, or else the first cluster.
 pub fn offer(verifier: &Verifier, end: Moment) {
     let Some(PageWanted(wanted)) = WANTED.with_borrow(Clone::clone) else { return };
     let mut wanted = wanted.lock().unwrap_or_else(PoisonError::into_inner);
@@ -80,7 +80,7 @@ fn time(moment: Moment) -> Duration {
     moment.since(Moment(0))
 }
 
-/// Without a request that has broken the law, the finding has the last acknowledged writes.
+/// Describes a violation. If no request has caused it, the description lists the last acknowledged writes.
 fn finding(verifier: &Verifier, violation: &Violation) -> Finding {
     let records = verifier.history().records();
     let culprit = verifier.culprit().map(|op| op.0);
@@ -111,7 +111,6 @@ fn finding(verifier: &Verifier, violation: &Violation) -> Finding {
     }
 }
 
-/// The keys that a request reads or writes.
 fn keys(query: &Query) -> Vec<KeyRange> {
     fn of_txn(txn: &Txn) -> Vec<KeyRange> {
         let of_op = |op: &TxnOp| match op {
@@ -164,7 +163,7 @@ fn asked(query: &Query) -> String {
         Query::Write(Write::DeleteRange(_)) => format!("delete {spans}"),
         Query::Txn(_) => format!("txn on {spans}"),
         Query::Write(write) => format!("{write:?}"),
-        // The details have passwords.
+        // The details are left out, because they contain passwords.
         Query::Auth(_) => "a call about users".to_owned(),
         other => format!("{other:?}"),
     }
@@ -186,7 +185,7 @@ fn found(body: &AnswerBody) -> String {
     }
 }
 
-/// The page itself escapes control characters.
+/// Leaves control characters alone, because the HTML page escapes them.
 fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }

@@ -1,10 +1,10 @@
-//! The commands of both worlds: they run seeds, replay one, shrink a failure, or hunt planted bugs.
+//! The commands of both simulators: they run seeds, replay one, shrink a failure, or hunt planted bugs.
 //!
 //! `--mutant` switches on one of the bugs in `MUTANTS.md`. Only a build with planted bugs has them,
-//! and that page says how to make one.
+//! and that file says how to make one.
 //!
-//! The madsim world has a program of its own, because madsim replaces the clock and the random numbers
-//! of the C library in each program that links it. `--world` lets cargo run the right program.
+//! The madsim simulator is a separate program, because madsim replaces the clock and the random numbers of
+//! the C library in each program that links it. `--world` lets cargo run the right program.
 //!
 //! In the profiles `release` and `dist`, a panic of a member ends the program at once, after a
 //! message that names the seed. `shrink` runs its replays in child processes, so it also works for
@@ -173,7 +173,7 @@ pub fn main(world: &Simulator) -> ExitCode {
 fn run_program(package: &str) -> Result<ExitCode, String> {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.toml");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // Cargo sets these for programs. Build scripts would take them for a change, and run again.
+    // Cargo sets these variables for programs. Build scripts would see them as a change, and run again.
     let is_of_cargo =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_cargo(&name.to_string_lossy())) {
@@ -377,7 +377,7 @@ fn shrink(world: &Simulator, seed: &Seed, out: &Path) -> Result<ExitCode, String
         println!("  {fault}");
     }
     println!("{}", seed.replay_command(world, &shrunk));
-    // A panic may end this process, too.
+    // The HTML page needs a replay in this process, which a panic could end.
     if law != "panic" {
         write_page(world, &Seed { mask: Some(shrunk), ..*seed }, out)?;
     }

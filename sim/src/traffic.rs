@@ -37,7 +37,6 @@ pub(crate) struct Traffic {
     clients: Vec<Client>,
     watchers: Vec<WatchClient>,
     operator: Operator,
-    /// The stream of each watching client.
     streams: Vec<StreamState>,
     /// The links of clients that call the edges directly.
     links: ClientLinks,
@@ -118,7 +117,6 @@ impl Traffic {
         self.connections.calm_links();
     }
 
-    /// Sends the answers of an edge.
     pub(crate) fn deliver(
         &mut self,
         slot: &Slot,

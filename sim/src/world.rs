@@ -61,7 +61,6 @@ pub struct RunOptions {
     pub mask: Mask,
     /// The only law to check, or `None` for all.
     pub only: Option<&'static str>,
-    /// Whether to print all events.
     pub verbose: bool,
     /// Whether to continue after a violation. Then the first violation of each law is reported.
     pub all: bool,
@@ -181,7 +180,6 @@ impl World {
         report
     }
 
-    /// Schedules the first events.
     fn prepare(&mut self) {
         let cx = &mut self.cx;
         self.cluster.prepare(cx);
@@ -366,5 +364,5 @@ const SETTLE: Duration = Duration::from_secs(16);
 /// The phase `Settle` continues while a transfer has advanced within this time.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
 
-/// The most time by which transfers extend that phase.
+/// The longest time by which transfers extend the phase `Settle`.
 const TRANSFER_MAX: Duration = Duration::from_secs(60);

@@ -17,7 +17,8 @@ const OTHER_TEST: &str = "a_mutant_that_changes_answers_changes_the_trace";
 
 #[test]
 fn each_mutant_is_caught_by_its_own_checker() {
-    // Members with planted bugs may panic. The other test must not.
+    // Silences the panics of members with planted bugs. Panics of the other test in this file are
+    // still printed.
     std::panic::set_hook(Box::new(|panic| {
         if std::thread::current().name() == Some(OTHER_TEST) {
             eprintln!("{panic}");

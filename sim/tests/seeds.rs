@@ -13,7 +13,7 @@ use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run};
 use holdfast_storage::test_aids::repetitions;
 
-/// So many seeds must have met each kind of fault.
+/// A run of at least this many seeds must have hit each kind of fault.
 const SEEDS_FOR_COVERAGE: u64 = 200;
 
 fn range() -> (u64, u64) {
@@ -47,7 +47,7 @@ fn run_all(from: u64, to: u64) -> Totals {
 }
 
 #[test]
-fn seeds_break_no_law_and_do_enough() {
+fn seeds_break_no_law_and_reach_the_required_coverage() {
     let (from, to) = range();
     let totals = run_all(from, to);
     // This bypasses the capture of test output, so that the totals are always visible.
@@ -101,7 +101,7 @@ fn everything_races(totals: &Totals) {
     }
 }
 
-/// Checks that starts and take-overs have met what can go wrong in them.
+/// Checks that the rare failure cases of starts and take-overs have occurred.
 fn rare_cases(totals: &Totals) {
     let wanted = [
         ("D7:interrupted", 100),
@@ -130,7 +130,7 @@ fn the_same_take_over_leaves_the_same_trace() {
     assert_eq!(take_over(), take_over());
 }
 
-/// Checks that each fault of bad disks has mattered.
+/// Checks that each kind of disk fault has had an effect.
 fn bad_disks_matter(totals: &Totals) {
     let faults = &totals.sum.bad_disks;
     assert_eq!(faults.len(), 19, "some faults have never happened: {faults:?}");

@@ -53,7 +53,7 @@ pub(crate) struct Written {
     pub(crate) made: Vec<DataFile>,
     /// The end of the records that were only in memory.
     pub(crate) run: SealedRun,
-    /// The revision below which it may have reclaimed history.
+    /// The checkpoint may have reclaimed old revisions below this one.
     pub(crate) floor: RevSub,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct CheckpointInput {
     /// The files of an earlier key tree, and the changes since. `None` if all pages are written.
     pub(crate) earlier: Option<(IndexFiles, Changes)>,
     pub(crate) reclaim: Reclaim,
-    /// A damaged value file to rewrite with its patches, instead of a merge.
+    /// A damaged value file that is rewritten with its repaired blocks. No merge happens then.
     pub(crate) damaged: Option<Arc<Sealed>>,
     /// The most bytes of old records that may be rewritten.
     pub(crate) rewrite_bytes: u64,
@@ -110,12 +110,11 @@ pub(crate) struct Writing {
     state: Arc<Mutex<State>>,
 }
 
-/// The part that the disk's thread uses, too. Only one operation runs at a time. So nobody waits
-/// for the lock, except to abandon the checkpoint.
+/// The state of a checkpoint in progress, shared with the disk's thread. Only one operation runs at
+/// a time. So nobody waits for the lock, except to abandon the checkpoint.
 struct State {
     input: CheckpointInput,
     phase: Phase,
-    /// Whether the phase is complete.
     finished: bool,
     /// The file that the phase writes, if it writes one.
     output: Option<Output>,
@@ -124,7 +123,7 @@ struct State {
     created: Vec<FileName>,
     value_files: Vec<Arc<Sealed>>,
     made: Vec<DataFile>,
-    /// The rewrite of older value files, which follows the new one.
+    /// The rewrite of older value files. It runs after the new value file is written.
     rewriting: Option<Box<Rewriting>>,
 }
 
@@ -146,7 +145,7 @@ pub(crate) enum Next {
 }
 
 impl Writing {
-    /// Takes the state. Returns no operation yet.
+    /// Begins a checkpoint. Submits no disk operation yet.
     pub(crate) fn new(input: CheckpointInput) -> Writing {
         let id = input.ids[3];
         let value_files = input.state.values().sealed.to_vec();
@@ -184,7 +183,6 @@ impl Writing {
         }
     }
 
-    /// Takes the buffers of written pieces, for reuse.
     pub(crate) fn reuse(&self, buffers: Vec<Buffer>) {
         lock(&self.state).spare.extend(buffers);
     }
@@ -203,7 +201,8 @@ impl Writing {
             .map_or_else(|| "the value segments".into(), |output| output.file.to_string())
     }
 
-    /// The files that it may have created. Remove them if it is abandoned.
+    /// The files that the checkpoint may have created. The caller must remove them if it abandons
+    /// the checkpoint.
     pub(crate) fn into_created(self) -> Vec<FileName> {
         std::mem::take(&mut lock(&self.state).created)
     }
@@ -234,7 +233,7 @@ impl State {
         if parts.is_empty() && !self.finished {
             return DiskOp::Finished(Ok(()));
         }
-        // The file may have ended with the piece before. Then this operation only syncs the file.
+        // The previous piece may have been the file's last. Then this operation only syncs the file.
         let output = self.output.as_mut().expect("a phase that writes has a file");
         output.write(parts, self.finished)
     }
@@ -264,7 +263,6 @@ impl State {
         self.input.sizes
     }
 
-    /// Begins the first phase.
     fn begin(&mut self) {
         let bytes_max = match self.input.reclaim {
             Reclaim::Nothing => return self.write_values(Readable::all()),

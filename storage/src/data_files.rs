@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doomed_file_waits_for_its_readers() {
+    fn an_unused_file_is_removed_only_after_its_last_reader() {
         let mut files = DataFiles::new(Rng::new(1), BTreeSet::new());
         let file = Arc::new(DataFile::new(Kind::Values, 7, 0));
         let reader = file.clone();

@@ -104,11 +104,11 @@ pub enum DiskOp {
         /// Its length, a multiple of [`BLOCK`].
         len: u64,
     },
-    /// Writes all parts, in any order. With `sync`, these parts are durable at the completion;
-    /// parts of earlier operations are not on every queue. Offset and length of each part are
+    /// Writes all parts, in any order. With `sync`, these parts are durable at the completion. Some
+    /// queues do not sync the parts of earlier operations. Offset and length of each part are
     /// multiples of [`BLOCK`]. A part beyond the end makes the file longer.
     Write {
-        /// The file, which exists.
+        /// The file must exist.
         file: FileName,
         /// Offsets and bytes.
         parts: Vec<(u64, Buffer)>,
@@ -139,7 +139,8 @@ pub enum DiskOp {
 }
 
 impl DiskOp {
-    /// The operation itself. Each implementation of [`Disk`] calls this first.
+    /// Resolves a `Compute` into the operation that its job returns. Each implementation of
+    /// [`Disk`] calls this first.
     pub fn computed(self) -> DiskOp {
         match self {
             DiskOp::Compute(Job(make)) => make().computed(),
@@ -181,7 +182,7 @@ impl std::fmt::Debug for Job {
 pub struct Token {
     /// The part of the member that submitted the operation.
     pub owner: Owner,
-    /// A number chosen by that part.
+    /// A number that the owner chooses.
     pub number: u64,
 }
 
@@ -195,8 +196,8 @@ pub enum Owner {
     Fetch,
     /// The storage engine, when it fills its cache.
     Cache,
-    /// The storage engine, when it verifies what it reads: for the scrubber, for a repair, and for a
-    /// snapshot that it sends.
+    /// The storage engine, when it reads with verification: for the scrubber, for a repair, and for
+    /// a snapshot that it sends.
     Check,
 }
 
@@ -206,7 +207,6 @@ pub struct Completion {
     pub result: io::Result<Done>,
 }
 
-/// The output of a successful operation.
 #[derive(Debug, Default)]
 pub struct Done {
     /// The bytes of a `Read`.
@@ -250,7 +250,7 @@ pub trait Disk: Send + Sync {
 
     fn space(&self) -> io::Result<DiskSpace>;
 
-    /// The size of the log's file system, which may be another one.
+    /// The size of the log's file system, which may differ from that of the other files.
     #[doc(hidden)]
     fn log_space(&self) -> io::Result<DiskSpace> {
         self.space()
@@ -267,14 +267,15 @@ pub trait Disk: Send + Sync {
         false
     }
 
-    /// Says what the path of a folder of the disk names, if that is not the folder in use any more. The
-    /// next start would not find what is written meanwhile. Asks the system, and may block.
+    /// Returns a message if the path of one of the disk's folders no longer leads to the open folder. The
+    /// next start would then miss what is written meanwhile. Makes system calls, and may block.
     #[doc(hidden)]
     fn misplacement(&self) -> Option<String> {
         None
     }
 
-    /// What tells this file from a copy of it. `None` if the file is missing, or the disk cannot tell.
+    /// An id that distinguishes this file from a copy of it. `None` if the file is missing, or the
+    /// disk has no such ids.
     #[doc(hidden)]
     fn file_id(&self, _file: &FileName) -> Option<FileId> {
         None
@@ -288,14 +289,14 @@ pub trait Disk: Send + Sync {
     }
 
     /// Fills the disk's reserve of file descriptors. Returns false if the process has too few left.
-    /// No new connection should keep one then.
+    /// New connections should then be closed.
     #[doc(hidden)]
     fn reserve_descriptors(&self) -> bool {
         true
     }
 
     /// Frees one descriptor of a full reserve, so that a waiting connection can be accepted and
-    /// closed. Returns whether it has.
+    /// closed. Returns whether one was freed.
     #[doc(hidden)]
     fn lend_descriptor(&self) -> bool {
         false
@@ -345,7 +346,7 @@ pub(crate) fn read_what_is_left(disk: &dyn Disk, file: &FileName, bytes: &mut [u
     }
 }
 
-/// Gives a file a new content in one step. An error comes with the name of the temporary file.
+/// Replaces the content of a file atomically. An error includes the name of the temporary file.
 pub(crate) fn replace_file(
     disk: &dyn Disk,
     to: FileName,

@@ -13,7 +13,8 @@
 //!  1. The engine's own state is the result of all batches that it has absorbed. A published state
 //!     never changes.
 //!  2. A crash at any moment leaves the last durable checkpoint intact (see [`superblock`]).
-//!  3. An abandoned checkpoint loses nothing: its records are still in the active run.
+//!  3. An abandoned checkpoint loses nothing: its records are still in the active run (the records
+//!     in memory).
 //!
 //! Worked example: absorb batches up to `10@4`, publish, begin a checkpoint, absorb `11@4`. The
 //! checkpoint contains `10@4`. Once it is durable, the active run has only the records of
@@ -80,7 +81,7 @@ pub use known_peers::KnownPeers;
 use phase::Phase;
 use state::{State, forward_lookups};
 
-/// The failed checkpoints and transfers in a row after which the member stops.
+/// The member stops after this many failed checkpoints and transfers in a row.
 const FAILED_WRITES_MAX: u32 = 5;
 
 #[derive(Clone, Debug)]
@@ -120,12 +121,12 @@ pub struct Engine {
     rewrite_bytes: u64,
     /// The formats that checkpoints may write.
     formats: Formats,
-    /// The checkpoints that leave small files alone, because a merge may have failed.
+    /// How many further checkpoints skip merging small files, because a merge may have failed.
     merges_skipped: u32,
     /// The writes that the disk has failed since the last durable superblock.
     failed_writes: u32,
-    /// The disk has failed a write of a checkpoint, and no event has said so. The write of an
-    /// abandoned checkpoint can end in any phase.
+    /// A write of a checkpoint has failed, and no event has reported that yet. The write of an
+    /// abandoned checkpoint can complete in any phase of the engine.
     has_unreported_failure: bool,
     sizes: Sizes,
     phase: Phase,
@@ -158,8 +159,8 @@ struct Durable {
 }
 
 impl Durable {
-    /// The state of `superblock`, which was written to `pair`. It shares the files in `known` with
-    /// their other users, so that they stay for all of them.
+    /// Describes the state of `superblock`, which was written to `pair`. Reuses the handles in
+    /// `known`, so that no file is removed while another user holds it.
     fn new(
         superblock: Superblock,
         pair: Pair,
@@ -206,7 +207,6 @@ impl Engine {
         self.published.clone()
     }
 
-    /// The last published state.
     pub fn snapshot(&self) -> Snapshot {
         self.published.clone()
     }
@@ -235,7 +235,8 @@ impl Engine {
         self.durable.superblock.log_restart
     }
 
-    /// The birth of this data directory. 0 if its superblock has format 1, which contains no birth.
+    /// The birth (random id) of this data directory. 0 if its superblock has format 1, which
+    /// contains no birth.
     pub fn birth(&self) -> u64 {
         self.durable.superblock.birth
     }
@@ -286,8 +287,8 @@ impl Engine {
         std::mem::take(&mut self.events)
     }
 
-    /// A failed checkpoint or transfer is begun again with new files. Reports a disk that keeps failing,
-    /// because without checkpoints the member could soon apply nothing.
+    /// Counts a failed write of a checkpoint or transfer, which is then retried with new files. Reports a
+    /// disk that keeps failing, because without checkpoints the member could soon apply nothing.
     fn count_failure(&mut self, step: Option<Purpose>, error: &io::Error) {
         match step {
             Some(Purpose::Checkpoint(_)) => self.has_unreported_failure = true,

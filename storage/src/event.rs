@@ -25,13 +25,13 @@ pub enum EngineEvent {
         from: MemberId,
         cause: Fault,
     },
-    /// A snapshot from another member was declined or given up, because the disk has no room for it.
+    /// A snapshot from another member was declined or abandoned, because the disk has no room for it.
     #[doc(hidden)]
     NoRoomForSnapshot {
         from: MemberId,
         /// The size of the files that this member lacks.
         needed_bytes: u64,
-        /// The free space, with that of the files that were received in part.
+        /// The free space, plus the size of the partly received files.
         free_bytes: u64,
     },
     /// A snapshot from another member is complete and verified. It is kept until it is installed or

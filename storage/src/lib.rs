@@ -40,7 +40,6 @@ mod data_files;
 mod event;
 mod numbers;
 
-// The disk.
 pub mod disk;
 
 // The system calls that the process may make.

@@ -10,13 +10,13 @@
 //!
 //! Laws:
 //!  1. Each damaged place is reported once when it is found, and once when it is gone.
-//!  2. A value file is rewritten only when the scrubber has read all of it, and each of its gaps has
-//!     a patch that the checkpoint can scan.
+//!  2. A value file is rewritten only when the scrubber has read all of it, and each damaged block
+//!     (gap) has a replacement (patch) that the checkpoint can scan.
 //!  3. A damaged state is not offered to a peer.
 //!
-//! Worked example: a read fails at block 7 of a file. The block is read once more, and a peer is
-//! asked for its records. The read goes on with these. The scrubber finds no further gap in the file,
-//! and the next checkpoint copies the file with the patch.
+//! Worked example: a read fails at block 7 of a file. The block is read once more, and then a peer
+//! is asked for its records. The read continues with the peer's records. The scrubber finds no
+//! further damage in the file, and the next checkpoint rewrites the file with these records.
 
 mod answer;
 mod fetch;
@@ -43,10 +43,11 @@ use crate::values::sealed::Sealed;
 use fetch::{Fetcher, Reread};
 use scrub::Scrubber;
 
-/// The most questions of peers that are being answered. Further ones are dropped, and repeated.
+/// The most repair requests of peers that are served at a time. Further ones are dropped, and the
+/// peers retry.
 const ANSWERS_MAX: usize = 16;
 
-/// The most periods between two requests for a checkpoint that does not succeed.
+/// The longest backoff, in ticks, between two requests for a checkpoint that keeps failing.
 const CHECKPOINT_PAUSE_MAX: u32 = 120;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,16 +65,15 @@ pub(crate) struct Repairs {
     outcomes: Receiver<Outcome>,
     work: Work,
     answering: usize,
-    /// The periods until a checkpoint is asked for again, and the length of the pause after that.
+    /// The ticks until a checkpoint is requested again, and the length of the next backoff.
     checkpoint_pause: (u32, u32),
     /// Something has happened since the last call of [`Repairs::advance`].
     pub(crate) is_due: bool,
 }
 
-/// What repairs hand to the driver.
 #[derive(Debug, Default)]
 pub struct RepairOutput {
-    /// Findings and repairs, for the operator.
+    /// Damage that was found or repaired, for the operator.
     pub facts: Vec<Fact>,
     pub messages: Vec<(MemberId, Repair)>,
     /// Whether values that could not be read can be read now.
@@ -82,7 +82,7 @@ pub struct RepairOutput {
     pub wants_checkpoint: bool,
 }
 
-/// The output of the parts, and their disk operations.
+/// Collects the output and the disk operations of the fetcher and the scrubber.
 pub(crate) struct Work {
     out: RepairOutput,
     jobs: Vec<DiskOp>,
@@ -99,7 +99,7 @@ enum Outcome {
     Superblock(u64, Option<Fault>),
 }
 
-/// The durable state.
+/// The engine's state as the repairs see it.
 pub(crate) struct Context<'a> {
     /// The published state. It has no keys if the state is lost.
     pub(crate) state: &'a Snapshot,
@@ -130,7 +130,7 @@ impl Work {
 }
 
 impl Repairs {
-    /// The numbers of questions are drawn from `numbers`, so that they differ from those of other runs.
+    /// Request ids are drawn from `numbers`, so that they differ from those of other runs.
     pub(crate) fn new(numbers: Rng) -> Repairs {
         let (results, outcomes) = channel();
         Repairs {
@@ -145,7 +145,6 @@ impl Repairs {
         }
     }
 
-    /// Sets the peers that can be asked.
     pub(crate) fn set_peers(&mut self, peers: Vec<MemberId>) {
         self.fetcher.set_peers(peers);
         self.is_due |= !self.fetcher.is_idle();
@@ -158,7 +157,7 @@ impl Repairs {
         self.is_due = true;
     }
 
-    /// Handles a peer's question for records, or its answer.
+    /// Handles a peer's request for records, or its answer.
     pub(crate) fn message(&mut self, from: MemberId, message: Repair, context: &Context<'_>) {
         match message {
             Repair::AskRecords { number, from: first, below } if self.answering < ANSWERS_MAX => {
@@ -178,7 +177,7 @@ impl Repairs {
         self.is_due = true;
     }
 
-    /// Call this once per period.
+    /// Call this at each tick of the engine.
     pub(crate) fn tick(&mut self) {
         self.fetcher.tick();
         self.checkpoint_pause.0 = self.checkpoint_pause.0.saturating_sub(1);
@@ -190,13 +189,15 @@ impl Repairs {
         self.is_due = true;
     }
 
-    /// Lets the pass read so many bytes. Returns the bytes that it has read, if it is over.
+    /// Lets the scrubber read `bytes` bytes. Returns the total that its pass has read, if the pass
+    /// is over.
     pub(crate) fn allow_scrub(&mut self, bytes: u64) -> Option<u64> {
         self.is_due = true;
         self.scrubber.allow(bytes)
     }
 
-    /// Takes findings and results, and starts what can start. Returns the disk operations.
+    /// Handles newly found damage and completed jobs, and starts further work. Returns the disk
+    /// operations.
     pub(crate) fn advance(&mut self, context: &Context<'_>) -> (RepairOutput, Vec<DiskOp>) {
         self.is_due = false;
         while let Ok(outcome) = self.outcomes.try_recv() {
@@ -265,8 +266,8 @@ impl Repairs {
         self.files.contains_key(file)
     }
 
-    /// A checkpoint or a snapshot is durable. It has replaced the damaged files for which `is_new`
-    /// holds by others of the same name.
+    /// Call this when a checkpoint or a snapshot is durable. `is_new` tells which damaged files it
+    /// has replaced by new files of the same name.
     pub(crate) fn saved(&mut self, is_new: impl Fn(&FileName) -> bool) {
         let replaced = self.files.extract_if(.., |name, _| is_new(name));
         replaced.for_each(|(_, place)| self.work.repaired(place, "another file has replaced it"));
@@ -274,7 +275,8 @@ impl Repairs {
             !self.fetcher.is_idle() || !self.files.is_empty() || !self.work.out.facts.is_empty();
     }
 
-    /// A value file of `state` for which law 2 holds.
+    /// A damaged value file that is ready to be rewritten: fully scrubbed, and with all damaged
+    /// blocks patched (law 2).
     pub(crate) fn file_to_rewrite(&self, state: &Snapshot) -> Option<Arc<Sealed>> {
         if self.fetcher.is_idle() {
             return None;

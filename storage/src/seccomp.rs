@@ -1,4 +1,4 @@
-//! Makes optional system calls only if they do not end the process.
+//! Makes optional system calls only if a seccomp filter does not kill the process for them.
 //!
 //! A seccomp filter may kill a process for a call instead of refusing the call, as systemd's
 //! `SystemCallFilter=` does. A process cannot read its filter. So a child process tries the calls,
@@ -22,7 +22,7 @@ use std::ffi::{c_int, c_long, c_void};
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io, mem, ptr};
 
-/// The optional calls that do not end the process. The kernel may still refuse them.
+/// The optional calls for which no seccomp filter kills the process. The kernel may still refuse them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Survivable {
     /// `setpriority`
@@ -87,7 +87,7 @@ fn survives(mut calls: fn()) -> bool {
         libc::sigfillset(&raw mut all);
         // The child inherits the mask. The kernel also kills it for a blocked SIGSYS.
         libc::pthread_sigmask(libc::SIG_SETMASK, &raw const all, &raw mut before);
-        // The flags name no signal for the child's end (law 2).
+        // The flags name no exit signal, so the child sends no SIGCHLD (law 2).
         let child = libc::clone(run_child, top, libc::CLONE_FILES, (&raw mut calls).cast());
         libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, ptr::null_mut());
         child

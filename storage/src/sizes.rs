@@ -1,8 +1,8 @@
 //! Sizes of the steps into which the engine divides background work.
 //!
-//! They do not change the state that is loaded from the disk. The defaults are for real disks.
-//! Tests choose small sizes, so that a small state takes many pieces, and ends sometimes with a
-//! whole piece and sometimes within one.
+//! The sizes do not change the state that is loaded from the disk. The defaults are for real disks.
+//! Tests choose small sizes, so that a small state takes many pieces, and ends both at and between
+//! piece boundaries.
 //!
 //! Worked example: with pieces of 4 KiB, and two pieces in an operation, an index of four pages
 //! takes two operations.
@@ -10,7 +10,6 @@
 use crate::disk::BLOCK;
 use crate::values::block::{BLOCK_BYTES_MAX, BLOCK_HEADER};
 
-/// Sizes of the steps of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
     /// Bytes that are written or read at a time: a multiple of the disk's block.
@@ -23,14 +22,14 @@ pub struct Sizes {
     pub value_block_bytes: usize,
     /// The number of rows or records that one step of the search for readable records examines.
     pub step_items: usize,
-    /// The bytes of records that such a step reads.
+    /// The bytes of records that one step of the search for readable records reads.
     pub step_bytes: usize,
     /// The size that the change files of a key index may reach, in percent of its pages. Beyond it a
     /// checkpoint writes all pages. With 12, a change is written about nine times over the long
     /// run, and a start takes about a third longer at most.
     pub changes_percent: u64,
-    /// The fewest reads that must miss the cache before the engine fills it in the background.
-    /// A start reads the files ahead if they have so many blocks.
+    /// The fewest cache misses before the engine warms the cache in the background. A start also
+    /// reads the files ahead if they have at least this many blocks.
     pub warming_misses: u64,
 }
 
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_size() {
+    fn the_error_names_the_invalid_size() {
         let good = Sizes::default();
         assert_eq!(good.validate(), Ok(()));
         let refused = [

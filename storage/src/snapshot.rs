@@ -64,7 +64,7 @@ impl Snapshot {
         self.0.values.sealed.iter().map(|value_file| &value_file.file.name)
     }
 
-    /// The revision below which a checkpoint of this state may reclaim history.
+    /// A checkpoint of this state may reclaim old revisions below this one.
     pub(crate) fn floor(&self) -> RevSub {
         floor_of(self)
     }
@@ -136,7 +136,7 @@ impl View for Snapshot {
     }
 
     fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
-        // A get is a list of one key.
+        // A request for a single key counts as a get, and not as a list.
         let how = if at.len() > 1 { Use::Listed } else { Use::Wanted };
         self.0.values.pairs(at, Reach::Disk(how), visit)
     }

@@ -10,9 +10,9 @@
 //!        ◄──────────────── Have {file n, offset 0}          → Staged; Shipped at the sender
 //! ```
 //!
-//! Only the receiver knows how much has arrived. The sender keeps a window of chunks in flight from the
-//! last `Have` on. If no answer comes, it sends a `Probe`, and repeats only the chunk that the receiver
-//! then asks for again. Lost, repeated and reordered messages cost only time.
+//! Only the receiver knows how much has arrived, and reports it with `Have`. The sender keeps a window of
+//! chunks in flight from the last `Have` on. If no answer comes, it sends a `Probe`, and resends only the
+//! chunk that the receiver then asks for again. Lost, repeated and reordered messages cost only time.
 //!
 //! Files keep their names, because their ids are unique across members. So a file that the
 //! receiver already has is not sent, and a new offer continues with the files of an interrupted
@@ -22,7 +22,8 @@
 //! Laws:
 //!  1. Whatever another member sends, the receiver writes only files that it created for this
 //!     transfer, never beyond the offered length, and in pieces of limited size.
-//!  2. The sender verifies each chunk before it leaves. `Staged` is reported only when all files were read back and verified.
+//!  2. The sender verifies each chunk before sending it. `Staged` is reported only when all files
+//!     were read back and verified.
 //!  3. If a file is not sent because the receiver has it, the receiver holds the file from then
 //!     on. Otherwise a checkpoint of its own could remove the file before the snapshot is complete.
 

@@ -63,8 +63,7 @@ pub struct Tree {
     frames: Frames,
     top: Top,
     scratch: EntryList,
-    /// The last path that was searched: a caller that looks at a key often looks at it again, or
-    /// writes it next.
+    /// The path of the last search, because a caller often reads the same key again, or writes it next.
     memo: RefCell<Memo>,
 }
 
@@ -173,8 +172,8 @@ impl Tree {
         search::count_live(self.view(), self.top, from, below)
     }
 
-    /// Visits the entries from `from` on that are not live, in order. Each of them takes a step,
-    /// and so does each leaf without one. Returns the key to continue with if the steps run out.
+    /// Visits the entries from `from` on that are not live, in order. Each such entry costs a step,
+    /// and so does each leaf that has none. Returns the key to continue with if the steps run out.
     pub fn scan_dead(
         &self,
         from: &[u8],
@@ -191,7 +190,7 @@ impl Tree {
         Root(self.frames.publish(self.top))
     }
 
-    /// Returns the memory of pages that were not needed lately. Call it about twice a second.
+    /// Returns the memory of recently unused pages to the system. Call it about twice a second.
     pub(crate) fn free_unused_pages(&mut self) {
         self.frames.free_unused_pages();
     }

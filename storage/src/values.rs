@@ -56,9 +56,10 @@ pub(crate) enum Reach {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Use {
     Wanted,
-    /// A list has it among many others.
+    /// The record is one of many in a range request.
     Listed,
-    /// A search passes it on its way to an older version. The hash of a compaction passes all recent ones.
+    /// A search reads the record only on its way to an older version. The hash of a compaction
+    /// reads all recent records this way.
     Passed,
 }
 
@@ -90,8 +91,8 @@ impl Values {
         }
     }
 
-    /// Visits the pairs at some revisions, in the given order, until `visit` breaks or a pair is
-    /// out of reach. A missing pair is damage.
+    /// Visits the pairs at some revisions, in the given order, until `visit` breaks or a pair needs
+    /// a disk read that `reach` forbids. A missing pair is damage.
     pub(crate) fn pairs(
         &self,
         at: &[RevSub],
@@ -147,8 +148,8 @@ impl Values {
         last.is_some()
     }
 
-    /// The cached items of those revisions of a group that are in files. The time goes to loads
-    /// from memory, so these begin for all pairs before the first one is used.
+    /// Looks up in the cache those revisions of `group` that are in files. Prefetches all pairs
+    /// before the first one is used, because CPU cache misses dominate the time.
     fn cached_each(&self, group: &[RevSub], reach: Reach) -> [Option<Item>; TOGETHER] {
         let (first, mut near) = (self.resident(), None);
         let mut items = self.source.cache.records(self.source.generation, group, first);
@@ -178,7 +179,7 @@ impl Values {
         record.flatten().or_else(|| self.cached_block(at, near))
     }
 
-    /// The same for records that are cached with their whole block.
+    /// Like `cached`, but finds only records that are cached with their whole block.
     fn cached_block(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
         if !near.as_ref().is_some_and(|block| block.may_have(at)) {
             let Source { cache, generation, .. } = &self.source;
@@ -247,7 +248,7 @@ impl Values {
         Ok(())
     }
 
-    /// The same for the records that are in no file.
+    /// Like `scan`, but visits only the records that are in no file.
     pub(crate) fn scan_active(
         &self,
         from: RevSub,
@@ -272,26 +273,24 @@ impl Values {
         self.active.trim(run)
     }
 
-    /// The revision of the last record.
     pub(crate) fn last(&self) -> Option<RevSub> {
         self.active.last().or_else(|| self.sealed.last().map(|value_file| value_file.last()))
     }
 
-    /// The logical bytes of all sealed records.
     pub(crate) fn sealed_bytes(&self) -> u64 {
         self.sealed.iter().map(|value_file| value_file.kept_bytes()).sum()
     }
 }
 
-/// The logical bytes of a record beyond its encoded pair. With them, a record counts for about as
-/// much as in the core. So the difference between the two totals is about the size of the records
-/// that cannot be read any more.
+/// The bytes that a record counts for in addition to its encoded pair. With them, a record counts
+/// for about as much as in the core. So the engine's total minus the core's is about the size of
+/// the records that no read needs any more.
 const OVERHEAD: u64 = RECORD_OVERHEAD - PAIR_OVERHEAD;
 
 /// About the size of an encoded pair beyond its key and value, in bytes.
 pub(crate) const PAIR_OVERHEAD: u64 = 16;
 
-/// The logical bytes of some records.
+/// The logical size of `records` records whose encoded pairs have `kv_bytes` bytes.
 pub(crate) fn kept_bytes(kv_bytes: u64, records: u64) -> u64 {
     kv_bytes + records * OVERHEAD
 }

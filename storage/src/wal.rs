@@ -9,13 +9,13 @@
 //! the *seal*, which proves that earlier batches are durable, and the *restart* after a snapshot.
 //! Each header contains both numbers. Seals and restarts take no `WalSeq`.
 //!
-//! **Cut batches never come back.** Recovery zeroes the headers and descriptors of the batches that
-//! it cuts, with synced writes, before anything is appended. So no old batch with the number of a
-//! new one can be found, and a batch that does not fit into the chain of checksums is always
-//! damage. If the machine stops during these writes, the next recovery finds the first cut batch
-//! still torn or missing, and cuts at the same place. Recovery then writes a seal, which is durable
-//! before any other new batch. Its watermark proves that all kept batches are durable. A killed
-//! process may have written some of them without a sync, so recovery first syncs the last files.
+//! **Cut batches never come back.** Before anything is appended, recovery zeroes the headers and
+//! descriptors of the batches that it cuts, with synced writes. So no old batch can have the number
+//! of a new one, and a break in the chain of checksums is always damage. If the machine stops
+//! during these writes, the next recovery finds the first cut batch still torn or missing, and cuts
+//! at the same place. Recovery then writes a seal, which is durable before any other new batch. Its
+//! watermark (the highest batch known to be durable) covers all kept batches. A killed process may
+//! have written some of them without a sync, so recovery first syncs the last files.
 //!
 //! Laws:
 //!  1. `synced ≤ issued ≤ appended`. `synced` advances in the order of the batches, in whatever
@@ -29,11 +29,12 @@
 //!     lost ([`lost_files`]).
 //!  6. Recovery notices the loss of any file with an acknowledged batch that the log still needs
 //!     ([`witness`]).
-//!  7. A snapshot is put to use only when its restart is durable and witnessed. Recovery can undo a
-//!     restart without its snapshot, but cannot repair a checkpoint beyond the end of the log. Without
-//!     the witness, a faked flush of the restart would look like an older copy of the log.
-//!  8. No batch follows a restart before its snapshot is in use. Recovery takes any such batch as
-//!     proof that it is.
+//!  7. A snapshot is installed only when its restart batch is durable and the witness file names
+//!     it. Recovery can undo a restart without its snapshot, but cannot repair a checkpoint beyond
+//!     the end of the log. Without the witness, a restart that the disk has not really flushed
+//!     would look like an older copy of the log.
+//!  8. No batch follows a restart before its snapshot is installed. So recovery concludes from any
+//!     later batch that the snapshot was installed.
 //!
 //! Worked example: the depth is 2, and the disk is slow. The appends w1 and w2 leave as batches 2
 //! and 3 (batch 1 was written when the log was created). w3 and w4 wait together. Batch 3 completes
@@ -128,8 +129,6 @@ impl Default for WalOptions {
 }
 
 impl WalOptions {
-    /// Checks the settings.
-    ///
     /// # Errors
     /// A sentence that names the invalid setting and its valid values.
     pub fn validate(&self) -> Result<(), String> {
@@ -168,16 +167,19 @@ pub struct WalIdentity {
     pub boot: u128,
 }
 
-/// An event that an operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalEvent {
     /// The disk is full: the log cannot make its next segment, or cannot write at all. Appends
     /// continue as long as they fit.
-    NoSpace { cause: String },
+    NoSpace {
+        cause: String,
+    },
     /// The disk has room again: the next segment exists, and nothing waits.
     SpaceAgain,
-    /// An unused file could not be removed.
-    NotRemoved { file: FileName, cause: String },
+    NotRemoved {
+        file: FileName,
+        cause: String,
+    },
 }
 
 impl fmt::Display for WalEvent {
@@ -211,7 +213,8 @@ struct Flight {
     sequence: u64,
     /// The number of the first batch of its segment.
     first_number: u64,
-    /// The write that completes the directory of the segment before, once this batch is durable.
+    /// The write that completes the directory of the previous segment. It is issued once this batch
+    /// is durable.
     describe: Option<DiskOp>,
     done: bool,
 }
@@ -219,7 +222,7 @@ struct Flight {
 #[derive(Debug)]
 enum Purpose {
     Batch,
-    /// A cleaning write of recovery that had no room.
+    /// A write with which recovery erases cut batches, postponed because the disk was full.
     Clean,
     /// The directory blocks that were missing when their segment was full.
     Describe,
@@ -231,7 +234,7 @@ enum Purpose {
     Reserve,
     /// The removal of the reserve, complete or not.
     Release,
-    /// The creation or a write of the witness.
+    /// The creation or a write of the witness file, which records the log's durable end.
     Witness,
 }
 
@@ -244,11 +247,12 @@ pub struct Wal {
     spares: Spares,
     reserve: Reserve,
     witness: Witness,
-    /// Segments that the log does not need any more, oldest first, and whether the first one is
-    /// being given up.
+    /// Segments that the log no longer needs, oldest first, and whether the first one is being
+    /// recycled or removed.
     purged: VecDeque<Spare>,
     retiring: bool,
-    /// The segments whose entries no start can find. They take no more batches.
+    /// The segments whose file or header is lost, so that recovery would not find their entries.
+    /// They take no more batches.
     lost: BTreeMap<u64, Loss>,
     /// The terms of all entries, durable or not.
     terms: Terms,
@@ -262,26 +266,28 @@ pub struct Wal {
     orders: BTreeMap<u64, Purpose>,
     /// Writes that the disk had no room for, with the numbers of their operations.
     refused: Vec<(u64, DiskOp)>,
-    /// The number of cleaning writes of recovery that have not succeeded yet.
+    /// The number of recovery's writes that erase cut batches and have not succeeded yet.
     cleaning: usize,
     next_order: u64,
     next_number: u64,
     chain: u32,
     durable: u64,
-    /// A durable restart that no entry has followed yet. The entries before it stay until its
-    /// snapshot is in use for certain, because a recovery before that returns to them.
+    /// A durable restart after a snapshot that no entry has followed yet. The earlier entries stay until
+    /// the snapshot is certainly installed, because a recovery before that falls back to them.
     restart: Option<Index>,
-    /// The snapshot that waits for its restart (law 7), and the number of that batch.
+    /// The snapshot that may be installed once its restart batch is durable (law 7), and the number
+    /// of that batch.
     restarting: Option<(SnapshotMeta, u64)>,
     synced: WalSeq,
     next_seq: WalSeq,
     hard_state: HardState,
-    /// Whether the last issued batch is empty. Then a seal would prove nothing more.
+    /// Whether the last issued batch is empty. Another empty batch (seal) would then add no
+    /// evidence of durability.
     sealed: bool,
     /// Buffers for reuse: large ones for batches, and small ones for single blocks.
     bodies: Vec<Buffer>,
     blocks: Vec<Buffer>,
-    /// The log is being opened. No spare segment is made, because the start should not wait for it.
+    /// The log is being opened. No segment is preallocated, because the start should not wait for that.
     starting: bool,
     events: VecDeque<WalEvent>,
     /// Whether `NoSpace` was reported, and `SpaceAgain` was not yet.
@@ -305,7 +311,7 @@ impl Wal {
             let cause = "there is a log already: recover it, or use an empty directory";
             return Err(Fault::new("cannot create the log", file.to_string(), cause));
         }
-        // These files may be left of an earlier log.
+        // These files may be left over from an earlier log.
         for (file, _) in files {
             if file == Witness::file() || file == Reserve::file() || file.is_unfinished() {
                 let (place, done) = (file.to_string(), disk.perform(DiskOp::Remove { file }));
@@ -317,7 +323,7 @@ impl Wal {
         Wal::begin(disk, Wal::empty(identity, options, spares, reserve))
     }
 
-    /// Makes a log that begins behind the entry `at`, for a member that starts with an existing
+    /// Makes a log that begins after the entry `at`, for a member that starts with an existing
     /// state. The superblock of that state must become durable after the log.
     ///
     /// # Errors
@@ -483,7 +489,8 @@ impl Wal {
         }
     }
 
-    /// Gives up whole segments without an entry above `upto`, oldest first (law 5).
+    /// Drops whole segments without an entry above `upto`, oldest first. The segment with the
+    /// newest durable batch stays (law 5).
     pub fn purge(&mut self, upto: Index, ops: &mut Vec<(Token, DiskOp)>) {
         if self.fault.is_some() {
             return;
@@ -507,7 +514,8 @@ impl Wal {
         self.retry(ops);
     }
 
-    /// Law 5. A full disk may have no other file for the next batch than the one that has lost its header.
+    /// The segment with the newest durable batch stays (law 5). The exception is a lost segment on
+    /// a full disk, because its file may be the only one for the next batch.
     fn may_drop_oldest(&self) -> bool {
         match (self.segments.front(), self.segments.get(1)) {
             (_, Some(second)) => second.first_number <= self.durable,
@@ -530,8 +538,8 @@ impl Wal {
         self.restarting = Some((snapshot, batch));
     }
 
-    /// The snapshot of [`Wal::restart`], once it may be installed (law 7). The next append must wait
-    /// for the end of the installation (law 8).
+    /// Returns the snapshot of [`Wal::restart`] once the restart is durable, so that it may be
+    /// installed (law 7). The next append must wait for the end of the installation (law 8).
     pub fn take_restarted(&mut self) -> Option<SnapshotMeta> {
         let (snapshot, _) = self.restarting.take_if(|(_, batch)| self.witness.covers(*batch))?;
         Some(snapshot)
@@ -552,15 +560,15 @@ impl Wal {
         number
     }
 
-    /// Takes the size of the member's state. A large state gets long segments, because the deletes that
-    /// free a full disk must fit into half of one.
+    /// Tells the log the size of the member's state. A large state gets long segments, because the
+    /// deletes that free a full disk must fit into half a segment.
     #[doc(hidden)]
     pub fn set_state_bytes(&mut self, bytes: u64) {
         self.spares.grow_to(bytes / 8);
     }
 
-    /// Call this every half second. It tries again what a full disk has prevented, and
-    /// records the proofs that the last batches were durable.
+    /// Call this every half second. It retries what a full disk has prevented, and records on disk
+    /// that the last batches were durable.
     pub fn tick(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         self.spares.tick();
         self.retry(ops);
@@ -569,8 +577,8 @@ impl Wal {
     }
 
     /// Writes a seal if nothing is in flight and the last batch was not empty. A seal is an empty
-    /// batch. Its watermark proves that all batches before it were durable. None follows a restart
-    /// (law 8). Returns whether a seal was written.
+    /// batch whose header records that all earlier batches were durable. No seal follows a restart
+    /// batch (law 8). Returns whether a seal was written.
     pub fn seal(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> bool {
         let idle = self.queue.is_empty() && self.flights.is_empty() && self.fault.is_none();
         if !idle || self.sealed || self.restart.is_some() || self.restarting.is_some() {
@@ -581,8 +589,8 @@ impl Wal {
         true
     }
 
-    /// Tries again what a full disk has prevented. [`Wal::purge`] does so, too. [`Wal::append`]
-    /// only tries again to make a segment.
+    /// Retries what a full disk has prevented. [`Wal::purge`] retries the same, and [`Wal::append`]
+    /// only the creation of a segment.
     pub fn retry(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         if self.fault.is_none() {
             self.spares.retry();
@@ -592,7 +600,6 @@ impl Wal {
         }
     }
 
-    /// The number of the next append.
     pub fn next_seq(&self) -> WalSeq {
         self.next_seq
     }
@@ -633,12 +640,10 @@ impl Wal {
         self.segments.iter().map(|segment| segment.geometry.len).sum()
     }
 
-    /// The fault that has stopped the log, if there was one.
     pub fn fault(&self) -> Option<&Fault> {
         self.fault.as_ref()
     }
 
-    /// The next event that an operator should know about.
     pub fn take_event(&mut self) -> Option<WalEvent> {
         self.events.pop_front()
     }

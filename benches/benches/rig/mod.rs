@@ -31,7 +31,6 @@ use holdfast_storage::engine::EngineOptions;
 use holdfast_storage::wal::WalOptions;
 use tempfile::TempDir;
 
-/// The durations of one kind of work.
 #[derive(Default)]
 pub struct Times(Vec<Duration>);
 
@@ -59,7 +58,6 @@ impl Times {
     }
 }
 
-/// The processor time of this thread so far.
 pub fn cpu() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
@@ -68,7 +66,6 @@ pub fn cpu() -> Duration {
 /// The CPU times of the parts of a turn.
 #[derive(Default)]
 pub struct Pieces {
-    /// The driver's part.
     pub turn: Times,
     /// The edge takes over a new state, announces it to the watches, and releases the old state.
     pub announce: Times,
@@ -97,14 +94,12 @@ impl Pieces {
 pub struct Rig {
     began: std::time::Instant,
     driver: Driver,
-    /// The facts that the benchmark has not taken yet.
     facts: Vec<Fact>,
     pub edge: Edge,
     disk: Arc<dyn Disk>,
     _folder: TempDir,
     inbox: Vec<DriverInput>,
     calls: u64,
-    /// Answers that the benchmark has not taken yet.
     pub answers: BTreeMap<StreamId, Answered>,
     /// Messages to watches in this turn.
     told: Vec<WatchResponse>,
@@ -175,7 +170,6 @@ impl Rig {
         Instant(self.began.elapsed().as_nanos() as u64)
     }
 
-    /// The facts since the last call.
     pub fn facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
@@ -193,7 +187,6 @@ impl Rig {
         call
     }
 
-    /// Runs turns until a call is answered.
     pub fn wait(&mut self, call: StreamId) -> Answered {
         loop {
             if let Some(answered) = self.answers.remove(&call) {
@@ -214,7 +207,6 @@ impl Rig {
         self.deliver(now);
     }
 
-    /// Whether the driver wants its next turn at once.
     pub fn is_busy(&self) -> bool {
         !self.inbox.is_empty() || self.driver.deadline() <= self.now()
     }
@@ -251,7 +243,6 @@ impl Rig {
         self.told.clear();
     }
 
-    /// Opens a watch stream, on which watches can be created.
     pub fn open(&mut self, stream: WatchStreamId) {
         let now = self.now();
         self.edge.watches().0.open(stream, now);

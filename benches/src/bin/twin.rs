@@ -1,4 +1,4 @@
-//! The earlier way to run `holdfast-jepsen twin`, so that scripts that use it keep working.
+//! An alias of `holdfast-jepsen twin`, so that scripts that call this program keep working.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,6 @@
-//! The cluster of one side, as the measurements need it. The harness of `holdfast-jepsen` runs the
-//! processes. The load generator's own client asks whether they are ready, because the time of a
-//! restart is a result.
+//! The cluster of one side (etcd or Holdfast) under measurement. The harness of `holdfast-jepsen`
+//! runs the processes. The load generator's own client checks their readiness, because the time of
+//! a restart is a measured result.
 //!
 //! Dropping a cluster ends its processes and removes its data.
 
@@ -16,9 +16,9 @@ use crate::loadgen::{self, Tls};
 pub struct Cluster {
     side: Side,
     members: harness::Cluster,
-    /// The member that led when [`Cluster::find_leader`] last looked.
+    /// The leader at the last call of [`Cluster::find_leader`].
     leader: usize,
-    /// Clients' addresses, the leader's first.
+    /// The members' client addresses, the leader's first.
     endpoints: Vec<SocketAddr>,
 }
 
@@ -127,22 +127,21 @@ impl Cluster {
         Ok(took)
     }
 
-    /// Clients' addresses, the leader's first.
+    /// The members' client addresses, the leader's first.
     pub fn endpoints(&self) -> &[SocketAddr] {
         &self.endpoints
     }
 
-    /// The place of the member with the second address, and the processes of all members.
+    /// Returns the index of the first follower among the endpoints, and the processes of all members.
     pub(super) fn first_follower(&mut self) -> (usize, &mut harness::Cluster) {
         ((self.leader + 1) % self.members.size(), &mut self.members)
     }
 
-    /// The process and the data directory of the member with the first address. All members must run.
+    /// Returns the leader's process id and data directory. All members must be running.
     pub(super) fn leader_process(&self) -> (u32, PathBuf) {
         (self.members.pids()[self.leader], self.members.layout.data_dir(self.leader))
     }
 
-    /// The certificates for clients. `None`: no TLS.
     pub fn tls(&self) -> Option<&Tls> {
         self.members.tls()
     }
@@ -151,7 +150,6 @@ impl Cluster {
         &self.members.layout.dir
     }
 
-    /// The servers' processes.
     pub fn pids(&self) -> Vec<u32> {
         self.members.pids()
     }
@@ -172,7 +170,7 @@ impl Cluster {
         Ok(self.members.signal_all(Signal::STOP)?)
     }
 
-    /// Lets halted processes go on.
+    /// Resumes the halted processes.
     ///
     /// # Errors
     /// A process that has ended.
@@ -180,18 +178,18 @@ impl Cluster {
         Ok(self.members.signal_all(Signal::CONT)?)
     }
 
-    /// Sends a signal to the member that led when [`Cluster::find_leader`] last looked.
+    /// Sends a signal to the leader that [`Cluster::find_leader`] last found.
     ///
     /// # Errors
-    /// Its process has ended.
+    /// The leader's process has ended.
     pub fn signal_leader(&self, signal: Signal) -> Result<(), String> {
         Ok(self.members.signal(self.leader, signal)?)
     }
 
-    /// Waits until the process of that member has ended. [`Cluster::restart`] starts it again.
+    /// Waits until the leader's process has ended. [`Cluster::restart`] starts it again.
     ///
     /// # Errors
-    /// It does not end.
+    /// The process does not end.
     pub fn await_leader_end(&mut self) -> Result<(), String> {
         self.members.blocking_wait_for_end(self.leader)?;
         Ok(())

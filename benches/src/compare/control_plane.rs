@@ -1,9 +1,9 @@
 //! Runs a real Kubernetes control plane on each store in turn, and compares what the stores cost.
 //!
-//! kwok plays the kubelets. Both stores begin from one snapshot of the finished cluster, which the
-//! first run makes and keeps. Deployments roll all the time, a client lists all pods, and eight
-//! [incidents](incident) happen at equal distances. Each side's record is saved by itself, so the two
-//! long runs need not follow each other. The report uses the records that it finds.
+//! kwok simulates the kubelets. Both stores begin from one snapshot of the finished cluster, which
+//! the first run makes and keeps. Deployments roll all the time, a client lists all pods, and eight
+//! [incidents](incident) happen at equal intervals. Each side's record is saved separately, so the
+//! two long runs need not follow each other. The report uses the records that it finds.
 //!
 //! Law: the run fails if a member of Holdfast ends by itself, or if Holdfast's record has more memory,
 //! nodes that were not ready, lost elections or repeated lists than etcd's. It also fails if a record
@@ -41,14 +41,13 @@ use workload::Size;
 
 pub(super) const IDS: [&str; 2] = ["etcd", "holdfast"];
 
-/// A store, the programs that use it, and the record of both.
 struct Plane {
     programs: Programs,
     store: Store,
     recorder: Recorder,
 }
 
-/// Measures the chosen sides, and prints a table. Returns whether Holdfast keeps the law.
+/// Measures the chosen sides, and prints a table. Returns whether the run passes (see the law at the top).
 pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     programs::check_installed()?;
     let size = match options.quick {
@@ -62,7 +61,7 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let snapshot = run.snapshot()?;
     for (side, binary) in &setting.sides {
         if is_named(side.name(), &options.rows) {
-            // A run that fails at its start must not leave an earlier record to the report.
+            // Empty the file, so that the report does not use an old record if this run fails early.
             write(options, &Record::file_name(*side), "")?;
             let record = run.measure(*side, binary, &snapshot, time)?;
             let text = serde_json::to_string(&record).map_err(|error| error.to_string())?;
@@ -72,7 +71,6 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     report::write_all(options, size, seconds)
 }
 
-/// What the runs of both sides share.
 struct Run<'a> {
     options: &'a Options,
     setting: &'a Setting,
@@ -191,7 +189,7 @@ impl Run<'_> {
     }
 }
 
-/// The API server needs 20 s for its metrics while a member is down. Incidents must go on meanwhile.
+/// Reads the metrics without the lock: that takes 20 s while a member is down, and incidents must go on.
 fn sample(plane: &Mutex<Plane>) {
     let (api, server) = lock(plane).programs.api_server();
     let reading = Reading::take(&api, server);
@@ -199,7 +197,7 @@ fn sample(plane: &Mutex<Plane>) {
     plane.recorder.sample(&plane.store, &plane.programs, reading);
 }
 
-/// Starts the processes again that have ended, as a kubelet does.
+/// Restarts the processes that have ended, as a kubelet does.
 fn supervise(plane: &Mutex<Plane>, is_over: &AtomicBool) -> Result<(), String> {
     while !is_over.load(Relaxed) {
         std::thread::sleep(Duration::from_secs(1));
@@ -229,7 +227,7 @@ fn lock(plane: &Mutex<Plane>) -> MutexGuard<'_, Plane> {
 /// The longest time without progress, before a wait fails.
 const STALL: Duration = Duration::from_secs(300);
 
-/// Repeats an attempt until it succeeds, or for [`STALL`].
+/// Retries until an attempt succeeds, for at most [`STALL`].
 fn patiently<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let begun = Instant::now();
     loop {
@@ -240,7 +238,6 @@ fn patiently<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, Str
     }
 }
 
-/// Names the path in an error of the file system.
 fn at(path: &Path) -> impl Fn(std::io::Error) -> String + '_ {
     move |error| format!("{}: {error}", path.display())
 }

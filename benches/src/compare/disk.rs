@@ -23,12 +23,10 @@ const NAMES: [(u32, &str); 8] = [
     (0xf2f5_2010, "f2fs"),
 ];
 
-/// The file system below a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
     /// Its name, or its type in hexadecimal.
     pub name: String,
-    /// Whether it keeps everything in memory.
     pub is_memory: bool,
 }
 
@@ -105,14 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_told_from_disk() {
+    fn tmpfs_and_ramfs_count_as_memory_and_ext4_does_not() {
         assert!(Disk::of_type(TMPFS).is_memory && Disk::of_type(RAMFS).is_memory);
         assert!(!Disk::of_type(0xef53).is_memory);
         assert_eq!(Disk::of_type(0x1234).name, "0x1234");
         assert!(Disk::of(Path::new("/no/such/folder")).is_err());
     }
 
-    /// `/dev/shm` is tmpfs wherever it is there.
+    /// `/dev/shm` is tmpfs on every system that has it.
     #[test]
     fn a_memory_file_system_is_recognized() {
         let shm = Path::new("/dev/shm");

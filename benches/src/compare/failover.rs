@@ -159,7 +159,7 @@ fn put_around(cluster: &Cluster, signal: Signal) -> Result<Round, String> {
     }
 }
 
-/// The acknowledged puts over time, each side as a share of its own. A flat line is a pause.
+/// Draws the acknowledged puts over time, as a share of each side's total. A flat line is a pause.
 fn picture(title: &str, rounds: &[(Side, Round)]) -> String {
     const WIDTH: f64 = 640.0;
     const HEIGHT: f64 = 320.0;
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_ends_after_the_signal() {
+    fn the_pause_is_the_longest_gap_between_puts_that_ends_after_the_signal() {
         let acknowledged = vec![-3.0, -0.1, 0.2, 0.25, 0.9];
         let round = Round { acknowledged, errors: Vec::new() };
         assert!((round.pause() - 0.65).abs() < 1e-9);

@@ -23,7 +23,7 @@ const MESSAGE_BYTES: usize = 350;
 
 const TIME: Duration = Duration::from_secs(1);
 
-/// The median time of the least work for a row's call. `None` if the row has no such limit.
+/// The median time of the minimal work for a row's call. `None` if the row has no such lower bound.
 pub(super) fn of_row(id: &str, members: usize, data: &Path) -> Option<io::Result<Duration>> {
     match (id, members) {
         ("put-1", 1) => Some(log_file(data).and_then(|file| exchange(Some(&file)))),
@@ -91,7 +91,7 @@ mod tests {
     use crate::compare::rows::ROWS;
 
     #[test]
-    fn two_rows_of_one_member_have_a_limit_and_no_file_stays() {
+    fn two_single_member_rows_have_a_limit_and_measuring_it_leaves_no_file() {
         let data = std::env::temp_dir().join(format!("holdfast-limit-{}", std::process::id()));
         fs::create_dir_all(&data).expect("a folder can be made");
         let limits = ROWS.iter().filter_map(|row| of_row(row.id, 1, &data));

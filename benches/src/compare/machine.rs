@@ -25,7 +25,6 @@ pub fn describe() -> Vec<(&'static str, String)> {
     said
 }
 
-/// The text after a name and a colon.
 fn field(text: &str, name: &str) -> Option<String> {
     let line = text.lines().find(|line| line.starts_with(name))?;
     Some(line.split_once(':')?.1.trim().to_owned())
@@ -36,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_is_what_stands_behind_its_colon() {
+    fn a_field_value_is_the_text_after_its_name_and_colon() {
         let text = "model\t: 1\nmodel name\t: Some: thing\n";
         assert_eq!(field(text, "model name"), Some("Some: thing".to_owned()));
         assert_eq!(field(text, "stepping"), None);

@@ -1,5 +1,6 @@
-//! Measures one stage on one side: loads the keys into a new cluster, then runs the facts and rows.
-//! Between them, the cluster's processes are halted.
+//! Measures one stage (a prepared database) on one side: loads the keys into a new cluster, then
+//! measures the facts (single numbers) and rows (workloads). The cluster's processes are halted
+//! between measurements.
 
 use std::time::Duration;
 
@@ -15,7 +16,6 @@ use crate::loadgen::{self, Config, Op, Report, Tls, Usage};
 /// The null server is measured for this share of a row's time.
 const NULL_SHARE: f64 = 0.35;
 
-/// A stage that is being measured.
 pub struct Measure<'a> {
     cluster: Cluster,
     scale: &'a Scale,
@@ -106,7 +106,7 @@ impl<'a> Measure<'a> {
         Ok(sample)
     }
 
-    /// Runs the load beside a row, for as long as the row is measured.
+    /// Runs a row's background load for as long as the row is measured.
     fn beside(&self, beside: Beside, row: &Config) -> Result<(), String> {
         let config = match beside {
             Beside::Nothing => return Ok(()),
@@ -132,8 +132,8 @@ impl<'a> Measure<'a> {
     }
 
     /// Measures the facts of the stage. Restarts the servers only if a wanted fact needs it. Must
-    /// be called before the rows run: a faster server would write more in those, and then have more
-    /// to read at its start.
+    /// be called before the rows run: a faster server writes more in the rows, and would have more
+    /// to read at its restart.
     ///
     /// # Errors
     /// A server does not end, does not come back, or accepts no connection.
@@ -172,7 +172,7 @@ fn per_key(bytes: u64, keys: u64) -> f64 {
 /// # Errors
 /// The null server answered wrongly, or not at all.
 pub fn null_throughput(row: &Row, scale: &Scale, tls: Option<Tls>) -> Result<f64, String> {
-    // The null server keeps no history from which a watch could resume.
+    // The null server keeps no past events from which a watch could resume.
     let mut config = Config { tls, reconnect: 0.0, ..row.config(scale) };
     config.duration = scale.seconds * NULL_SHARE;
     config.warmup = config.duration / 3.0;

@@ -1,9 +1,8 @@
 //! Compares etcd and Holdfast as the store of a very large Kubernetes cluster: a million pods of
 //! 1 to 4 KiB. Every row also runs with a tenth of the pods, which shows how its costs grow.
 //!
-//! Each round starts both sides with new folders and loads the pods, once for each size. Then each
-//! row runs on one side and at once on the other. The side that begins changes each time. Leaves
-//! out TLS and compactions.
+//! Each round starts both sides with new folders and loads the pods, once for each size. Then each row
+//! runs on the two sides back to back. The sides alternate in going first. Leaves out TLS and compactions.
 //!
 //! Laws:
 //!  1. Only one side runs at a time. The processes of the other side are halted.
@@ -12,7 +11,7 @@
 //!     more than etcd can answer.
 //!
 //! The price of sharing a store between rows: the faster side writes more in a closed loop, so it
-//! runs later rows with a longer history.
+//! runs later rows with more old revisions.
 //!
 //! Worked example: `compare million --objects 20000 --seconds 1 --rows open --members 1`.
 
@@ -46,7 +45,7 @@ impl Line {
         Line { row, members, runs: [none.clone(), none] }
     }
 
-    /// Adds a run to every quantity, even a failed one, so that pairs stay pairs.
+    /// Adds a run to every quantity, even a failed run, so that the runs of the two sides stay paired.
     fn push(&mut self, nth_size: usize, side: Side, run: &Result<Measured, String>) {
         for (nth, pairs) in self.runs[nth_size].iter_mut().enumerate() {
             let sample = |measured: &Measured| Sample {
@@ -61,7 +60,8 @@ impl Line {
         }
     }
 
-    /// Whether the runs allow the exit code 0 (law 3).
+    /// Whether the runs allow the exit code 0: only etcd may have errors, and only in an open loop
+    /// (law 3).
     fn is_good(&self) -> bool {
         let is_good = |side| {
             let may_err = side == Side::Etcd && self.row.is_open_loop;
@@ -118,7 +118,6 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     Ok(all.iter().all(Line::is_good))
 }
 
-/// One round with one number of pods.
 struct Round {
     round: u32,
     turns: u32,

@@ -10,8 +10,8 @@ use super::stats::{Metric, Pairs, Refusal, Run, Sample, Summary};
 /// If other processes use this number of cores, a run counts as disturbed.
 const NOISY_CORES: f64 = 0.2;
 
-/// The ratios of the same binary to itself, in different rounds, stay below these values. So
-/// smaller ratios are no claim.
+/// The noise margins: a binary compared with itself in different rounds stays below these ratios.
+/// So smaller ratios are not significant.
 const MARGIN: f64 = 1.15;
 const MARGIN_LATENCY: f64 = 1.3;
 
@@ -19,7 +19,6 @@ const MARGIN_LATENCY: f64 = 1.3;
 pub enum Kind {
     /// A workload.
     Row {
-        /// Whether the clients send at a fixed rate.
         paced: bool,
         /// The load generator's throughput against the null server.
         null: Option<f64>,
@@ -32,7 +31,7 @@ pub enum Kind {
 pub struct Line {
     pub id: String,
     pub title: String,
-    /// Members of each side.
+    /// The number of members on each side.
     pub members: usize,
     pub kind: Kind,
     pub pairs: Pairs,
@@ -172,14 +171,13 @@ fn run_json(run: &Run) -> Value {
 
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The machine and the settings, as names and values.
     pub machine: Vec<(&'static str, String)>,
     pub disk: Disk,
     pub lines: Vec<Line>,
 }
 
 impl Outcome {
-    /// Whether each run of both sides was right.
+    /// Whether all runs of both sides were free of errors.
     pub fn is_good(&self) -> bool {
         let good = |run: &Run| run.as_ref().is_ok_and(|sample| sample.errors.is_empty());
         self.lines.iter().all(|line| line.pairs.etcd.iter().chain(&line.pairs.holdfast).all(good))
@@ -241,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn less_is_better_but_for_throughput() {
+    fn a_lower_value_is_better_except_for_throughput() {
         let cpu = line(false, Metric::Cpu, [10.0, 10.0], [20.0, 40.0]);
         let times = cpu.times_better(Metric::Cpu, &disk()).expect("both are good");
         assert!((times.low - 0.25).abs() < 1e-9 && (times.high - 0.5).abs() < 1e-9);
@@ -251,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_is_no_claim() {
+    fn a_difference_within_the_noise_does_not_count_as_etcd_being_better() {
         let both_ways = line(false, Metric::Cpu, [10.0, 10.0], [9.0, 40.0]);
         assert!(both_ways.etcd_is_better_in(&disk()).is_empty());
         let little = line(false, Metric::P99, [10.0, 10.0], [12.0, 12.0]);
@@ -259,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paced_row_has_no_ratio_of_throughput_and_no_client_bound() {
+    fn a_paced_row_has_no_throughput_ratio_and_is_never_client_bound() {
         let paced = line(true, Metric::Throughput, [99.0, 99.0], [99.0, 99.0]);
         assert_eq!(paced.ratio(Metric::Throughput, &disk()), Err(Refusal::Nothing));
         assert_eq!(paced.notes(&disk()), ["paced by a clock"]);

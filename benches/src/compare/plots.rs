@@ -1,8 +1,8 @@
 //! Draws charts of how costs grow, for example with the number of clients. A sweep measures several
-//! points of one question, each on a new cluster. It has a chart for each quantity.
+//! values of one parameter, each on a new cluster. It has a chart for each measured quantity.
 //!
-//! Some lines should be flat: a put against the number of keys, a put against watchers of other
-//! keys, a count against the number of keys.
+//! Some lines should be flat: the cost of a put over the number of keys or of watchers of other
+//! keys, and the cost of a count over the number of keys.
 
 use std::path::Path;
 
@@ -33,7 +33,6 @@ struct Sweep {
     measure: fn(&Point<'_>) -> Result<Vec<f64>, String>,
 }
 
-/// A point of a sweep on one side.
 struct Point<'a> {
     setting: &'a Setting,
     side: Side,
@@ -114,7 +113,6 @@ const SWEEPS: [Sweep; 6] = [
     },
 ];
 
-/// The sweeps' names.
 pub fn ids() -> impl Iterator<Item = &'static str> {
     SWEEPS.iter().map(|sweep| sweep.id)
 }
@@ -274,8 +272,8 @@ fn keys(point: &Point<'_>) -> Result<Vec<f64>, String> {
     Ok(vec![us(&put, 0.5), us(&get, 0.5), us(&count, 0.5), memory, written])
 }
 
-/// Bytes written for each put of an open loop. The run is longer or shorter in the same proportion
-/// as all other runs. Its warm-up lets a checkpoint write the changes of earlier runs.
+/// Measures the bytes written per put in an open loop. The run's duration is scaled like that of
+/// all other runs. Its warm-up lets a checkpoint write the changes of earlier runs.
 fn written(point: &Point<'_>, cluster: &mut Cluster) -> Result<f64, String> {
     let duration = WRITTEN_SECONDS * point.setting.scale.seconds / Scale::FULL.seconds;
     let config = Config {
@@ -326,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_quick_points_are_some_of_all() {
+    fn the_quick_points_of_a_sweep_are_a_subset_of_its_sorted_points() {
         for sweep in SWEEPS {
             assert!(sweep.points_quick.iter().all(|x| sweep.points.contains(x)), "{}", sweep.id);
             assert!(sweep.points.is_sorted(), "{}", sweep.id);

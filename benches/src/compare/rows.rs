@@ -1,13 +1,12 @@
-//! Defines the rows and facts that are measured, and the stages that prepare a database for them.
+//! Defines the rows (workloads) and facts (single numbers) that are measured, and the stages that
+//! prepare a database for them.
 
 use crate::loadgen::{Config, Op};
 
-/// The times and sizes of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Scale {
-    /// Seconds that a row is measured.
     pub seconds: f64,
-    /// Seconds of load before that.
+    /// Seconds of load before the measurement.
     pub warmup: f64,
     /// Seconds of the rows that measure a stall.
     pub stall_seconds: f64,
@@ -20,7 +19,6 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// The scale without `--quick`.
     pub const FULL: Scale = Scale {
         seconds: 1.5,
         warmup: 0.5,
@@ -96,25 +94,22 @@ impl Stage {
 
 const PODS: u64 = 10_000;
 
-/// The load beside a row's calls.
+/// The background load that runs during a row's calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beside {
     Nothing,
-    /// A compaction of the whole history.
+    /// A compaction of all old revisions.
     Compaction,
     /// Reads of all keys, again and again.
     Range,
 }
 
 pub struct Row {
-    /// The name on the command line. Its beginning up to a dash names several rows.
+    /// The name on the command line. A prefix that ends before a dash selects several rows.
     pub id: &'static str,
     pub title: &'static str,
-    /// The stage that prepares its database.
     pub stage: Stage,
-    /// The cluster sizes with which the row runs.
     pub members: &'static [usize],
-    /// The cluster sizes with `--quick`.
     pub members_quick: &'static [usize],
     pub beside: Beside,
     op: Op,
@@ -147,7 +142,6 @@ impl Row {
         self.stage == Stage::Watches
     }
 
-    /// Whether reads must find their keys.
     pub fn must_find(&self) -> bool {
         self.stage != Stage::Puts
     }
@@ -162,9 +156,9 @@ pub enum Fact {
     Memory,
     /// Bytes on disk for a key after the load.
     Disk,
-    /// Seconds from a start after TERM to the first linearizable read.
+    /// Seconds from a restart after SIGTERM to the first linearizable read.
     RestartClean,
-    /// The same after KILL.
+    /// Seconds from a restart after SIGKILL to the first linearizable read.
     RestartKilled,
     /// Bytes resident for a key after a restart.
     MemoryRestarted,
@@ -219,7 +213,7 @@ impl Fact {
     }
 }
 
-/// Whether one of the names on the command line selects `id`. No names select everything.
+/// Whether one of the names on the command line selects `id`. An empty list selects everything.
 pub fn is_named(id: &str, names: &[String]) -> bool {
     let matches = |name: &String| id.strip_prefix(name.as_str()).is_some_and(is_end_of_word);
     names.is_empty() || names.iter().any(matches)
@@ -296,7 +290,6 @@ impl Row {
 use Op::{Cas, Kubernetes, LeaseGrant, LeaseKeepalive, Mixed, Put, Range, RangeSerializable};
 use Stage::{Leases, Many, Pods, Puts, Reads, Stalls, Tls, Watches};
 
-/// Every row, by stage.
 #[rustfmt::skip]
 pub const ROWS: [Row; 35] = [
     row("put-1", "put 256 B random, 1 client", Puts, Put, (1, 1), as_is).with_three_members(),
@@ -358,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_whole_words_and_unique() {
+    fn row_names_are_unique_and_match_only_whole_words() {
         let named = |id, names: &[&str]| {
             is_named(id, &names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
         };
@@ -373,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_the_clients_that_they_say() {
+    fn rows_have_the_clients_and_sizes_that_their_names_say() {
         let config = |id| {
             let row = ROWS.iter().find(|row| row.id == id).expect("a row of that name");
             row.config(&Scale::FULL)

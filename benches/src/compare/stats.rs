@@ -1,21 +1,21 @@
 //! Computes medians, spreads and ratios, and decides whether two sides may be compared at all.
 //!
 //! Laws:
-//!  1. A ratio is the median of the ratios of pairs: runs that followed each other.
+//!  1. A ratio is the median of the ratios of pairs. A pair is one run of each side, back to back.
 //!  2. There is no ratio if a side returned errors, died, or kept its data on a file system in
 //!     memory.
-//!  3. A ratio whose pairs lie on both sides of 1 says nothing, and is marked.
+//!  3. A ratio is marked as inconclusive if the ratios of its pairs lie on both sides of 1.
 
 use std::fmt;
 
 use super::cluster::Side;
 use super::disk::Disk;
 
-/// From this share of the null server's throughput on, a row measures the client.
+/// A row that reaches this share of the null server's throughput is limited by the client.
 const CLIENT_BOUND: f64 = 0.8;
 
-/// The quantities that a run measures. More is better for throughput. The fact decides it for
-/// `Value`. Less is better for all others.
+/// The quantities that a run measures. More is better for throughput. For `Value` it depends on the
+/// fact that is measured. Less is better for all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metric {
     /// Calls, or events, a second.
@@ -47,7 +47,6 @@ impl Metric {
         Metric::Written,
     ];
 
-    /// The head of its column.
     pub fn title(self) -> &'static str {
         match self {
             Metric::Throughput => "per second",
@@ -62,7 +61,6 @@ impl Metric {
     }
 }
 
-/// One run of one row on one side.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
     pub values: Vec<(Metric, f64)>,
@@ -83,7 +81,6 @@ impl Sample {
 /// A run: its numbers, or why there are none (a server died, or could not be prepared).
 pub type Run = Result<Sample, String>;
 
-/// Why two sides are not compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// One side was not run.
@@ -109,7 +106,6 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// A median, with the lowest and the highest value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Summary {
     pub median: f64,
@@ -118,7 +114,6 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// The summary of some values. `None` if there are none.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Summary> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
@@ -137,7 +132,7 @@ impl Summary {
         if self.median == 0.0 { 0.0 } else { (self.high - self.low) / 2.0 / self.median }
     }
 
-    /// Whether a ratio's pairs lie on both sides of 1.
+    /// Whether the ratios of single pairs of runs lie on both sides of 1.
     pub fn says_nothing(&self) -> bool {
         self.low <= 1.0 && self.high >= 1.0
     }
@@ -172,7 +167,7 @@ impl Pairs {
     /// Checks whether the two sides may be compared, for any metric.
     ///
     /// # Errors
-    /// The reason why they may not.
+    /// The reason why the sides may not be compared.
     pub fn check(&self, disk: &Disk) -> Result<(), Refusal> {
         if disk.is_memory {
             return Err(Refusal::Memory(disk.name.clone()));
@@ -240,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_deaths_absence_and_memory_are_refused() {
+    fn a_ratio_is_refused_for_errors_a_dead_or_absent_side_or_a_memory_file_system() {
         let good = || vec![run(1.0), run(1.0)];
         let wrong = Ok(Sample { errors: vec!["2 x a lie".to_owned()], ..run(9.0).expect("good") });
         let refusal = |etcd, holdfast, is_memory| {

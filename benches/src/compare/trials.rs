@@ -28,7 +28,7 @@ impl<'a> Table<'a> {
         Table { setting, text: head.to_owned(), is_right: true }
     }
 
-    /// Adds a row. Each of the `cells` ends with a bar.
+    /// Adds a row. Each cell in `cells` ends with `|`.
     fn push(&mut self, labels: &[&str], cells: Result<String, String>) {
         let is_right = cells.is_ok();
         self.push_judged(labels, cells, is_right);
@@ -58,7 +58,8 @@ fn right(config: &Config) -> Result<Report, String> {
     }
 }
 
-/// A side's `etcdctl` or `etcdutl`. etcd's lie beside its server, and Holdfast's are commands of its program.
+/// A side's `etcdctl` or `etcdutl`. etcd's tools are in the folder of its server. Holdfast's are
+/// subcommands of its program.
 pub(super) fn tool(side: Side, server: &Path, name: &str) -> Command {
     if side == Side::Etcd {
         return Command::new(server.with_file_name(name));
@@ -68,7 +69,6 @@ pub(super) fn tool(side: Side, server: &Path, name: &str) -> Command {
     tool
 }
 
-/// The standard output of a command that must succeed.
 pub(super) fn output_of(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{program}: {error}"))?;

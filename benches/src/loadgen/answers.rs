@@ -9,18 +9,17 @@ use super::values::Pattern;
 pub(super) struct Got {
     /// The store's revision in the answer's header.
     pub revision: i64,
-    /// Keys returned, counted or deleted.
+    /// The number of keys returned, counted or deleted.
     pub pairs: u64,
-    /// Whether a transaction's comparisons held.
     pub succeeded: bool,
-    /// The last revision of the key that a failed swap read; 0 if the key is absent.
+    /// The mod revision of the key that a failed compare-and-swap read; 0 if the key is absent.
     pub found: i64,
     /// A lease, and the seconds it has left.
     pub lease: i64,
     pub ttl: u64,
 }
 
-/// The last key of a page, if more keys follow it.
+/// The last key in a page of a list, if more keys follow it.
 pub(super) fn last_key_before_more(page: &[u8]) -> Option<&[u8]> {
     (pb::number_of(page, 3) != 0).then(|| pb::bytes_of(pb::bytes_of(page, 2), 1))
 }
@@ -80,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_swap_tells_what_it_found() {
+    fn the_answer_to_a_failed_swap_gives_the_revision_of_the_key() {
         let mut answer = Vec::new();
         header(&mut answer, 17);
         pb::put_message(&mut answer, 3, |out| {

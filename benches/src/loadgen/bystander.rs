@@ -21,12 +21,10 @@ const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 const TTL_SECONDS: u64 = 3;
 const HEALTH_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the quiet client has seen.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Experience {
     /// The latencies of its puts and reads, in ascending order.
     latencies: Vec<Duration>,
-    /// The errors of its puts and reads.
     pub errors: Vec<String>,
     /// The error that has ended its lease, or its renewals.
     pub lease_error: Option<String>,
@@ -74,7 +72,8 @@ pub(crate) fn watch(
     })
 }
 
-/// Yields the times that are due, each after waiting for it. It ends at `end`, even if it is late.
+/// Yields a time once per `period`, and sleeps until each is due. Stops at `end`, even if it is
+/// behind schedule.
 fn every(period: Duration, begin: Instant, end: Instant) -> impl Iterator<Item = Instant> {
     let times = std::iter::successors(Some(begin), move |due| Some(*due + period));
     times

@@ -7,7 +7,7 @@ use super::ready::Caller;
 use super::values::prefix_end;
 use super::{Tls, answers, pb};
 
-/// A transaction of so many pairs stays below a server's default limits, if they have up to 20 KB each.
+/// Pairs per transaction. With up to 20 KB each, they stay below a server's default limits.
 const BATCH: usize = 64;
 
 pub(crate) struct Pair {

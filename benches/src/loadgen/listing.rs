@@ -17,7 +17,7 @@ use super::http2::frame::PREFIX;
 use super::pb::{self, fields};
 use super::values::Pattern;
 
-/// The most bytes of a field, and of its tag and length.
+/// The maximum size of a field, and the maximum size of its tag and length.
 const FIELD_MAX: usize = 64 << 20;
 const HEAD_MAX: usize = 20;
 
@@ -29,7 +29,7 @@ const MALFORMED: &str = "a malformed answer to range-stream";
 /// length of the `RangeResponse` in that message, or a whole field of that response.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listing {
-    /// Bytes that are missing of the current message, and of the response in it.
+    /// The bytes still missing from the current message, and from the response in it.
     message_left: usize,
     response_left: usize,
     /// The beginning of an item whose rest has not come.
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_may_end_anywhere() {
+    fn a_listing_is_accepted_wherever_its_frames_end() {
         let pattern = Pattern::new(0);
         let answer = answer(&pattern, &["ab", "", "cde", "f"], 6);
         for frame_size in 1..=answer.len() {

@@ -2,7 +2,7 @@
 //! whose answers are too large to be kept.
 //!
 //! Worked example: [`Target::stuck_watches`] opens 100 connections with 100 watches each, which all ask
-//! for the whole history. The server fills the sockets, and must then keep little for each watch.
+//! for all past events. The server fills the sockets, and must then use little memory for each watch.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -31,7 +31,6 @@ pub(crate) struct Target<'a> {
 /// Open connections. They are closed when this value is dropped.
 pub(crate) struct Connections(#[expect(dead_code, reason = "they only stay open")] Vec<Conn>);
 
-/// The results of calls.
 #[derive(Default)]
 pub(crate) struct Calls {
     pub succeeded: u64,
@@ -58,7 +57,7 @@ pub(crate) fn enable_users(address: SocketAddr, tls: Option<&Tls>) -> Result<Str
 }
 
 impl Target<'_> {
-    /// Opens connections that greet the server, and then send nothing.
+    /// Opens connections that send the HTTP/2 preface, and then nothing.
     pub fn idle_connections(&self, count: usize) -> Result<Connections, String> {
         let limit = getrlimit(Resource::Nofile);
         // If the system refuses this, a connection fails below with the reason.
@@ -71,7 +70,7 @@ impl Target<'_> {
         (0..count).map(greeted).collect::<Result<_, _>>().map(Connections)
     }
 
-    /// Opens watch streams for all history below a prefix, and never reads them.
+    /// Opens watch streams for all past events below a prefix, and never reads them.
     pub fn stuck_watches(&self, prefix: &str, count: usize) -> Result<Connections, String> {
         let mut conns =
             self.greeted(count.div_ceil(CALLS_ON_A_CONNECTION), CALLS_ON_A_CONNECTION)?;
@@ -136,7 +135,7 @@ impl Target<'_> {
         Ok(conn)
     }
 
-    /// Connections that have got the server's settings.
+    /// Opens connections, and waits for the server's SETTINGS on each.
     fn greeted(&self, count: usize, slots: usize) -> Result<Vec<Conn>, String> {
         let conns = (0..count).map(|_| {
             let (mut conn, begun) = (self.open(slots)?, Instant::now());
@@ -153,7 +152,6 @@ impl Target<'_> {
     }
 }
 
-/// Writes a request.
 type Fill<'a> = dyn Fn(&mut Vec<u8>) + 'a;
 
 /// Begins the same call again whenever one ends.

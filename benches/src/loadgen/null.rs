@@ -30,9 +30,8 @@ use super::{Config, Tls};
 use canned::Canned;
 use peer::Peer;
 
-/// Most events that the system returns at once.
+/// The maximum number of events that one epoll call returns.
 const EVENTS: usize = 256;
-/// The listener's number among the sockets.
 const LISTENER: u64 = u64::MAX;
 /// The pause between two checks whether the server must end.
 const SLEEP: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
@@ -118,7 +117,7 @@ impl Server {
             let socket = match self.listener.accept() {
                 Ok((socket, _)) => socket,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(_) => return, // no client waits, or it cannot be served, which it will report
+                Err(_) => return, // nothing to accept, or a failure that the client will report
             };
             let flags = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
             let nth = self.peers.len();
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn every_op_is_answered_rightly() {
+    fn the_null_server_answers_every_op_without_errors() {
         let ops = [
             Op::Put,
             Op::Range,
@@ -186,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_over_tls_are_answered_too() {
+    fn the_null_server_answers_runs_over_tls() {
         let folder = tempfile::tempdir().expect("a folder");
         let tls = Tls::provide(folder.path()).expect("certificates");
         for op in [Op::Put, Op::Kubernetes] {
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn long_ranges_and_counts_are_whole() {
+    fn the_null_server_answers_long_ranges_and_counts_with_all_keys() {
         for (span, count_only) in [(1000, false), (1000, true)] {
             let report = drive(Config { span, count_only, ..Config::new(Op::Range, &[]) });
             assert_eq!((report.errors(), report.tally.misses), (0, 0), "{report}");

@@ -1,4 +1,5 @@
-//! Single reads whose cost can grow with the store: pages, old revisions, and watches that resume.
+//! Single reads whose cost can grow with the store: pages of a list, old revisions, and watches
+//! that resume.
 //!
 //! Each function returns what the server has found, so that its caller can check the answer.
 
@@ -13,12 +14,11 @@ use super::values::prefix_end;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A Range of the keys with a prefix.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Read<'a> {
     pub prefix: &'a str,
     pub limit: u64,
-    /// 0 is the newest one.
+    /// The revision to read at; 0 is the newest.
     pub revision: u64,
     pub is_descending: bool,
 }
@@ -43,12 +43,13 @@ impl Prober {
         self.caller.call(Call::DeleteRange, |out| keys(out, prefix.as_bytes(), prefix)).map(drop)
     }
 
-    /// Returns the number of pairs in the first page.
+    /// Returns the number of pairs in the first page of a list.
     pub fn page(&mut self, read: Read<'_>) -> Result<u64, String> {
         self.page_from(read.prefix.as_bytes(), read).map(|page| pairs_of(&page))
     }
 
-    /// Reads page after page. Returns the number of pairs. Each page must count the keys from its start on.
+    /// Reads all pages of a list, and returns the number of pairs. Each page's count must be the
+    /// number of keys from its start on.
     pub fn list(&mut self, read: Read<'_>) -> Result<u64, String> {
         let (mut start, mut pairs, mut all) = (read.prefix.as_bytes().to_vec(), 0, None);
         loop {
@@ -65,7 +66,8 @@ impl Prober {
         }
     }
 
-    /// Opens streams that watch a key from a revision on. Returns when each has got an event, with their number.
+    /// Opens streams that watch a key from a revision on, and waits for an event on each. Returns
+    /// the number of events.
     pub fn resume(&self, key: &str, revision: u64, streams: usize) -> Result<u64, String> {
         let mut conn = Conn::open(self.address, None, streams, 0).map_err(|it| it.to_string())?;
         let create = |out: &mut Vec<u8>| {

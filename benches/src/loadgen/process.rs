@@ -1,9 +1,9 @@
 //! Reads the resources that processes have used from /proc: CPU time, memory, and bytes sent to
 //! disk.
 //!
-//! Prices: the kernel counts CPU time in ticks of 10 ms, so a measured second knows it to a few per
-//! cent of one core at best; `write_bytes` counts pages when they become dirty, not when they reach
-//! the disk.
+//! Limits: the kernel counts CPU time in ticks of 10 ms, so a measurement of one second is accurate
+//! to a few per cent of one core at best. `write_bytes` counts memory pages when they become dirty,
+//! not when they reach the disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,13 +15,13 @@ pub struct Usage {
     pub cpu: f64,
     /// Resident bytes of the servers now.
     pub resident: u64,
-    /// The sum of the most resident bytes that each server has had since its start.
+    /// The sum of the servers' peak resident bytes since their starts.
     pub resident_peak: u64,
     /// Bytes that the servers have sent to disk.
     pub written: u64,
     /// CPU seconds of this process.
     pub own_cpu: f64,
-    /// CPU seconds of the whole machine, idle and waiting aside.
+    /// CPU seconds of the whole machine, without idle time and I/O wait.
     pub machine_cpu: f64,
 }
 
@@ -60,7 +60,7 @@ impl Usage {
     }
 }
 
-/// What some servers hold together. The kernel walks their page tables for it, so it is read seldom.
+/// The resources that some servers hold together. Read it seldom: the kernel must walk their page tables.
 #[derive(Default)]
 pub(crate) struct Footprint {
     /// Resident bytes, with each shared page divided among its processes.
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_spaces_and_brackets_moves_no_field() {
+    fn a_command_name_with_spaces_and_brackets_does_not_shift_the_fields() {
         let stat = "17 (a) b (c)) S 1 17 17 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 4 0 99 1 2";
         let seconds = cpu_seconds(stat).expect("a stat");
         let ticks = rustix::param::clock_ticks_per_second() as f64;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_and_waiting_are_not_busy() {
+    fn idle_time_and_io_wait_do_not_count_as_busy() {
         let ticks = rustix::param::clock_ticks_per_second();
         let stat = format!("cpu  {ticks} 0 {ticks} 999 999 0 0 {ticks} 0 0\ncpu0 1 2 3\n");
         assert!((busy_seconds(&stat).expect("a stat") - 3.0).abs() < 1e-9);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_used_something() {
+    fn usage_is_read_for_this_process_and_fails_for_a_missing_one() {
         let usage = Usage::of(&[std::process::id()]).expect("our own counters");
         assert!(usage.resident > 1 << 20);
         assert!(Usage::of(&[u32::MAX]).is_err());

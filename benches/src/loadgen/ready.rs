@@ -11,7 +11,7 @@ use super::http2::conn::{Answers, Conn, Says};
 use super::http2::frame::Call;
 use super::{Tls, pb};
 
-/// The pause between two attempts, and the longest wait for a socket before it is written again.
+/// The pause between two retries, and the poll timeout after which a socket is written to again.
 const PAUSE: Duration = Duration::from_millis(2);
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 /// How long one call may take.
@@ -43,7 +43,6 @@ pub fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), S
     status_of(address, tls).map(|status| (status.member, status.leader))
 }
 
-/// What a member says about itself.
 pub(crate) struct Status {
     pub member: u64,
     pub leader: u64,
@@ -100,7 +99,6 @@ impl Caller {
     }
 }
 
-/// A client that puts one key after the other.
 pub struct Writer {
     conn: Conn,
     count: u64,

@@ -12,16 +12,14 @@ use super::tally::{Kind, Tally, histogram};
 
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The sums of the threads' counters.
     pub tally: Tally,
     pub seconds: f64,
-    /// The resources that the servers and the load generator used in that time.
+    /// The resources that the servers and the load generator used in the measured time.
     pub usage: Usage,
     /// Events that came, within the measured time or not.
     pub events: u64,
-    /// Events that should have come.
     pub events_expected: u64,
-    /// The CPU seconds of the servers' threads by their names, if a time has ended the run.
+    /// The CPU seconds of the servers' threads by name. Only a run with a fixed duration has them.
     pub(crate) thread_seconds: BTreeMap<String, f64>,
     clients: u64,
     calls: Histogram<u64>,
@@ -67,7 +65,6 @@ impl Report {
         self.tally.events as f64 / self.seconds
     }
 
-    /// The time within which this share of the calls was answered.
     pub fn quantile(&self, share: f64) -> Duration {
         Duration::from_nanos(self.calls.value_at_quantile(share))
     }
@@ -78,17 +75,15 @@ impl Report {
         Some(Duration::from_nanos(self.tally.latencies.get(&kind)?.value_at_quantile(share)))
     }
 
-    /// Pairs a second that range streams delivered.
     pub fn pairs_per_second(&self) -> f64 {
         self.tally.pairs as f64 / self.seconds
     }
 
-    /// Bytes a second that range streams or snapshots delivered.
     pub fn bytes_per_second(&self) -> f64 {
         self.tally.streamed as f64 / self.seconds
     }
 
-    /// The time within which this share of the events came, since the put that made them was sent.
+    /// The quantile of the delays from sending a put to receiving its event.
     pub fn event_quantile(&self, share: f64) -> Duration {
         self.quantile_of(Kind::Watch, share).unwrap_or_default()
     }

@@ -10,10 +10,10 @@ use super::{Config, pb};
 
 /// Keys of a page of a list.
 pub(super) const PAGE: u64 = 500;
-/// The pages of a list. All but the first are read at the first one's revision.
+/// The number of pages of a list. All but the first are read at the first one's revision.
 pub(super) const LIST_PAGES: u64 = 4;
-/// The fewest keys of a page, and the most pages, while the revisions of all keys are read. The
-/// pages are few because etcd counts all remaining keys for each of them.
+/// The minimum keys per page, and the maximum number of pages, of the list that reads the revisions
+/// of all keys. The pages are few because etcd counts all remaining keys for each of them.
 const LEARN_PAGE: u64 = 10_000;
 const LEARN_PAGES: u64 = 100;
 
@@ -30,7 +30,7 @@ pub(super) enum Request {
     Page {
         key: u64,
     },
-    /// A later page. It begins behind [`Source::page_after`].
+    /// A later page of a list. It begins after [`Source::page_after`].
     NextPage {
         nth: u64,
         revision: i64,
@@ -89,7 +89,8 @@ impl Request {
         }
     }
 
-    /// The request that follows a page which was answered at `newest`, unless the list ends with it.
+    /// The request for the next page of a list, or `None` at its end. `newest` is the revision of
+    /// the last answer.
     pub fn next_page(self, newest: i64) -> Option<Request> {
         let (nth, revision) = match self {
             Request::Page { .. } => (1, newest),
@@ -128,9 +129,9 @@ pub(super) struct Source<'a> {
     pub random: Rng,
     thread: (u64, u64),
     key: Vec<u8>,
-    /// The first key of the next page, while the revisions of all keys are read.
+    /// The first key of the next page of the list that reads the revisions of all keys.
     pub learn_from: Vec<u8>,
-    /// The last key of the page whose successor is written next.
+    /// The last key of the previous page of a list. The next request begins after it.
     pub page_after: Vec<u8>,
 }
 

@@ -7,11 +7,9 @@ use hdrhistogram::Histogram;
 /// Nanoseconds of a cell of the timeline.
 const CELL: u64 = 100_000_000;
 
-/// The kinds of requests. Each kind has its own latencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Put,
-    /// A range: one key, many, or their count.
     Range,
     /// Compare a key's revision, and put it or read it.
     Swap,
@@ -22,7 +20,6 @@ pub enum Kind {
     Delete,
     /// One page of a list.
     List,
-    /// All keys of the prefix as a stream.
     RangeStream,
     Grant,
     KeepAlive,
@@ -30,11 +27,9 @@ pub enum Kind {
     Load,
     Compact,
     Defragment,
-    /// The whole database as a stream.
     Snapshot,
     /// The revisions of all keys, before the clock starts.
     Learn,
-    /// A stream of events.
     Watch,
 }
 
@@ -64,13 +59,11 @@ impl Kind {
 /// How many calls ended in a tenth of a second, and the slowest of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cell {
-    /// Calls.
     pub count: u64,
     /// Nanoseconds.
     pub worst: u64,
 }
 
-/// The counters of one thread, or the sums of several.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     /// Latencies in nanoseconds, by the kind of request. Those of events are under `Watch`.
@@ -108,7 +101,7 @@ impl Tally {
         self.latencies.entry(kind).or_insert_with(histogram).saturating_record(ns);
     }
 
-    /// Enters a call that ended `since_begin` after the clock started and took `ns`.
+    /// Adds a call to the timeline. It ended `since_begin` after the clock started, and took `ns`.
     pub(super) fn enter_cell(&mut self, since_begin: u64, ns: u64) {
         let nth = (since_begin / CELL) as usize;
         if self.timeline.len() <= nth {
@@ -145,7 +138,7 @@ impl Tally {
     }
 }
 
-/// From 100 ns to ten minutes, three digits.
+/// A histogram from 100 ns to ten minutes, with three significant digits.
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(100, 600_000_000_000, 3).expect("the bounds are in order")
 }
@@ -155,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tallies_add_up() {
+    fn merged_tallies_have_the_sums_of_their_counters() {
         let (mut one, mut other) = (Tally::default(), Tally::default());
         for us in 1..=500 {
             one.record(Kind::Put, us * 1000);

@@ -1,34 +1,33 @@
 //! Makes the keys and values of a run, and checks that a value that was read comes from a load
 //! generator.
 //!
-//! A value of at least 24 bytes has three parts: a place in the pattern (8 hexadecimal digits), the
-//! time at which the value was sent (16 digits, nanoseconds of the monotonic clock), and the bytes
-//! of the pattern from that place on. The pattern is the same in every process, so one process can
-//! check the values of another. A shorter value has only bytes of the pattern, and is not checked.
+//! A value of at least 24 bytes has three parts: an offset into the pattern (8 hexadecimal digits), the
+//! time at which the value was sent (16 digits, nanoseconds of the monotonic clock), and the bytes of the
+//! pattern from that offset on. The pattern is the same in every process, so one process can check the
+//! values of another. A shorter value has only bytes of the pattern, and is not checked.
 
 use holdfast_core::support::rng::Rng;
 
 use super::{Config, pb};
 
-/// Bytes of a value before its part of the pattern: first the place, then the time.
+/// The length of a value's header: first the offset into the pattern, then the time.
 const HEAD: usize = 24;
 const WHENCE: usize = 8;
 
-/// The number of places in the pattern at which a value may begin. It is small, because each value
+/// The number of offsets in the pattern at which a value may begin. It is small, because each value
 /// is compared with the pattern, which should stay in a core's cache.
 const PATTERN: usize = 32 << 10;
 
-/// Bytes of the pattern after these places, so that long values of another process can be checked,
-/// too.
+/// Bytes of the pattern after the last start offset, so that long values of another process can be
+/// checked, too.
 const BEHIND: usize = 4 << 20;
 
-/// The number of namespaces for pods.
 const NAMESPACES: u64 = 100;
 
 /// The bytes from which values are cut.
 pub(super) struct Pattern {
     bytes: Vec<u8>,
-    /// The number of places at which new values begin.
+    /// The number of offsets at which new values may begin.
     places: usize,
 }
 
@@ -69,7 +68,6 @@ impl Pattern {
     }
 }
 
-/// Writes the key with this number into `key`.
 pub(super) fn name_key(key: &mut Vec<u8>, config: &Config, number: u64) {
     key.clear();
     key.extend_from_slice(config.prefix.as_bytes());
@@ -128,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_tells_when_it_was_sent_and_a_changed_one_is_nobodys() {
+    fn a_value_carries_its_send_time_and_a_changed_value_fails_the_check() {
         let pattern = Pattern::new(256);
         for size in [24, 25, 256, 1 << 20] {
             let mut out = Vec::new();
@@ -146,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_their_size_and_their_number() {
+    fn keys_have_the_configured_size_and_contain_their_number() {
         let config = Config::parse_from(["loadgen", "--key-size", "20", "--prefix", "/a/"]);
         let mut key = Vec::new();
         name_key(&mut key, &config, 1234);

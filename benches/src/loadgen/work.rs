@@ -4,8 +4,8 @@
 //!  1. A slot has one request at a time. Its next request starts when the answer has been checked.
 //!  2. The revision of a change is higher than every revision that the thread had seen before it
 //!     sent the request.
-//!  3. A slot knows a key's revision only from answers: a swap that finds another revision also
-//!     reads it.
+//!  3. A slot knows a key's revision only from answers. A failed compare-and-swap reads the key's
+//!     current revision.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,6 @@ use super::values::{Pattern, number_at_end};
 use super::worker::Shared;
 use super::{Config, Op, now_ns, share};
 
-/// A request whose answer has not come yet.
 #[derive(Clone, Debug)]
 struct Asked {
     request: Request,
@@ -65,7 +64,7 @@ pub(super) struct Work<'a> {
     pub tally: Tally,
 }
 
-/// The content of a page of keys, while the revisions of all keys are read.
+/// The content of one page of the list that reads the revisions of all keys.
 #[derive(Clone, Copy, Debug, Default)]
 struct Learned {
     keys: u64,
@@ -125,7 +124,6 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Marks all slots of the connection as idle.
     pub fn rest(&mut self, conn: &Conn) {
         self.idle.extend((0..conn.slots()).map(|slot| (conn.number(), slot)));
     }
@@ -134,7 +132,6 @@ impl<'a> Work<'a> {
         conn >= share(usize::from(self.config.conns), self.thread)
     }
 
-    /// Whether this thread has sent all its requests.
     pub fn is_exhausted(&self) -> bool {
         let total = self.config.total();
         total.is_some_and(|total| self.issued >= share(total as usize, self.thread) as u64)
@@ -211,7 +208,7 @@ impl<'a> Work<'a> {
             self.source.page_after = after;
             return page;
         }
-        // The share of the lists counts their pages.
+        // The mix counts a list once per page of the list, so the other shares are scaled up.
         let [swaps, reads, churn, pages] = self.config.mix();
         let mix = [swaps * LIST_PAGES, reads * LIST_PAGES, churn * LIST_PAGES, pages];
         let mut random = self.source.random.below(mix.iter().sum::<u64>().max(1));
@@ -305,7 +302,6 @@ impl<'a> Work<'a> {
         u64::from(got.succeeded)
     }
 
-    /// Counts a finished call, and starts the slot's next one.
     fn finish_call(
         &mut self,
         conn: &mut Conn,
@@ -348,7 +344,8 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Takes a response of a watch that has delivered the revision `watched`. Returns its new one.
+    /// Handles a response of a watch whose last delivered revision is `watched`. Returns the new
+    /// last revision.
     fn events(&mut self, message: &[u8], mut watched: i64) -> i64 {
         let (now, earlier) = (now_ns(), watched);
         let mut count = 0;
@@ -412,7 +409,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Handles the end of a page of keys.
+    /// Handles the end of one page of the list that reads the revisions of all keys.
     fn learned(&mut self, conn: &mut Conn, end: Result<(), String>) {
         let learned = std::mem::take(&mut self.learned);
         self.shared.pages.fetch_add(1, Relaxed);

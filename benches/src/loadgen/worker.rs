@@ -30,20 +30,19 @@ const SLEEP_WAITING: u64 = 500_000;
 const SLEEP: u64 = 5_000_000;
 /// Watches on a connection, if `watch_conns` is 0.
 const WATCHES: usize = 100;
-/// Most events that the system returns at once.
+/// The maximum number of events that one epoll call returns.
 const EVENTS: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Shared {
     pub watching: AtomicUsize,
     pub learned: AtomicUsize,
-    /// Pages of keys that the preparation has read.
+    /// The pages of the list of all keys that the preparation has read.
     pub pages: AtomicUsize,
     pub events: AtomicU64,
     pub changes: AtomicU64,
     /// The start of the measured time. 0 while it is not known.
     pub begin: AtomicU64,
-    /// Whether the run cannot go on.
     pub broken: AtomicBool,
 }
 
@@ -67,7 +66,6 @@ struct Worker<'a> {
     seen: (u64, u64),
 }
 
-/// Runs this thread's connections until the measured time, or the work, is over.
 pub(super) fn run(
     config: &Config,
     shared: &Shared,
@@ -284,8 +282,8 @@ impl Worker<'_> {
         }
     }
 
-    /// How long epoll may wait for sockets. An open loop waits here instead, to the microsecond,
-    /// because epoll rounds up to milliseconds, which would count as the server's latency.
+    /// Returns the timeout for epoll. An open loop waits here instead, to the microsecond: epoll
+    /// rounds up to milliseconds, which would count as the server's latency.
     fn sleep(&self) -> Timespec {
         let nanoseconds = |ns: u64| {
             let tv_nsec = i64::try_from(ns).expect("at most milliseconds");
@@ -299,7 +297,7 @@ impl Worker<'_> {
         }
         let until_due = self.due.saturating_sub(now_ns()).min(SLEEP);
         let mut sockets = [PollFd::new(&self.poll, PollFlags::IN)];
-        // The result is not needed, because the epoll that follows sees the same.
+        // The result is not needed, because the following epoll call sees the same state.
         let _ = rustix::event::poll(&mut sockets, Some(&nanoseconds(until_due)));
         nanoseconds(0)
     }

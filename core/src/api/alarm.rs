@@ -14,8 +14,8 @@ use crate::id::MemberId;
 /// Calls about alarms, beside the call that lists all of them ([`Op::AlarmList`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlarmOp {
-    /// A call for a kind that no alarm can have. It has no effect, but is answered in log order,
-    /// and needs root, like the change that it asks for.
+    /// A call with an invalid alarm type. It has no effect. Like a valid change, it is answered in
+    /// log order, and needs root.
     Nothing,
     List(AlarmKind),
     /// Raise an alarm. One that an operator has raised does not clear itself, even if the member
@@ -38,8 +38,8 @@ const PAIR_OVERHEAD: u64 = 256;
 /// What the quota counts for a lease, in bytes (etcd's number).
 pub(crate) const LEASE_OVERHEAD: u64 = 64;
 
-/// Bytes that a request adds, as the quota counts them; 0 for requests that always pass. Of a
-/// transaction the larger branch counts, with its nested transactions.
+/// The bytes that a request adds, as the quota counts them; 0 for requests that always pass. A
+/// transaction costs as much as its larger branch, including nested transactions.
 pub fn cost(op: &Op) -> u64 {
     match op {
         Op::Put(put) => PAIR_OVERHEAD + (put.key.len() + put.value.len()) as u64,
@@ -71,9 +71,7 @@ pub fn crosses(op: &Op, stored: u64, quota: Option<u64>) -> bool {
 /// The kinds of alarm that are up, for any member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Raised {
-    /// Some member has no space.
     pub no_space: bool,
-    /// Members disagree about the data.
     pub corrupt: bool,
 }
 
@@ -121,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worked_example_and_the_larger_branch() {
+    fn a_put_costs_as_in_the_worked_example_and_a_txn_as_its_larger_branch() {
         let op = Op::Put(put("bcd"));
         assert!(crosses(&op, 1000, Some(1260)) && !crosses(&op, 1000, Some(1261)));
         assert!(!crosses(&op, u64::MAX, None));
@@ -136,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn without_space_only_what_adds_is_refused_and_with_corrupt_data_all() {
+    fn nospace_refuses_only_requests_that_add_data_and_corrupt_refuses_all_changes() {
         let no_space = Raised { no_space: true, corrupt: false };
         let corrupt = Raised { no_space: true, corrupt: true };
         let reads = Op::Txn(Txn { success: vec![TxnOp::DeleteRange(delete())], ..Txn::default() });

@@ -9,7 +9,8 @@
 //! (`node/auditor.rs`).
 //!
 //! Laws:
-//!  1. A trail remembers digests of consecutive entries, up to a maximum. The oldest are dropped.
+//!  1. A member's `Trail` remembers digests of consecutive entries, up to a maximum. The oldest are
+//!     dropped.
 //!  2. A member compares only digests of entries that its own trail contains.
 //!
 //! Price: some 40 bytes for each entry, since 32 of a digest's 64 bits are sent. One difference in
@@ -23,19 +24,17 @@ use std::collections::VecDeque;
 
 use crate::id::Index;
 
-/// Digests of consecutive entries, as a later entry contains them.
+/// The digests of consecutive entries, as sent in a later entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Audit {
-    /// The index of the first entry.
     pub from: Index,
-    /// One for each entry from there on.
+    /// One digest for each entry, starting at `from`.
     pub digests: Vec<u32>,
 }
 
 /// The digests that a member remembers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trail {
-    /// The index of the first entry.
     from: Index,
     digests: VecDeque<u32>,
     /// The last entry whose digest was sent.
@@ -69,7 +68,6 @@ impl Trail {
         Some(Audit { from: Index(from), digests })
     }
 
-    /// Whether this trail contains the digest of any entry in `audit`.
     pub(crate) fn knows_some_of(&self, audit: &Audit) -> bool {
         let end = self.from.0 + self.digests.len() as u64;
         let their_end = audit.from.0.saturating_add(audit.digests.len() as u64);
@@ -88,7 +86,7 @@ impl Trail {
     }
 }
 
-/// Most digests sent in one entry.
+/// The maximum number of digests sent in one entry.
 const SENT_MAX: u64 = 64;
 
 #[cfg(test)]
@@ -102,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worked_example() {
+    fn a_trail_finds_the_first_differing_digest_as_in_the_worked_example() {
         let mut one = trail(&[(4, 14), (5, 15)]);
         assert_eq!(one.take_unsent(), Some(Audit { from: Index(4), digests: vec![14, 15] }));
         one.push(Index(6), 16, 4);
@@ -115,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_both_know_is_compared_and_the_oldest_is_forgotten() {
+    fn a_trail_drops_its_oldest_digests_and_compares_only_those_it_has() {
         let trail = trail(&[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6)]);
         let audit = |from, digests: &[u32]| Audit { from: Index(from), digests: digests.to_vec() };
         assert_eq!(trail.parted(&audit(1, &[9, 9, 3])), None);
@@ -128,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_starts_anew() {
+    fn a_gap_in_the_indexes_empties_the_trail() {
         let mut trail = trail(&[(1, 1), (2, 2), (9, 9)]);
         assert_eq!(trail.take_unsent(), Some(Audit { from: Index(9), digests: vec![9] }));
     }

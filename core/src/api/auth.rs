@@ -51,7 +51,7 @@ impl PermissionType {
         self == PermissionType::WRITE || self == PermissionType::READ_WRITE
     }
 
-    /// The kind that allows what either of two kinds allows.
+    /// The permission type that allows everything that either of the two allows.
     #[must_use]
     pub fn union(self, other: PermissionType) -> PermissionType {
         match (self.reads() || other.reads(), self.writes() || other.writes()) {
@@ -66,9 +66,8 @@ impl PermissionType {
 /// A range of keys and what may be done with them, as it was granted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Permission {
-    /// Where the range starts.
     pub key: Bytes,
-    /// Where it ends: empty is the one key, `"\0"` is no end.
+    /// The end of the range. Empty means only `key`, and `"\0"` means no end.
     pub range_end: Bytes,
     pub kind: PermissionType,
 }
@@ -88,10 +87,8 @@ pub struct Role {
     pub permissions: Vec<Permission>,
 }
 
-/// Whether authentication is on, and how often users and roles have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthState {
-    /// Whether permissions are checked.
     pub enabled: bool,
     /// Begins at 1. Each effective change raises it, and so does disabling authentication.
     pub revision: u64,
@@ -122,7 +119,6 @@ pub enum AuthOp {
         name: String,
         /// The hash; empty with `no_password`.
         password: Secret,
-        /// Whether the user has no password, and is identified only by a certificate.
         no_password: bool,
     },
     UserGet {
@@ -162,14 +158,13 @@ pub enum AuthOp {
     },
     RoleRevokePermission {
         role: String,
-        /// The granted range's start …
+        /// The start of the range, exactly as it was granted.
         key: Bytes,
-        /// … and its end, exactly.
+        /// The end of the range, exactly as it was granted.
         range_end: Bytes,
     },
 }
 
-/// What an Auth call answers, beside the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthReply {
     Done,
@@ -207,19 +202,19 @@ pub enum TokenChange {
 pub enum AuthQuery {
     Authenticate {
         name: String,
-        /// As given.
+        /// The plaintext password.
         password: Secret,
     },
     /// Auth.UserAdd with a password, which may be empty.
     UserAdd {
         name: String,
-        /// As given.
+        /// The plaintext password.
         password: Secret,
     },
     /// Auth.UserChangePassword with a password that is not empty.
     UserChangePassword {
         name: String,
-        /// As given.
+        /// The plaintext password.
         password: Secret,
     },
     /// A call that can be replicated as it is.

@@ -35,7 +35,7 @@ impl KeyRange {
         KeyRange { start: key.into(), end: RangeEnd::Single }
     }
 
-    /// From etcd's pair of fields.
+    /// Builds the range from etcd's `key` and `range_end` fields.
     pub fn from_wire(key: Bytes, range_end: Bytes) -> KeyRange {
         let end = match &range_end[..] {
             b"" => RangeEnd::Single,

@@ -30,7 +30,7 @@ pub struct KeyValue<'a> {
     pub key: &'a [u8],
     pub create_revision: Revision,
     pub mod_revision: Revision,
-    /// Number of puts since the key was created, that one included.
+    /// The number of puts since the key was created, including the put that created it.
     pub version: i64,
     pub value: &'a [u8],
     pub lease: LeaseId,
@@ -72,8 +72,8 @@ impl<'a> KeyValue<'a> {
             + int_len(self.lease.0)
     }
 
-    /// Decodes a pair; `None` if the bytes are not one. Skips unknown fields. Of a repeated field
-    /// the last one counts, as in protobuf.
+    /// Decodes a pair; `None` if the bytes are malformed. Skips unknown fields. If a field is
+    /// repeated, the last value counts, as in protobuf.
     pub fn decode(mut data: &'a [u8]) -> Option<KeyValue<'a>> {
         let mut kv = KeyValue::default();
         while !data.is_empty() {
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_are_protobufs() {
+    fn a_pair_is_encoded_exactly_as_protobuf_encodes_it() {
         let kv = KeyValue {
             key: b"a",
             create_revision: Revision(2),

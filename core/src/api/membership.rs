@@ -47,10 +47,10 @@ pub enum MemberChange {
     },
     /// `--force-new-cluster`: `id` is the only member from now on, and has a vote.
     ForceNew {
-        /// The member that stays.
         id: MemberId,
     },
-    /// A forced start leaves its marker. [`MemberChange::ForceNew`] follows in the next entry.
+    /// `--force-new-cluster` records its marker (the id of the new history).
+    /// [`MemberChange::ForceNew`] follows in the next entry.
     BeginHistory(Marker),
 }
 
@@ -93,8 +93,8 @@ impl Marker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerUrl<'a> {
     Own(&'a str),
-    /// A successor gets this URL when the member that it replaces is removed. Nobody can dial the
-    /// encoded text, and it differs from that of the old member.
+    /// A replacement member gets this URL when the old member is removed. Until then the URL has a
+    /// suffix, so it cannot be dialled and differs from the old member's URL.
     Pending(&'a str),
 }
 
@@ -151,7 +151,6 @@ pub struct Started {
     /// never 0. A member that returns with another birth has lost the votes and entries that it had
     /// confirmed.
     pub birth: u64,
-    /// The version of its program.
     pub version: Version,
 }
 
@@ -167,9 +166,10 @@ pub struct Advertised {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     pub members: BTreeMap<MemberId, Member>,
-    /// Ids that are never used again: those of removed members, and those that markers occupy.
+    /// Ids that are never used again: those of removed members, and markers (records of a restore
+    /// or a forced start).
     pub removed: BTreeSet<MemberId>,
-    /// The births that started members have announced.
+    /// The birth (random id of the data directory) that each started member has announced.
     pub births: BTreeMap<MemberId, u64>,
     /// The markers among the ids of `removed`.
     pub markers: BTreeSet<Marker>,
@@ -212,7 +212,7 @@ impl Membership {
         !self.removed.is_empty()
     }
 
-    /// Why a peer with this id and birth is refused; `None` if it is accepted.
+    /// Why a peer with this id and birth (id of its data directory) is refused; `None` if it is accepted.
     pub fn refusal(&self, peer: MemberId, birth: u64) -> Option<PeerRefusal> {
         if self.removed.contains(&peer) {
             return Some(PeerRefusal::Removed);
@@ -226,17 +226,17 @@ impl Membership {
     }
 }
 
-/// Why another process is not accepted as a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRefusal {
     /// Its id is not in the list of members, or not yet.
     Unknown,
     Removed,
-    /// A member's id with another birth: its data directory is not the one that contains the
-    /// member's votes and confirmed entries.
+    /// The peer has a member's id, but another data directory than the one with that member's votes
+    /// and confirmed entries.
     Reborn,
-    /// A restore or a forced start has separated the two ([`crate::fencing::standing`]).
+    /// A restore or a forced start has separated the peer from this member ([`crate::fencing::standing`]).
     OtherHistory,
-    /// Another process runs for its member, and answers at the addresses of that member.
+    /// The peer is a clone: another process runs under its member id, and answers at that member's
+    /// addresses.
     Twin,
 }

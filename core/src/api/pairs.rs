@@ -1,4 +1,4 @@
-//! The encoded pairs of an answer, in the form that the answer's message has.
+//! The key-value pairs of an answer, encoded as a repeated field of its protobuf message.
 //!
 //! A pair is copied once, from its record into a chunk. The chunks are sent as they are. Large
 //! pairs are not copied, but share their bytes with the store. Leaves out the rest of the message.
@@ -9,11 +9,12 @@
 //!  chunk   12 len pair | … | 12 len pair                 a piece of earlier answers, shared
 //! ```
 //!
-//! The pairs before a removal are field 3 of their message, and begin with 1A. The pairs of a long answer
-//! are only counted. They have no chunks, and an [`Unread`] says where they are.
+//! The previous pairs of a delete are field 3 of their message, with the tag 1A. The pairs of a
+//! long answer are only counted. They have no chunks, and an [`Unread`] says where they are.
 //!
-//! Laws: (1) all chunks in order are the field, once for each pair; (2) a pair is in the chunk of
-//! its length, unless that chunk ends with the length: then the pair is the whole next chunk.
+//! Laws: (1) the concatenated chunks are the repeated field, with one item per pair; (2) a pair is
+//! in the same chunk as its length prefix, unless that chunk ends with the prefix: then the pair is
+//! the whole next chunk.
 //!
 //! Worked example: for a pair of 3 bytes and one of 1 MiB, the chunks are `12 03 … 12 80 80 40`,
 //! and the 1 MiB as the record has it.
@@ -34,7 +35,7 @@ const CHUNK_BYTES: usize = BUFFER_BYTES;
 /// Pairs of at least this many bytes are shared.
 const SHARED_BYTES: usize = 16 << 10;
 
-/// Most bytes that follow the last chunk of a complete answer.
+/// The maximum number of bytes after the last chunk of a complete answer.
 const REST_BYTES_MAX: usize = 4 << 10;
 
 /// An encoded `mvccpb.KeyValue`, borrowed from the store: a whole buffer, or a part of a larger
@@ -46,7 +47,6 @@ pub struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// A pair that fills its buffer.
     pub fn whole(owner: &'a Bytes) -> Pair<'a> {
         Pair { bytes: owner, owner }
     }
@@ -83,7 +83,7 @@ pub struct Pairs<const FIELD: u8 = 2> {
     bytes: usize,
     /// Bytes of pairs that are expected to follow.
     ahead: usize,
-    /// Has buffers for reuse.
+    /// The pool of buffers for reuse.
     memory: Option<AnswerMemory>,
     /// Whether pairs are counted instead of kept.
     is_counting: bool,
@@ -104,7 +104,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.push_as(FIELD, pair);
     }
 
-    /// Adds a pair as another field. Then only the chunks can be used, not [`Pairs::iter`].
+    /// Adds a pair under another field number. Then only the chunks can be used, not [`Pairs::iter`].
     pub(crate) fn push_as(&mut self, field: u8, pair: Pair<'_>) {
         if self.is_counting {
             return self.count(pair.len());
@@ -115,7 +115,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
             self.close();
         }
         if self.last.is_empty() {
-            // The length of a shared pair ends its chunk, so the chunk needs no more room.
+            // The length prefix of a shared pair ends its chunk, so the chunk needs no more room.
             self.last = self.buffer(if shared { here } else { here.max(self.ahead) });
         }
         self.last.push(field << 3 | 2);
@@ -152,18 +152,16 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.unread = (self.count > 0).then(|| Box::new(Unread { bytes: self.bytes, content }));
     }
 
-    /// What stands in the place of the chunks, if the pairs were only counted.
+    /// The description of where to read the pairs, if they were only counted.
     #[doc(hidden)]
     pub fn unread(&self) -> Option<&Unread> {
         self.unread.as_deref()
     }
 
-    /// The memory that the pairs take.
     pub(crate) fn held_bytes(&self) -> usize {
         if self.is_counting { self.unread().map_or(0, Unread::held_bytes) } else { self.bytes }
     }
 
-    /// All bytes of the field.
     pub(crate) fn into_chunks(mut self) -> Vec<Bytes> {
         if !self.last.is_empty() {
             self.close();
@@ -171,7 +169,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.chunks
     }
 
-    /// Adds a known piece with `count` pairs, without copying it.
+    /// Adds an already encoded chunk with `count` pairs, without copying it.
     pub(crate) fn share(&mut self, piece: &Bytes, count: usize) {
         if !self.last.is_empty() {
             self.close();
@@ -191,15 +189,15 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.memory = Some(memory.clone());
     }
 
-    /// All pairs were added. If copying the last bytes again would be expensive, they become a
-    /// chunk.
+    /// Call this after the last pair. Turns the remaining bytes into a chunk, if copying them again
+    /// would be expensive.
     pub fn finish(&mut self) {
         if self.last.len() >= REST_BYTES_MAX {
             self.close();
         }
     }
 
-    /// Gives each chunk its part of the answer's memory ([`attach`]).
+    /// Gives each chunk its share of the answer's memory reservation ([`attach`]).
     pub fn attach(&mut self, held: &mut Sealed) {
         self.chunks.iter_mut().for_each(|chunk| attach(chunk, held));
         self.unread.iter().for_each(|unread| unread.attach(held));
@@ -226,7 +224,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.count == 0
     }
 
-    /// Length of the field: of all chunks and the rest.
+    /// The encoded length of the field: all chunks, and the bytes after the last chunk.
     pub fn encoded_len(&self) -> usize {
         self.bytes
     }
@@ -239,7 +237,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
             if chunks > 0 && front.bytes >= bytes && !continues {
                 break;
             }
-            // If a chunk ends with a length, the next chunk is that pair alone (law 2).
+            // If a chunk ends with a length prefix, the next chunk is that pair alone (law 2).
             (front.count, continues) = match continues {
                 true => (front.count, false),
                 false => Self::scan_chunk(chunk, front.count),
@@ -257,8 +255,8 @@ impl<const FIELD: u8> Pairs<FIELD> {
         front
     }
 
-    /// Adds the number of pairs that begin in a chunk to `count`. Also returns whether the last of
-    /// them is the next chunk.
+    /// Adds the number of pairs that begin in a chunk to `count`. Also returns whether the last
+    /// pair's bytes are the next chunk.
     fn scan_chunk(mut chunk: &[u8], mut count: usize) -> (usize, bool) {
         while let Some((_, mut rest)) = chunk.split_first() {
             let len = take_varint(&mut rest).expect("law 2: the length is whole") as usize;
@@ -290,19 +288,17 @@ impl<const FIELD: u8> Pairs<FIELD> {
         })
     }
 
-    /// The chunks that are complete.
     pub fn chunks(&self) -> &[Bytes] {
         &self.chunks
     }
 
-    /// The bytes behind the last chunk.
     pub fn rest(&self) -> &[u8] {
         &self.last
     }
 }
 
-/// Gives a chunk, or a single pair, its part of the answer's memory. It keeps that until its last
-/// user drops it. Small ones get none.
+/// Gives a chunk, or a single pair, its share of the answer's memory reservation. The share is held
+/// until the chunk's last user drops it. Small chunks get no share.
 pub(crate) fn attach(chunk: &mut Bytes, held: &mut Sealed) {
     if chunk.len() < REST_BYTES_MAX {
         return;
@@ -314,7 +310,7 @@ pub(crate) fn attach(chunk: &mut Bytes, held: &mut Sealed) {
     }
 }
 
-/// A chunk and its part of the answer's memory.
+/// A chunk and its share of the answer's memory reservation.
 struct Held {
     bytes: Bytes,
     part: Sealed,
@@ -391,7 +387,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn chunks_are_the_pairs_behind_each_other(
+        fn the_concatenated_chunks_are_the_encoded_pairs_in_order(
             lengths in vec(prop_oneof![8 => 0..600usize, 1 => 16_000..17_000usize, 1 => 60_000..70_000usize], 0..400),
             ahead in 0..200_000usize,
         ) {
@@ -410,7 +406,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_split_off_piece_by_piece_is_the_whole(
+        fn splitting_off_piece_after_piece_yields_all_pairs_in_order(
             lengths in vec(prop_oneof![8 => 0..600usize, 1 => 16_000..17_000usize], 0..400),
             sizes in vec(0..200_000usize, 1..9),
         ) {

@@ -40,7 +40,6 @@ pub enum Query {
     },
     LeaseLeases,
     MemberList {
-        /// Whether to wait for a read index.
         linearizable: bool,
     },
     Downgrade(Downgrade),
@@ -65,9 +64,8 @@ pub enum Write {
     DeleteRange(DeleteRange),
     /// KV.Compact; `physical` waits until this member has removed the old revisions.
     Compact {
-        /// As the client gave it: not yet compared with the state.
+        /// The revision as the client gave it, not yet checked against the state.
         revision: i64,
-        /// Wait for the removal.
         physical: bool,
     },
     /// Lease.LeaseGrant; id 0 asks the server to choose, the TTL is as given.
@@ -82,7 +80,7 @@ pub enum Write {
     },
     /// Cluster.MemberAdd; the id is chosen at the edge
     MemberAdd {
-        /// At least one, checked.
+        /// At least one URL; all are validated.
         peer_urls: Vec<String>,
         is_learner: bool,
     },
@@ -98,7 +96,6 @@ pub enum Write {
 pub enum Downgrade {
     /// Check whether a downgrade to this version, as the client gave it, is possible.
     Validate(String),
-    /// Begin a downgrade to this version.
     Enable(String),
     Cancel,
 }
@@ -153,7 +150,6 @@ pub enum AnswerBody {
     /// Lease.LeaseLeases: an encoded [`lease_status`] for each lease
     LeaseLeases(Pairs),
     MemberList(Vec<Member>),
-    /// Cluster.MemberAdd: the new member, and all members by id
     MemberAdd {
         member: Member,
         members: Vec<Member>,
@@ -175,7 +171,7 @@ pub enum AnswerBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusAnswer {
     pub status: Status,
-    /// Logical bytes of live data and of the history that can be read.
+    /// Logical bytes of live data and of the old revisions that can be read.
     pub db_size: i64,
     /// The used part of `db_size`, which is all of it.
     pub db_size_in_use: i64,
@@ -189,7 +185,7 @@ pub struct StatusAnswer {
 pub struct KvHash {
     /// CRC-32C.
     pub hash: u32,
-    /// The compacted revision it was made under; -1 before the first compaction.
+    /// The compacted revision at the time of hashing; -1 before the first compaction.
     pub compacted: Revision,
     /// The last revision whose records are hashed.
     pub revision: Revision,
@@ -200,7 +196,6 @@ pub struct KvHash {
 pub struct RangeAnswer {
     /// The pairs, in the order asked for.
     pub kvs: Pairs,
-    /// Whether the limit has cut off results.
     pub more: bool,
     /// Number of keys in the range at that revision, regardless of limit and filters.
     pub count: i64,
@@ -215,9 +210,8 @@ pub struct DeleteAnswer {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnAnswer {
-    /// Whether all compares held, so that `success` ran.
     pub succeeded: bool,
-    /// One for each operation of that branch.
+    /// One answer for each operation of the branch that ran.
     pub ops: Vec<OpAnswer>,
 }
 
@@ -229,7 +223,7 @@ pub enum OpAnswer {
     DeleteRange(Revision, DeleteAnswer),
     /// A nested transaction; its header is empty.
     Txn(TxnAnswer),
-    /// A put in a long answer. Its previous pair is unread.
+    /// A put in a long answer. Its previous pair must still be read from a snapshot.
     #[doc(hidden)]
     UnreadPut(Revision, Pairs),
 }

@@ -10,9 +10,9 @@
 use bytes::Bytes;
 
 use crate::api::alarm::AlarmOp;
-use crate::api::auth::AuthOp;
-// Requests contain key ranges, so whoever makes a request finds both here.
 use crate::api::audit::Audit;
+use crate::api::auth::AuthOp;
+// Key ranges are re-exported here, because requests contain them.
 pub use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::membership::{MemberChange, Started, Version};
 use crate::id::{Index, LeaseId, MemberId, RequestId, Revision};
@@ -31,8 +31,8 @@ pub enum SortTarget {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// Key order. With another target: ascending by it, but sorted only after the limit has cut off
-    /// results (etcd's rule).
+    /// Key order. With another sort target, results ascend by that target, but are sorted only
+    /// after the limit has cut them off (etcd's rule).
     #[default]
     None,
     Ascend,
@@ -43,7 +43,7 @@ pub enum SortOrder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
     pub keys: KeyRange,
-    /// Most results; 0 or negative is no limit.
+    /// The maximum number of results; 0 or negative is no limit.
     pub limit: i64,
     /// The state to read; 0 or negative is the newest (inside a transaction a negative one is
     /// refused as compacted).
@@ -93,7 +93,6 @@ pub struct Put {
     /// The lease to attach the key to. [`LeaseId::NONE`] detaches it, and is given with
     /// `ignore_lease`.
     pub lease: LeaseId,
-    /// Answer with the previous pair.
     pub prev_kv: bool,
     /// Keep the present value; the key must exist.
     pub ignore_value: bool,
@@ -104,7 +103,6 @@ pub struct Put {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteRange {
     pub keys: KeyRange,
-    /// Answer with the previous pairs.
     pub prev_kv: bool,
 }
 
@@ -125,13 +123,13 @@ pub enum CompareResult {
 pub enum CompareTarget {
     /// Puts since creation.
     Version(i64),
-    /// Create revision; 0 of a missing key.
+    /// Create revision; 0 for a missing key.
     Create(i64),
-    /// Modification revision; 0 of a missing key.
+    /// Modification revision; 0 for a missing key.
     Mod(i64),
     /// The value. If the key is missing, every compare of its value is false.
     Value(Bytes),
-    /// The lease id; 0 of a missing key.
+    /// The lease id; 0 for a missing key.
     Lease(i64),
     /// An enum number etcd does not know: compares as equal.
     Unknown,
@@ -152,7 +150,7 @@ pub enum TxnOp {
     Range(Range),
     Put(Put),
     DeleteRange(DeleteRange),
-    /// A transaction of its own at the same revision.
+    /// A nested transaction, at the same revision.
     Txn(Box<Txn>),
 }
 
@@ -161,9 +159,7 @@ pub enum TxnOp {
 pub struct Txn {
     /// The conditions. Without any, `success` runs.
     pub compares: Vec<Compare>,
-    /// The branch taken when all hold.
     pub success: Vec<TxnOp>,
-    /// The branch taken otherwise.
     pub failure: Vec<TxnOp>,
 }
 
@@ -174,7 +170,6 @@ impl Txn {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, TxnOp::Range(_)))
     }
 
-    /// Whether either branch contains a put, at any depth.
     pub fn has_put(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             TxnOp::Put(_) => true,
@@ -236,34 +231,32 @@ pub enum Op {
     Auth(AuthOp),
     /// A change of the set of members: alone in its entry.
     Member(MemberChange),
-    /// A started member announces the birth of its data directory and its version.
+    /// A started member announces its birth (random id of its data directory) and its version.
     Started {
         member: MemberId,
-        /// The birth and the version.
         started: Started,
     },
-    /// The leader has decided the cluster's version.
     ClusterVersion(Version),
-    /// A step of the take-over of an etcd cluster.
     Takeover(TakeoverOp),
 }
 
-/// An operation that only a mixed state carries out. It changes nothing in any other state.
+/// An operation that has an effect only in a mixed cluster (founded by etcd, and still on etcd's log).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TakeoverOp {
     /// Stands for a request of etcd that changes nothing.
     Nothing,
     /// etcd begins a downgrade. Without a target, it ends one.
     Downgrade { target: Option<Version> },
-    /// Ends the mixed state for good, if it has exactly these members. Their ids ascend.
+    /// Switches for good from etcd's log to Holdfast's own, if the cluster has exactly these
+    /// members. The ids ascend.
     Switch { members: Vec<MemberId> },
     /// Stands for a request of etcd that Holdfast cannot translate.
     Unreadable,
-    /// Adds a user or a role whose name is not UTF-8, as etcd 3.6 does for root. Holdfast cannot.
+    /// Stands for adding a user or a role whose name is not UTF-8. etcd 3.6 lets root do that, but
+    /// Holdfast cannot.
     UnreadableName,
 }
 
-/// A note of how long a lease has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseNote {
     pub id: LeaseId,
@@ -310,14 +303,19 @@ pub enum Ask {
     Propose(Op),
     /// Answer when this member's snapshot is recent enough for a linearizable read.
     ReadIndex,
-    /// Renew a lease; a follower forwards it to the leader.
-    LeaseKeepAlive { id: LeaseId },
+    LeaseKeepAlive {
+        id: LeaseId,
+    },
     /// How long a lease has left; a follower forwards it to the leader.
-    LeaseTimeToLive { id: LeaseId },
+    LeaseTimeToLive {
+        id: LeaseId,
+    },
     /// All leases in the order of the time that they have left. Only a leader can answer.
     LeasesByTimeLeft,
     /// Hand leadership to this voter.
-    MoveLeader { to: MemberId },
+    MoveLeader {
+        to: MemberId,
+    },
     /// Hand leadership to another voter, since the process is about to end. Also make a checkpoint
     /// if a start would have much to replay
     /// ([`Status::is_saved`](crate::api::status::Status::is_saved)).
@@ -334,8 +332,9 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The cluster itself. It revokes expired leases, publishes members' attributes and checks
-    /// health. No client has this identity, since none has this revision ([`Identity::is_system`]).
+    /// The identity of the cluster itself. It revokes expired leases, publishes members' attributes
+    /// and checks health. No client has this identity, since no client has this auth revision
+    /// ([`Identity::is_system`]).
     pub const SYSTEM: Identity = Identity { user: Bytes::new(), auth_revision: u64::MAX };
 
     pub fn is_system(&self) -> bool {

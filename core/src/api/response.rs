@@ -15,9 +15,7 @@ use crate::id::{Index, LeaseId, MemberId, RevSub, Revision, Term};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// The store revision for the response header.
     pub revision: Revision,
-    /// The raft term for the response header.
     pub term: Term,
     pub body: Body,
 }
@@ -38,7 +36,6 @@ pub enum Body {
     },
     /// The lease and the keys attached to it are gone.
     LeaseRevoke,
-    /// All active alarms.
     Alarms(Vec<Alarm>),
     Auth(AuthReply),
     /// The operation was carried out, and the answer has no content.
@@ -52,7 +49,7 @@ pub enum Body {
     Members(Vec<Member>),
     /// The snapshot published together with this answer is recent enough.
     ReadIndex,
-    /// The lease's TTL, which it has again; 0 if there is no such lease.
+    /// The lease was renewed to its full TTL; the TTL is 0 if there is no such lease.
     LeaseKeepAlive {
         /// Seconds.
         ttl: i64,
@@ -89,9 +86,8 @@ pub struct DeleteDone {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnDone {
-    /// Whether all compares held, so that `success` ran.
     pub succeeded: bool,
-    /// One for each operation of that branch, in order.
+    /// One result for each operation of the branch that ran, in order.
     pub ops: Vec<OpDone>,
 }
 
@@ -101,7 +97,6 @@ pub enum OpDone {
     Range {
         /// The revision for the inner header.
         revision: Revision,
-        /// The read sees changes strictly below this.
         below: RevSub,
         range: Range,
     },
@@ -122,7 +117,6 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    /// etcd's name for it.
     pub fn name(self) -> &'static str {
         match self {
             AlarmKind::NoSpace => "NOSPACE",
@@ -153,7 +147,6 @@ pub struct Member {
     /// Empty until the member has started and published its name.
     pub name: String,
     pub peer_urls: Vec<String>,
-    /// The URLs for clients, as published.
     pub client_urls: Vec<String>,
     pub is_learner: bool,
 }

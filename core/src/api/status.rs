@@ -8,7 +8,6 @@ use crate::id::{Index, MemberId, Position, Term};
 /// Raft role (thesis 3.3, 9.6, 4.2.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Follows a leader, or waits for one.
     #[default]
     Follower,
     /// Asks the others whether it could win an election.
@@ -25,16 +24,13 @@ pub struct Status {
     pub role: Role,
     pub commit: Index,
     pub applied: Position,
-    /// Last entry of the log.
     pub last: Position,
     /// Commands admitted and not yet answered.
     pub pending: usize,
-    /// Bytes of the log entries applied since the last checkpoint began, or of the records that are
-    /// in no checkpoint, if these are more.
+    /// The larger of two sizes: the log entries applied since the last checkpoint began, and the
+    /// records that are in no checkpoint.
     pub unsaved_bytes: u64,
-    /// Whether a checkpoint is being made.
     pub saving: bool,
-    /// The reason for which the member is fenced, if it is.
     #[doc(hidden)]
     pub fence: Option<Finding>,
     /// Whether the member is fenced, and still lets root save its data.
@@ -46,13 +42,13 @@ pub struct Status {
     /// Whether a member of the cluster may be an etcd.
     #[doc(hidden)]
     pub is_beside_etcd: bool,
-    /// Whether no member is an etcd, and this one has not differed from an etcd.
+    /// Whether no member is an etcd, and this member's data has not differed from an etcd's.
     #[doc(hidden)]
     pub may_accuse: bool,
 }
 
-/// A member that stops first saves its state, unless less log than this follows the last
-/// checkpoint. A start replays this much in milliseconds.
+/// A stopping member first makes a checkpoint, unless fewer bytes of log than this follow the last
+/// one. A start replays this much within milliseconds.
 pub(crate) const REPLAYED_BYTES: u64 = 1 << 20;
 
 impl Status {

@@ -4,8 +4,8 @@
 //! again in pieces while the client takes it ([`crate::pieces`]). For the newest version of a key the
 //! index has the length, and the value is read only once.
 //!
-//! Worked example: a list of 600 MB has no pairs. It has an [`Unread`] with its range, its bound and
-//! the length of its pairs.
+//! Worked example: the answer to a list of 600 MB holds no pairs. It holds an [`Unread`] with the
+//! range, the revision to read at, and the encoded length of the pairs.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,13 +24,13 @@ pub struct Unread {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// The first `count` pairs of a range in key order, as a read strictly below a bound sees them.
+    /// The first `count` pairs of a range in key order, as of the changes strictly below `below`.
     Keys {
         range: Range,
         below: RevSub,
         count: usize,
     },
-    /// The pairs of these changes from the place `next` on, each as this field of the message.
+    /// The pairs of the changes in `at` from index `next` on, each encoded with the field number `field`.
     Changes {
         at: Arc<Positions>,
         next: usize,
@@ -54,7 +54,7 @@ pub(crate) struct WantedEvents {
     pub last: RevSub,
 }
 
-/// A list of changes, with its part of the memory for answers.
+/// The positions of changes, with this list's share of the answer's memory reservation.
 #[derive(Debug)]
 pub(crate) struct Positions {
     pub all: Vec<RevSub>,
@@ -79,8 +79,8 @@ impl Content {
 }
 
 impl Unread {
-    /// A state has all of the content while it is not compacted up to this revision. `None` stands for
-    /// the revision of the write that the message answers.
+    /// The content can be read from any state that is not compacted up to this revision. `None`
+    /// stands for the revision of the write that the message answers.
     pub fn revision(&self) -> Option<Revision> {
         match &self.content {
             Content::Keys { below, .. } => Some(below.main),
@@ -89,7 +89,6 @@ impl Unread {
         }
     }
 
-    /// Whether each piece is a fragment of a watch response.
     pub fn is_fragmented(&self) -> bool {
         matches!(&self.content, Content::Events(wanted) if wanted.fragment)
     }
@@ -102,7 +101,7 @@ impl Unread {
         }
     }
 
-    /// Takes that memory from the memory of its answer.
+    /// Takes the memory for this description from the reservation of its answer.
     pub(super) fn attach(&self, held: &mut Sealed) {
         if let Content::Changes { at, .. } = &self.content {
             at.memory.get_or_init(|| held.split(self.held_bytes()));

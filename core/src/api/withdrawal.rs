@@ -39,7 +39,7 @@ impl Trouble {
 /// Why a member that is not fenced serves no clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withdrawal {
-    /// The member was removed, or cannot keep up with its etcds.
+    /// The member was removed, or cannot keep up with the etcd members of its cluster.
     Finding(Finding),
     Trouble(Trouble),
 }

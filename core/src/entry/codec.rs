@@ -62,7 +62,8 @@
 //!     a membership change.
 //!  5. The first command of an entry may carry the time of the entry ([`time_of`]).
 //!  6. Some values are reserved for commands that older releases must be able to decode
-//!     (`codec/takeover.rs`, [`crate::fencing::marker`]). Law 1 does not cover other uses of these values.
+//!     (`codec/takeover.rs`, [`crate::fencing::marker`]). The round trip of law 1 does not hold for
+//!     other uses of these values.
 //!
 //! Worked example: `put a=b` as request 5 of member n1 in run i2 is
 //! `01 01 | 01 00×7 | 02 00×7 | 05 | 00 | 00 | 01 | 00 01 61 01 62`.
@@ -92,16 +93,17 @@ pub const TXN_DEPTH_MAX: usize = 64;
 /// The version of entries that a member of Holdfast makes.
 const VERSION: u8 = 1;
 
-/// The version of entries that keep the bytes from which they were translated.
+/// The version of entries that were translated from etcd's log, and keep their original bytes.
 const WITH_ORIGINAL: u8 = 2;
 
-/// The same for [`TakeoverOp::Unreadable`]. An earlier release would skip that command, and must halt.
+/// The version of translated entries with [`TakeoverOp::Unreadable`]. It makes an earlier release
+/// halt, which would otherwise skip that command.
 const UNREADABLE: u8 = 3;
 
 /// Deepest nesting of transactions in a translated entry. etcd allows 129 levels by default.
 const ORIGINAL_DEPTH_MAX: usize = 160;
 
-/// Most bytes of an entry's head: its version and the count of commands.
+/// The maximum size of an entry's header: its version and the count of commands.
 pub const HEAD_BYTES_MAX: usize = 11;
 
 /// Encodes `commands` as one entry.
@@ -193,7 +195,7 @@ fn decode_any(data: &Bytes) -> Result<Vec<Command>, CodecError> {
     Ok(commands)
 }
 
-/// Encodes a command of etcd's log together with its bytes there. `None` if it is nested too deeply.
+/// Encodes a command from etcd's log together with its original bytes. `None` if it is nested too deeply.
 #[doc(hidden)]
 pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes> {
     if matches!(&command.op, Op::Txn(txn) if !fits_depth(txn, ORIGINAL_DEPTH_MAX)) {
@@ -207,7 +209,6 @@ pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes>
     Some(writer.finish().into())
 }
 
-/// The original bytes in an entry of [`encode_with_original`].
 #[doc(hidden)]
 pub fn original_of(data: &Bytes) -> Option<Bytes> {
     let mut reader = decode::Reader::new(data);
@@ -215,7 +216,7 @@ pub fn original_of(data: &Bytes) -> Option<Bytes> {
     reader.bytes().ok()
 }
 
-/// The command in an entry of [`encode_with_original`], of either kind.
+/// The command in an entry of [`encode_with_original`], whether or not it is a membership change.
 pub fn translated_command(data: &Bytes) -> Option<Command> {
     original_of(data).and_then(|_| decode_any(data).ok()?.pop())
 }
@@ -235,7 +236,6 @@ fn fits_depth(txn: &Txn, left: usize) -> bool {
         })
 }
 
-/// Why bytes cannot be decoded as an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CodecError {
     pub offset: usize,
@@ -253,9 +253,7 @@ pub enum Problem {
     Kind(u8),
     /// A name or URL that is not UTF-8.
     Text,
-    /// Transactions nested too deeply.
     Depth,
-    /// Bytes after the last command.
     Trailing,
     /// A membership change together with other commands, or a missing membership change.
     Alone,

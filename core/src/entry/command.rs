@@ -6,7 +6,7 @@ use crate::takeover::Release;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// The client's request. The member that it names sends the answer.
+    /// The id of the client's request. The member named in the id sends the answer.
     pub id: RequestId,
     /// The release of the etcd that has sent the command. `None` for a command of Holdfast.
     pub etcd: Option<Release>,
@@ -20,7 +20,8 @@ impl Command {
         Command { id, etcd: None, identity, op }
     }
 
-    /// A command that an etcd has numbered. Its id names no member, so no member of Holdfast answers.
+    /// A command that an etcd has proposed under the request number `number`. Its id names no
+    /// member, so no member of Holdfast answers.
     pub fn of_etcd(release: Release, number: u64, identity: Identity, op: Op) -> Command {
         let id = RequestId { sequence: number, ..RequestId::default() };
         Command { id, etcd: Some(release), identity, op }

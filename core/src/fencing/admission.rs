@@ -1,25 +1,26 @@
 //! Decides which peers a member accepts. The server and the simulator both ask this code.
 //!
-//! The log records the birth of every member, and a starting member takes the births from its whole
-//! log before it has applied the log. In each handshake a member names its markers, its members and
-//! their births. Births tell a cluster that was founded anew from the one before.
+//! The log records the birth (random id of the data directory) of every member. A starting member
+//! reads the births from its whole log before it has applied the log. In each handshake a member
+//! sends its markers (records of restores and forced starts), its members and their births. Births
+//! distinguish a cluster that was founded anew from the previous one.
 //!
 //! Leaves out what a member does when peers refuse it (`fencing/disputes.rs`).
 //!
 //! Laws:
 //!  1. A removed peer is refused.
-//!  2. A peer is refused if the state or the log has another birth for it. If they have none, the
-//!     first birth that the peer has named in this run counts.
+//!  2. A peer is refused if the state or the log has another birth for it. If neither has one, the
+//!     first birth that the peer has sent since this process started counts.
 //!  3. A peer of another history is refused.
 //!  4. After a forced start, a peer that the state does not list must show the same history. The
 //!     old cluster may have added members that the forced member has never heard of.
-//!  5. A member is one process. While one answers on a connection of either direction, any other with its
-//!     id is refused. A process that has only called gives way to one that this member dials. Otherwise a
-//!     clone could displace its original by calling first.
+//!  5. A member is one process. While one process answers on a connection of either direction, any other
+//!     with its id is refused. A process that this member has dialled takes priority over one with only an
+//!     inbound connection. Otherwise a clone could displace its original by connecting first.
 //!
-//! Price: a member that has been down since before the record of a birth cannot tell a reset member
-//! from one that starts late. The two can then form a majority that lacks acknowledged writes. A
-//! new member waits up to five seconds for its record before it serves clients.
+//! Price: a member that was down when a peer's birth was logged cannot tell whether that peer has lost its
+//! data or starts for the first time. The two can then form a majority that lacks acknowledged writes. A
+//! new member waits up to five seconds for its birth to be logged before it serves clients.
 //!
 //! Worked example: n1 was forced to go on alone, and has added n5. The old cluster has added n4,
 //! which dials n1. n4 lacks the marker of the forced start, so n1 refuses it.
@@ -37,25 +38,24 @@ use crate::id::{ClusterId, Incarnation, MemberId};
 /// applies its log after a start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFacts {
-    /// The first birth of each member in the entries that were found at the start. A member that has
-    /// lost its state also has the births of that state here.
+    /// The first birth (id of the data directory) of each member in the log at startup. If the
+    /// state was lost, its births are here, too.
     pub(crate) births: BTreeMap<MemberId, u64>,
-    /// The removed ids of a lost state.
+    /// The ids of removed members, taken from a state that was lost.
     pub(crate) removed: BTreeSet<MemberId>,
-    /// The checkpoint at the start had data and no births, as after a restore. Restores of releases
-    /// before peer protocol 5 leave no other trace.
+    /// The checkpoint at startup had data but no births (ids of data directories), as after a
+    /// restore. Restores by releases before peer protocol 5 leave no other trace.
     pub(crate) is_imported: bool,
-    /// The durable log reaches beyond that checkpoint.
+    /// The durable log reaches beyond the checkpoint that was loaded at startup.
     pub(crate) has_entries: bool,
     /// The entry of a forced start of this member is not applied yet.
     pub(crate) is_forcing: bool,
     pub(crate) contents: Contents,
-    /// The listed peer URLs of this member, while this process may be a clone.
+    /// This member's peer URLs from the member list. Set only while this process may be a clone.
     #[doc(hidden)]
     pub listed_urls: Option<Vec<String>>,
 }
 
-/// What a member knows of itself and of its cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnView {
     pub member: MemberId,
@@ -66,7 +66,7 @@ pub(crate) struct OwnView {
 
 impl OwnView {
     /// This member's history, if its state shows it. A joining member applies the log from its
-    /// beginning, and has passed all markers only when it finds itself in the list.
+    /// beginning. It has seen all restores and forced starts only once it is in the member list.
     pub fn history(&self) -> Option<History> {
         let history = self.known.history();
         let is_unused = self.known.births.is_empty() && !self.log.has_entries;
@@ -86,38 +86,37 @@ impl OwnView {
         self.known.births.get(&member).or(self.log.births.get(&member)).copied()
     }
 
-    /// Whether a peer knows this member's id with another birth.
+    /// Whether a peer knows this member's id with another birth (id of the data directory).
     pub fn is_mistaken_by(&self, intro: &Introduction) -> bool {
         intro.birth_of(self.member).is_some_and(|birth| birth != self.birth)
     }
 
-    /// Whether one of the two knows the other's birth. No restore separates them then, because a
-    /// restore gives every member a new birth.
+    /// Whether this member or the peer knows the other's birth (id of the data directory). Then no
+    /// restore separates them, because a restore gives every member a new birth.
     pub fn is_related(&self, intro: &Introduction) -> bool {
         self.birth_of(intro.peer) == Some(intro.birth)
             || intro.birth_of(self.member) == Some(self.birth)
     }
 
-    /// Whether a peer shows that it has another history.
     pub fn is_foreign(&self, intro: &Introduction) -> bool {
         let (Some(own), Some(other)) = (self.history(), intro.history()) else { return false };
-        // A peer that was forced to go on without this member refuses it as removed. This member
-        // must hear that reason, also if it never learned the peer's birth.
+        // A peer that was forced to start without this member refuses it as removed. This member must
+        // accept the peer to hear that reason, even if it has never met the peer's data directory.
         let has_left_it = own.restored == other.restored
             && intro.members().iter().all(|listed| listed.id != self.member)
             && self.lists(intro.peer);
         if own != other && !has_left_it && !self.is_related(intro) {
             return true;
         }
-        // A peer of this history that the state does not list was added later. So it has every
-        // marker and every removal that this member has.
+        // A peer of this history that is not in the member list was added later. So it knows every
+        // forced start and every removal that this member knows.
         let is_removed = |listed: &ListedMember| self.known.removed.contains(&listed.id);
         let has_parted = own.forced != other.forced || intro.members().iter().any(is_removed);
         has_parted && !self.lists(intro.peer)
     }
 
-    /// Whether a peer that the state does not list must connect again when it can show its history.
-    /// The only voter needs that to notice that it is an old copy.
+    /// Whether a peer that is not in the member list must reconnect once it can state its history.
+    /// A sole voter needs that history to notice that its own disk is an old copy.
     fn awaits_events(&self, intro: &Introduction) -> bool {
         let is_forced = self.known.history().forced != 0;
         let asks = is_forced || (self.is_only_voter() && intro.standing.is_some());
@@ -129,9 +128,10 @@ impl OwnView {
 #[derive(Debug)]
 pub struct Admission {
     own: OwnView,
-    /// The birth and the history that each peer has named first in this run.
+    /// The birth (id of the data directory) and the history from each peer's first handshake with
+    /// this process.
     met: BTreeMap<MemberId, (u64, Option<History>)>,
-    /// The process that counts as each peer (law 5).
+    /// For each peer, the one process that is accepted under its id (law 5).
     reached: BTreeMap<MemberId, Reached>,
 }
 
@@ -140,18 +140,17 @@ struct Reached {
     run: Incarnation,
     /// Whether this member sends nothing to the process yet.
     has_only_called: bool,
-    /// The last other process that has named this member's id, and the answers of `run` since then.
+    /// The last other process that has used the peer's id, and the number of pings that `run` has
+    /// answered since.
     rival: Option<(Incarnation, u8)>,
 }
 
 impl Admission {
-    /// The rules for a member that knows no others yet.
     pub fn new(member: MemberId, birth: u64) -> Admission {
         let own = OwnView { member, birth, ..OwnView::default() };
         Admission { own, met: BTreeMap::new(), reached: BTreeMap::new() }
     }
 
-    /// The members in the applied state.
     pub fn membership(&self) -> &Membership {
         &self.own.known
     }
@@ -182,8 +181,8 @@ impl Admission {
         }
     }
 
-    /// The peer URLs to name in a handshake in place of the advertised ones. Only a process that may be a
-    /// clone has some.
+    /// The peer URLs to send in a handshake instead of the advertised ones. `None` unless this
+    /// process may be a clone.
     #[doc(hidden)]
     pub fn listed_urls(&self) -> Option<&[String]> {
         self.own.log.listed_urls.as_deref().filter(|urls| !urls.is_empty())
@@ -195,7 +194,8 @@ impl Admission {
         self.own.log.listed_urls.is_some()
     }
 
-    /// This member has begun to send to a process, or has lost that connection.
+    /// Notes that this member has begun to send to the process `run`, or (`None`) has lost that
+    /// connection.
     #[doc(hidden)]
     pub fn set_reached(&mut self, peer: MemberId, run: Option<Incarnation>) {
         match run {
@@ -206,13 +206,14 @@ impl Admission {
         };
     }
 
-    /// A process has sent bytes over its own connection, and its Hello says that it is no clone.
+    /// Notes that a process has sent bytes over a connection that it dialled, and says in its Hello
+    /// that it is no clone.
     #[doc(hidden)]
     pub fn note_call(&mut self, peer: MemberId, run: Incarnation) {
         self.reached.entry(peer).or_insert(Reached { run, has_only_called: true, rival: None });
     }
 
-    /// A connection that a process has dialled has closed.
+    /// Notes that a connection that the process `run` dialled has closed.
     #[doc(hidden)]
     pub fn end_call(&mut self, peer: MemberId, run: Incarnation) {
         if self.reached.get(&peer).is_some_and(|it| it.has_only_called && it.run == run) {
@@ -220,14 +221,15 @@ impl Admission {
         }
     }
 
-    /// Whether another process than `run` counts as the peer (law 5).
+    /// Whether a process other than `run` is already accepted under the peer's id (law 5).
     #[doc(hidden)]
     pub fn is_clone(&self, peer: MemberId, run: Incarnation) -> bool {
         self.reached.get(&peer).is_some_and(|reached| reached.run != run)
     }
 
-    /// Notes a twin, and returns whether both processes run. After a power failure, the connection to the
-    /// earlier process stays open for some seconds. One answer may have been under way, so two are needed.
+    /// Notes a suspected clone, and returns whether the accepted process is still alive beside it.
+    /// After a power failure, the connection to a dead process stays open for some seconds. So the
+    /// accepted process must answer two pings: one answer may have been in flight.
     #[doc(hidden)]
     pub fn is_proven_clone(&mut self, peer: MemberId, run: Incarnation) -> bool {
         let Some(Reached { rival, .. }) = self.reached.get_mut(&peer) else { return false };
@@ -235,7 +237,7 @@ impl Admission {
         rival.get_or_insert((run, 0)).1 >= 2
     }
 
-    /// The process that this member has reached has answered a ping.
+    /// Notes that the peer's accepted process has answered a ping.
     #[doc(hidden)]
     pub fn note_answer(&mut self, peer: MemberId) {
         if let Some(Reached { rival: Some((_, answers)), .. }) = self.reached.get_mut(&peer) {
@@ -243,13 +245,15 @@ impl Admission {
         }
     }
 
-    /// What this member tells a process without data. A joining member begins with the first
-    /// members of the cluster, which look unused. So it names no members until it finds itself.
+    /// What this member tells a process without data. A joining member first knows only the
+    /// cluster's initial members, whose ids look unused. So it reports no members until it is in
+    /// its own member list.
     #[doc(hidden)]
     pub fn listing(&self, cluster: ClusterId, genesis: Vec<Member>) -> Listing {
         let OwnView { member, known, log, .. } = &self.own;
         let members = known.members.values().filter(|_| self.own.lists(*member));
-        // This member refuses another birth for a peer that it has only met, too.
+        // Include peers known only from a handshake: this member would refuse them with a new data
+        // directory, too.
         let born = known.births.keys().chain(log.births.keys()).chain(self.met.keys());
         Listing {
             cluster,
@@ -283,14 +287,14 @@ impl Admission {
         None
     }
 
-    /// A peer has refused this member for good, so it has promised this member nothing. It may come
-    /// back with another birth, after it was restored like this member.
+    /// Forgets a peer that has refused this member for good, and so has promised it nothing. The
+    /// peer may come back with a new data directory, after it was restored like this member.
     pub fn refused_by(&mut self, peer: MemberId) {
         self.met.remove(&peer);
     }
 
-    /// The birth that a peer has named in this run. A joining member may have met a peer of another
-    /// history before it knew its own.
+    /// The birth (id of the data directory) that a peer has sent to this process. `None` for a peer
+    /// of another restore, which a joining member may have met before it knew its own history.
     fn birth_met(&self, peer: MemberId) -> Option<u64> {
         let (birth, history) = self.met.get(&peer)?;
         let restored = self.own.known.history().restored;
@@ -304,7 +308,7 @@ mod tests {
     use crate::fencing::marker::Marker;
     use crate::id::{Incarnation, Revision};
 
-    /// Member `id` with the birth `id + era`. It knows no births.
+    /// Member `id` with the birth (id of the data directory) `id + era`. It knows no births of others.
     fn member(id: u64, era: u64, voters: &[u64], removed: &[MemberId]) -> Admission {
         let listed = |id: &u64| Member { id: MemberId(*id), ..Member::default() };
         let mut admission = Admission::new(MemberId(id), id + era);
@@ -319,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_members_accept_each_other_and_no_member_from_before() {
+    fn restored_members_accept_each_other_and_refuse_members_from_before_the_restore() {
         let restored = |id, revision| {
             member(id, 100, &[1, 2, 3], &[Marker::of_restore(Revision(revision)).id()])
         };
@@ -332,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_marker_is_accepted_before_its_first_entry_and_by_its_birth() {
+    fn a_peer_without_the_restore_marker_is_accepted_if_unused_or_it_knows_this_member() {
         let mut one = member(1, 0, &[1, 2], &[Marker::of_restore(Revision(7)).id()]);
         let mut two = member(2, 0, &[1, 2], &[]);
         two.own.log.has_entries = false;
@@ -345,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_cluster_refuses_later_members_of_the_old_one() {
+    fn a_forced_cluster_refuses_members_that_the_old_cluster_added_later() {
         let gone = [MemberId(2), Marker::of_forced_start(Incarnation(9)).id()];
         let mut one = member(1, 0, &[1, 5], &gone);
         let mut old = member(4, 0, &[1, 4], &gone[..1]);
@@ -354,14 +358,14 @@ mod tests {
         let protocol_4 = Introduction { standing: None, ..introduction(&old) };
         assert_eq!(one.objection(&protocol_4), Some(PeerRefusal::Unknown));
         assert_eq!(one.objection(&introduction(&member(6, 0, &[1, 5, 6], &gone))), None);
-        // A member with a peer protocol below 5 leaves no marker when it is forced.
+        // A forced start of a release with a peer protocol below 5 leaves no marker in the state.
         let mut one = member(1, 0, &[1, 5], &gone[..1]);
         let old = member(4, 0, &[1, 2, 4], &[]);
         assert_eq!(one.objection(&introduction(&old)), Some(PeerRefusal::OtherHistory));
     }
 
     #[test]
-    fn a_member_that_knows_no_births_hears_that_a_forced_peer_has_removed_it() {
+    fn an_old_member_accepts_a_forced_peer_so_that_it_learns_of_its_own_removal() {
         let mut forced = member(
             3,
             0,
@@ -374,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_birth_counts_unless_that_peer_has_refused_this_member() {
+    fn a_peer_with_a_new_data_directory_is_refused_unless_it_refused_this_member_before() {
         let mut one = member(1, 0, &[1, 2, 3], &[]);
         let three = |birth| Introduction { peer: MemberId(3), birth, standing: None };
         assert_eq!(one.objection(&three(3)), None);

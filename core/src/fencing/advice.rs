@@ -7,7 +7,8 @@
 //!  1. No step deletes data. A folder that is in the way is moved aside.
 //!  2. A remedy names the case in which it helps, because only the operator knows which data are wanted.
 //!  3. A log line has the one remedy that fits the evidence best. The manual has all.
-//!  4. A log line advises to give up a member or its writes only if peers have spoken against them.
+//!  4. A log line advises giving up a member or its writes only if there is evidence from peers
+//!     against them.
 //!  5. A command names a member by its id. The cluster may know it by another name than its flags do.
 //!
 //! Worked example: a member contradicts the two others. If they serve, the operator replaces the member.
@@ -34,19 +35,18 @@ pub enum Finding {
     LostDataInTakeover,
 }
 
-/// What a finding does to the member.
+/// What a detected problem does to the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consequence {
-    /// The member only logs the finding.
+    /// The member only logs the problem.
     GoesOn,
-    /// The member stays up, and does none of its duties while the finding lasts.
+    /// The member stays up, and does none of its duties while the problem lasts.
     Fenced,
     Exits,
     /// The member goes on voting, and sends its clients to other members.
     Withdraws,
 }
 
-/// The situation in which a remedy helps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
     OthersServe,
@@ -66,7 +66,6 @@ pub enum Case {
     TakeoverEnds,
 }
 
-/// One action of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Stop,
@@ -92,14 +91,14 @@ pub enum Step {
     GoBack,
 }
 
-/// Steps that end a finding.
+/// A case, and the steps that fix the problem in that case.
 pub type Remedy = (Case, &'static [Step]);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Addressee<'a> {
-    /// The name in its flags.
+    /// The member's name in its flags.
     pub name: &'a str,
-    /// The name by which the cluster knows it.
+    /// The name by which the cluster knows the member.
     pub listed_name: &'a str,
     pub id: &'a str,
     pub data_dir: &'a str,
@@ -107,7 +106,7 @@ pub struct Addressee<'a> {
 }
 
 impl Addressee<'_> {
-    /// The member that the manual addresses.
+    /// The placeholder member for the advice in the manual.
     pub const ANY: Addressee<'static> = Addressee {
         name: "NAME",
         listed_name: "OLD_NAME",
@@ -160,7 +159,6 @@ impl Finding {
         Finding::ALL.into_iter().find(|finding| finding.message() == message)
     }
 
-    /// The message of the log line.
     pub fn message(self) -> &'static str {
         match self {
             Finding::Contradicted => "this member's log contradicts that of the majority",
@@ -188,7 +186,6 @@ impl Finding {
         }
     }
 
-    /// The usual cause, for the manual.
     pub fn cause(self) -> &'static str {
         match self {
             Finding::Contradicted => {
@@ -239,7 +236,7 @@ impl Finding {
         }
     }
 
-    /// Whether it fences the member, or makes it ignore a peer.
+    /// Whether this problem fences the member, or makes the member ignore a peer.
     pub fn accuses(self) -> bool {
         self.consequence() == Consequence::Fenced || self == Finding::PeerContradicts
     }
@@ -278,7 +275,8 @@ impl Finding {
         fitting.copied().unwrap_or(self.usual_remedy())
     }
 
-    /// The remedy that fits best if only the finding is known (law 4).
+    /// The remedy that fits best without further evidence. It gives up data only for a problem that
+    /// peers have shown (law 4).
     #[doc(hidden)]
     pub fn usual_remedy(self) -> Remedy {
         match self {
@@ -289,7 +287,7 @@ impl Finding {
         }
     }
 
-    /// The advice of a log line (law 3).
+    /// The advice for a log line, with exactly one remedy (law 3).
     pub fn advice(self, remedy: &Remedy, to: &Addressee<'_>) -> String {
         match (sentence(remedy, to), self.remedies()) {
             (only, [_]) => only,
@@ -300,7 +298,6 @@ impl Finding {
     }
 }
 
-/// A remedy in words.
 pub fn sentence((case, steps): &Remedy, to: &Addressee<'_>) -> String {
     let steps: Vec<String> = steps.iter().map(|step| step.text(to)).collect();
     format!("{}: {}.", case.text(), steps.join("; "))
@@ -387,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_one_remedy_of_the_manual_and_gives_data_up_only_after_the_word_of_peers() {
+    fn advice_names_one_remedy_and_gives_up_data_only_on_evidence_from_peers() {
         use Finding::*;
         let refused = [Contradicted, OtherHistory, LostData, OldCopy, Removed, LostDataInTakeover];
         for finding in Finding::ALL {

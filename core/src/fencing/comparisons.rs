@@ -1,18 +1,20 @@
 //! Remembers which peers contradict this member's log, and exchanges summaries of logs with peers.
 //!
-//! Raft messages carry proofs (`fencing/proofs.rs`), but only the member with the later commit can judge by
-//! them, and followers do not talk to each other. So a member sends its summary when it connects. It repeats
-//! the summary while it has no leader, and to a peer that contradicts it.
+//! Raft messages carry fingerprints of the sender's log (`fencing/proofs.rs`). But only the member
+//! with the later commit can check them, and followers do not talk to each other. So a member sends
+//! a summary of its log when it connects. It repeats the summary while it has no leader, and to a
+//! peer that contradicts it.
 //!
-//! Leaves out when these findings fence a member (`findings.rs`).
+//! Leaves out when a contradiction fences a member (`findings.rs`).
 //!
 //! Laws:
-//!  1. A member acts on no message of a peer that contradicts it. That ends with a summary that agrees.
-//!     Evidence that no summary has confirmed lasts until the peer starts again: machines that are rolled
-//!     back with their memory keep their leader, and so have the same fingerprints.
-//!  2. A member that has just met a voter with later committed entries is no candidate, and votes only for
-//!     candidates that have them. So the newest of several rolled back disks wins. The wait is short, because
-//!     that voter may be unable to lead.
+//!  1. A member ignores all messages of a peer that contradicts it, until the peer sends a summary
+//!     that agrees. A contradiction that no summary has confirmed lasts until the peer restarts.
+//!     The reason: machines that are rolled back with their memory keep their leader, and so have
+//!     the same fingerprints.
+//!  2. A member that has just met a voter with later committed entries does not campaign, and votes
+//!     only for candidates that have those entries. So the newest of several rolled back disks
+//!     wins. The wait is short, because that voter may be unable to lead.
 //!
 //! Worked example: n3 returns with entries that n1 and n2 have replaced after a rollback. All three compare
 //! summaries. n1 and n2 ignore one peer, and go on. n3 ignores two, and is fenced.
@@ -28,19 +30,20 @@ use crate::raft::NodeContext;
 use crate::raft::Raft;
 use crate::time::Instant;
 
-/// Election timeouts after a connection for which law 2 holds.
+/// For this many election timeouts after connecting, a member defers to a voter with later commits
+/// (law 2).
 const PATIENCE_TIMEOUTS: u32 = 5;
 
 /// Maximum number of peers that are remembered. Their ids come from the network.
 const PEERS_MAX: usize = 128;
 
-/// What this member knows of one run of a peer.
+/// What this member knows of a peer's current process.
 #[derive(Debug)]
 pub(super) struct ComparedPeer {
     run: Option<Incarnation>,
     since: Instant,
     pub relation: Relation,
-    /// A summary that agrees ends the contradiction (law 1).
+    /// Whether a summary that agrees would end the contradiction (law 1).
     may_retract: bool,
     /// `None` until the peer has sent a summary.
     pub has_keys: Option<bool>,
@@ -98,7 +101,7 @@ impl Fencing {
         self.summary(raft, true)
     }
 
-    /// Whether consensus may see a message.
+    /// Whether a message may be passed to Raft.
     pub fn passes_comparison(
         &mut self,
         now: Instant,
@@ -154,7 +157,8 @@ impl Fencing {
         connected.filter(is_in_doubt).filter_map(summary).collect()
     }
 
-    /// Lets peers with later committed entries win elections (law 2, and law 6 of `disputes.rs`).
+    /// Lets peers with later committed entries win elections (law 2). Also keeps an empty log from
+    /// winning against data (law 6 of `disputes.rs`).
     pub fn defer_to_peers(&self, node: &NodeContext<'_>, raft: &mut Raft) {
         let patience = node.limits.election_timeout * PATIENCE_TIMEOUTS;
         let counts = |(peer, it): &(&MemberId, &ComparedPeer)| {

@@ -6,30 +6,33 @@
 //! Leaves out which peers this member accepts ([`Admission`](crate::fencing::admission::Admission)).
 //!
 //! Laws:
-//!  1. A member that leads, or hears a leader, has a majority on its side. No refusal stops it. A
-//!     refused leader with its own removal in its log resigns, though (`raft/membership.rs`).
+//!  1. A member that leads, or hears a leader, has a majority on its side, so no refusal by a peer stops
+//!     it. But a refused leader resigns if its log contains its own removal (`raft/membership.rs`).
 //!  2. A member stops if a majority of its voters has another history. If exactly half of them were
 //!     restored and this member was not, it stops, too.
-//!  3. A member stops as removed if so many voters say so that the rest is no majority. It believes
-//!     fewer peers only if they share its past, and only after three election timeouts without a
-//!     leader. One of two voters doubts a learner much longer, because the other voter may need it.
-//!  4. A member that began without data stops at once if a peer knows it by another birth, unless
-//!     its own log has its present birth. It must not vote before a majority has answered.
-//!  5. The only voter stops at once if a peer has a later configuration of its own history. That
-//!     cannot happen without the only voter, so its disk is an old copy.
-//!  6. Empty members never outvote a member with data that they reach. A member with an empty log elects no
-//!     empty log once a peer has shown committed entries. With `--auto-replace` it first hears all
-//!     voters. A peer without keys does not count for law 2 against a member with keys, but is fenced itself.
+//!  3. A member stops as removed if the voters that report its removal leave no majority. It
+//!     believes fewer peers only if they share its past, and only after three election timeouts
+//!     without a leader. One of two voters waits much longer before it believes a learner, because
+//!     the other voter may need its vote.
+//!  4. A member that began without data stops at once if a peer knows it by another birth (random
+//!     id of the data directory), unless its own log has its present birth. It must not vote before
+//!     a majority has answered.
+//!  5. A sole voter stops at once if a peer has a later configuration of the same history. No such
+//!     change is possible without the sole voter, so its disk must be an old copy.
+//!  6. Empty members never outvote a reachable member with data. Once a peer has shown committed
+//!     entries, a member with an empty log votes for no candidate with an empty log. With
+//!     `--auto-replace` it first waits to hear from all voters. A peer without keys does not count
+//!     towards the majority of law 2 against a member with keys. That peer is fenced instead.
 //!
-//! Laws 4 and 5 also hold for a member that leads alone.
+//! Laws 4 (lost data) and 5 (old copy) also stop a member that leads alone.
 //!
 //! A member also stops when one peer knows it by another birth, if it has founded its cluster, has
 //! the only vote, and has never removed a member.
 //!
-//! After law 5 the member marks its data directory, and does not start from it again
-//! (`server/member/src/driver/recovery/old_copy.rs`). **Until the first peer reaches it, such a
-//! member serves clients as a cluster of its own.** Nothing on its disk shows that there are other
-//! members. `docs/TROUBLESHOOTING.md` describes this window.
+//! A member that stops as an old copy (law 5) marks its data directory, and does not start from it
+//! again (`server/member/src/driver/recovery/old_copy.rs`). **Until the first peer reaches it, such
+//! a member serves clients as a cluster of its own.** Nothing on its disk shows that there are
+//! other members. `docs/TROUBLESHOOTING.md` describes this window.
 //!
 //! Worked example: n1 and n2 were restored, and n3 returns with its old data. n1 counts one voter
 //! of another history, and goes on. n3 counts two, and stops.
@@ -55,8 +58,8 @@ use crate::raft::{Boot, Raft};
 use crate::store::{Fault, FaultKind, Mark, View};
 use crate::time::Instant;
 
-/// Election timeouts for which the word of a peer counts. Peers that refuse each other dial again
-/// all the time.
+/// A peer's handshake or refusal counts for this many election timeouts. Peers that refuse each
+/// other keep redialling.
 const RECENT_TIMEOUTS: u32 = 4;
 
 /// Election timeouts for which a member looks for a leader before it believes a minority that it
@@ -69,15 +72,15 @@ pub const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
 /// Maximum number of remembered peers that the state does not list.
 const STRANGERS_MAX: usize = 64;
 
-/// What a peer has said last.
 #[derive(Debug, Default)]
 struct Contact {
     intro: Option<Introduction>,
     introduced_at: Instant,
     refusal: Option<(PeerRefusal, Instant)>,
-    /// It has sent a message that only voters send, while this member had the only vote.
+    /// The peer has sent a message that only voters send, while this member had the only vote.
     acts_as_voter: bool,
-    /// The last contact with another birth. An empty process and one with keys may share an id.
+    /// The last contact under this id with another data directory. An empty process and one with
+    /// keys may share an id.
     displaced: Option<Box<Contact>>,
 }
 
@@ -87,24 +90,24 @@ impl Contact {
     }
 }
 
-/// What a peer holds against this member.
+/// A peer's disagreement with this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dispute {
-    /// It has another history.
+    /// The peer has another history.
     Foreign { is_restored: bool },
-    /// It has another history, and no keys (law 6).
+    /// The peer has another history and no keys, so it cannot outvote this member (law 6).
     Empty,
-    /// It says that this member was removed.
+    /// The peer says that this member was removed.
     Removed { is_trusted: bool },
 }
 
 /// A peer that shares this member's past says that this member was removed.
 const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
 
-/// The end of a member.
+/// A decision that this member must stop.
 pub(crate) enum Verdict {
     Halt(Fault),
-    /// It was removed, and halts after it has lingered.
+    /// The member was removed, and halts after a grace period.
     Leave,
 }
 
@@ -113,13 +116,13 @@ pub(crate) enum Verdict {
 pub(crate) struct Disputes {
     own: OwnView,
     contacts: BTreeMap<MemberId, Contact>,
-    /// Peers that were forced to go on without this member, while a majority went on with it.
+    /// Peers that were forced to start without this member, while a majority stayed with this member.
     overruled: BTreeSet<MemberId>,
-    /// A contact is new, or a heartbeat has passed.
+    /// Whether to re-evaluate: a peer has made contact, or a heartbeat has passed.
     is_due: bool,
     /// When the last message of a leader has arrived.
     led_at: Option<Instant>,
-    /// Since when a trusted peer says that this member was removed, and no leader is heard.
+    /// Since when a trusted peer has been reporting this member's removal, with no leader heard.
     doubted_since: Option<Instant>,
     /// The checkpoint and the commit index at the start.
     checkpoint: Index,
@@ -130,14 +133,15 @@ pub(crate) struct Disputes {
     auth_enabled: Index,
     /// The newest revision that the data directory had at the start.
     found: Revision,
-    /// This member as the state and the log have listed it at the start.
+    /// This member's entry in the member list at startup, according to the state and the log.
     listed: Option<Member>,
     /// A peer has shown committed entries.
     has_met_data: bool,
 }
 
 impl Disputes {
-    /// Reads the state and the log of a starting member. Its `birth` is 0 if it publishes none.
+    /// Reads the state and the log of a starting member. `birth` (id of the data directory) is 0 if
+    /// the member publishes none.
     pub fn load(member: MemberId, birth: u64, boot: &Boot, view: &dyn View) -> Disputes {
         let (known, checkpoint) = (machine::membership(view), boot.checkpoint.at.index);
         let committed = boot.hard_state.commit;
@@ -194,12 +198,12 @@ impl Disputes {
         &self.own.log
     }
 
-    /// This member as the state and the log have listed it at the start.
+    /// This member's entry in the member list at startup, according to the state and the log.
     pub fn listed(&self) -> Option<&Member> {
         self.listed.as_ref()
     }
 
-    /// Sets the peer URLs that this member names in place of its own.
+    /// Sets the peer URLs that this member sends in handshakes instead of its advertised ones.
     pub fn name_urls(&mut self, urls: Option<&Vec<String>>) {
         if self.own.log.listed_urls.as_ref() != urls {
             self.own.log.listed_urls = urls.cloned();
@@ -224,12 +228,13 @@ impl Disputes {
         state.applied.index >= self.committed.max(self.checkpoint)
     }
 
-    /// The commit index on the disk lags, so an unapplied entry that enables authentication may be committed.
+    /// Whether the last logged entry that enables authentication is applied. It may be committed
+    /// without that, because the commit index on disk lags.
     pub fn knows_if_auth_is_on(&self, state: Mark) -> bool {
         state.applied.index >= self.auth_enabled
     }
 
-    /// Law 6: whether this member must not help an empty log to win an election.
+    /// Whether this member must refuse its vote to candidates with an empty log (law 6).
     pub fn awaits_data(&self, auto_replace: bool) -> bool {
         let is_heard = |id| {
             id == self.own.member || self.contacts.get(&id).is_some_and(|it| it.intro.is_some())
@@ -239,7 +244,7 @@ impl Disputes {
                 || auto_replace && !self.own.known.voters().all(|it| is_heard(it.id)))
     }
 
-    /// The listed peers of another history that have lately shown these contents.
+    /// The members of another history that have lately shown that they have keys (if `has_keys`), or none.
     pub fn foreign_peers(&self, node: &NodeContext<'_>, has_keys: bool) -> Vec<MemberId> {
         let shows = |peer, contact: &Contact| match self.dispute_in(node, peer, contact) {
             Some(Dispute::Empty) => !has_keys,
@@ -254,13 +259,13 @@ impl Disputes {
         wanted.map(|(peer, _)| *peer).collect()
     }
 
-    /// The log has begun after a checkpoint. If the member has always had the only vote, nobody has
-    /// sent it that checkpoint, so it was restored.
+    /// Notes that the log begins after a checkpoint. If the member has always had the only vote,
+    /// nobody has sent it that checkpoint, so it was restored.
     pub fn log_began_late(&mut self) {
         self.own.log.is_imported |= self.own.is_only_voter() && !self.own.known.has_past();
     }
 
-    /// Takes the births and the removed ids of a state that is lost.
+    /// Takes over the births (ids of data directories) and the removed ids from a state that is lost.
     pub fn recall(&mut self, lost: Membership) {
         self.own.log.births.extend(lost.births);
         self.own.log.removed = lost.removed;
@@ -271,7 +276,7 @@ impl Disputes {
         self.own.known = known;
     }
 
-    /// An entry was applied that the log had at the start.
+    /// Notes the revision after applying an entry that was in the log at startup.
     pub fn replayed(&mut self, revision: Revision) {
         self.found = revision;
     }
@@ -298,8 +303,8 @@ impl Disputes {
         }
     }
 
-    /// Notes a message of a peer. Returns whether the node may act on it. The only voter follows
-    /// nobody, because that could mix what it has written alone with another log.
+    /// Notes a message of a peer. Returns whether the node may act on it. A sole voter follows no
+    /// other leader, because that could mix its own writes with another log.
     pub fn heard(&mut self, now: Instant, from: MemberId, message: &Message) -> bool {
         use RaftKind::{Append, Heartbeat, RequestPreVote, RequestVote, TimeoutNow};
         let Message::Raft(raft) = message else { return true };
@@ -331,7 +336,8 @@ impl Disputes {
         Some(self.contacts.entry(peer).or_default())
     }
 
-    /// Applies the laws. `state` is the applied state, and `durable` the end of the durable log.
+    /// Decides whether this member must stop. `state` is the applied state, and `durable` the end
+    /// of the durable log.
     pub fn verdict(
         &mut self,
         node: &NodeContext<'_>,
@@ -346,7 +352,7 @@ impl Disputes {
             return None;
         }
         let is_alone = self.own.is_only_voter();
-        // Before that, the member's own log may still have a change of the members.
+        // Until it leads with no change pending, the member's log may still change the membership.
         let leads_alone = is_alone && node.role == Role::Leader && !raft.change_pending();
         if self.has_lost_its_data(leads_alone) {
             let has_keys = leads_alone && state.revision > Revision(1);
@@ -360,7 +366,7 @@ impl Disputes {
             return Some(Verdict::Halt(outgrown(node.member, *peer, self.found, state.revision)));
         }
         if state.applied.index < self.committed {
-            return None; // the voters may still be those of the past
+            return None; // the applied list of voters may be outdated
         }
         if raft.conditions().has(Condition::StandsAside) {
             self.doubted_since = None; // this member may still be needed as a leader
@@ -368,7 +374,8 @@ impl Disputes {
         self.weigh(node)
     }
 
-    /// Law 4. A member that founded its cluster alone has only its own word for its birth.
+    /// Whether this member began empty, and a peer knows its id with another data directory (law
+    /// 4). For a member that founded its cluster alone, its own log is no evidence to the contrary.
     fn has_lost_its_data(&self, leads_alone: bool) -> bool {
         let own = &self.own;
         let began_empty = !own.log.is_imported && own.known.history() == History::default();
@@ -396,7 +403,8 @@ impl Disputes {
         let (history, Some(other)) = (own.known.history(), intro.history()) else {
             return false;
         };
-        // A forced cluster that knows this member's birth was forced from a later state of it.
+        // A forced cluster that knows this member's data directory descends from a later state of
+        // this member.
         let is_forced_later = history.forced == 0 && intro.birth_of(own.member) == Some(own.birth);
         let is_own = (history.restored == other.restored || own.is_related(intro))
             && (history.forced == other.forced || is_forced_later)
@@ -450,8 +458,9 @@ impl Disputes {
         has_waited.then(|| Verdict::Halt(removed(node.member)))
     }
 
-    /// The election timeouts after which this member believes a single peer that it was removed.
-    /// `None` if it has applied its removal, because that entry has fixed the time of its end.
+    /// The election timeouts after which this member believes a single peer that reports its
+    /// removal. `None` if it has applied its removal, because that entry has already set the time
+    /// at which it stops.
     fn doubt_timeouts(&self, peer: MemberId) -> Option<u32> {
         let (known, own) = (&self.own.known, self.own.member);
         let is_one_of_two = known.voters().count() == 2 && known.voters().any(|one| one.id == own);
@@ -476,7 +485,7 @@ impl Disputes {
         refusing.any(|voter| self.dispute(node, &voter.id) == Some(TRUSTED))
     }
 
-    /// What a peer has held against this member lately.
+    /// A peer's recent disagreement with this member, if there is one.
     fn dispute(&self, node: &NodeContext<'_>, peer: &MemberId) -> Option<Dispute> {
         self.dispute_in(node, peer, self.contacts.get(peer)?)
     }
@@ -495,8 +504,8 @@ impl Disputes {
         let is_restored = other.is_some_and(|other| other.restored != 0);
         let has_known_birth =
             intro.zip(own.birth_of(*peer)).map(|(intro, birth)| intro.birth == birth);
-        // A peer with another birth may only have lost its data. It has a history of its own if it
-        // was restored, or if its own log has that birth.
+        // A peer with another birth (id of the data directory) may only have lost its data. It has
+        // a history of its own if it was restored, or if its own log has that birth.
         let is_established =
             is_restored || intro.is_some_and(|intro| intro.birth_of(*peer) == Some(intro.birth));
         let is_foreign = intro
@@ -510,7 +519,7 @@ impl Disputes {
         if is_foreign {
             return Some(Dispute::Foreign { is_restored });
         }
-        // After a restore, a peer whose birth is unknown may be from before the restore.
+        // After a restore, a peer with an unknown data directory may be from before the restore.
         let began_empty = own.known.history().restored == 0 && !own.log.is_imported;
         let is_trusted = has_known_birth.unwrap_or(began_empty) && !self.overruled.contains(peer);
         (refusal == Some(PeerRefusal::Removed)).then_some(Dispute::Removed { is_trusted })
@@ -539,7 +548,6 @@ fn follow_listing(listed: &mut Option<Member>, own: MemberId, op: Op) {
     }
 }
 
-/// Whether a fault means that the member was removed. That is no failure.
 pub fn is_removal(fault: &Fault) -> bool {
     fault.finding() == Some(Finding::Removed)
 }
@@ -550,8 +558,8 @@ pub fn removed(member: MemberId) -> Fault {
     Fault::found(Finding::Removed, member.to_string(), cause)
 }
 
-/// Whether a fault means that the cluster knows the member by another birth. Its present data must
-/// not be used again.
+/// Whether a fault means that the cluster knows the member with another data directory. Its present
+/// data must not be used again.
 pub fn is_rebirth(fault: &Fault) -> bool {
     fault.finding() == Some(Finding::LostData)
 }
@@ -568,7 +576,6 @@ pub fn is_old_copy(fault: &Fault) -> bool {
     fault.finding() == Some(Finding::OldCopy)
 }
 
-/// The fault for which [`is_old_copy`] holds.
 pub fn old_copy(place: String, cause: String) -> Fault {
     Fault::found(Finding::OldCopy, place, cause)
 }
@@ -589,8 +596,8 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
     old_copy(member.to_string(), cause)
 }
 
-/// The fault with which a lone founder that has keys halts when a peer knows it by another birth.
-/// Only the operator knows which of the two clusters is wanted.
+/// The fault with which a member halts that founded its cluster alone and has keys, when a peer knows it
+/// with another data directory. Only the operator knows which of the two clusters is wanted.
 fn founded_twice(member: MemberId) -> Fault {
     let cause = "the peer knows this member with another data directory. Nothing was changed. If this member \
                  has lost its data, the earlier cluster lacks all that was written here";

@@ -4,14 +4,14 @@
 //! ([`crate::raft::duties`]). It stays up, and still compares itself with its peers. It may have the last copy of
 //! the data, so root can still save a snapshot of it.
 //!
-//! Leaves out the findings that end the process (`disputes.rs`), and the steps of the remedies
-//! ([`crate::fencing::advice`]).
+//! Leaves out the findings (detected problems) that end the process (`disputes.rs`), and the steps
+//! of the remedies ([`crate::fencing::advice`]).
 //!
 //! Laws:
-//!  1. Only the member's own files or a majority fence a member that has data.
+//!  1. A member that has data is fenced only on evidence from its own files or from a majority.
 //!  2. A fence ends when its cause is gone.
-//!  3. A finding is reported when it begins, when another remedy fits, and again while it lasts. Only the
-//!     gravest one counts.
+//!  3. A finding (a detected problem) is reported when it begins, when its remedy changes, and
+//!     periodically while it lasts. Only the gravest one counts.
 //!
 //! Worked example: an operator renames the folder `member` of the leader. The leader hands over, and
 //! refuses its clients. When the folder has its name again, the member follows the new leader.
@@ -27,7 +27,7 @@ use crate::raft::duties::Condition;
 use crate::store::Mark;
 use crate::time::Instant;
 
-/// Election timeouts between two reports of a finding.
+/// Election timeouts between two reports of the same problem.
 const REPORT_TIMEOUTS: u32 = 30;
 
 /// Election timeouts without a leader after which a member reports that.
@@ -42,7 +42,6 @@ pub struct Found {
     pub peers: Vec<MemberId>,
     /// What the member has seen, as a sentence.
     pub seen: String,
-    /// The remedy that fits this evidence best.
     pub remedy: Remedy,
     /// The name by which the cluster knows this member, if the remedy needs it.
     pub listed_name: Option<String>,
@@ -55,14 +54,14 @@ impl Found {
     }
 }
 
-/// The present finding, and the causes that no other part of the node keeps.
+/// The current problem, and the causes that no other part of the node tracks.
 #[derive(Debug)]
 pub(crate) struct Findings {
     /// How the path of the data directory differs from the folder that was opened.
     misplacement: Option<String>,
     present: Option<Found>,
     next_report: Instant,
-    /// A cause may have changed.
+    /// Whether a new review is needed, because a cause may have changed.
     pub is_due: bool,
     /// When this member has last had a leader.
     led_at: Instant,
@@ -88,42 +87,42 @@ impl Findings {
         (self.misplacement, self.is_due) = (seen, true);
     }
 
-    /// The gravest finding that holds now.
+    /// The gravest current problem.
     pub fn present(&self) -> Option<Finding> {
         self.present.as_ref().map(|found| found.finding)
     }
 
-    /// The present finding, if it has this consequence.
+    /// The current problem, if it has this consequence.
     pub fn with(&self, consequence: Consequence) -> Option<Finding> {
         self.present().filter(|finding| finding.consequence() == consequence)
     }
 }
 
-/// One search for the gravest finding, with what it needs to know of the node.
+/// One search for the gravest problem, with what it needs to know of the node.
 pub(crate) struct Review<'a> {
     pub node: NodeContext<'a>,
     pub fencing: &'a mut Fencing,
     pub raft: &'a mut Raft,
-    /// The applied state.
     pub state: Mark,
     pub is_connected: &'a dyn Fn(MemberId) -> bool,
-    /// A repair has reports of its own, and a removed member needs no leader.
+    /// Set during a repair, which has its own reports, and in a removed member, which needs no leader.
     pub may_lack_leader: bool,
-    /// The trouble for which a member beside etcds serves no clients.
+    /// The problem for which a member in a cluster with etcd members serves no clients.
     pub reason_to_withdraw: Option<Found>,
 }
 
-/// What a [`Review`] has for the log.
 pub(crate) struct News {
     pub resolved: Option<Finding>,
     pub found: Option<Found>,
 }
 
 impl Review<'_> {
-    /// Keeps the laws. Called before a turn votes or proposes, if the review is [due](Findings::is_due).
+    /// Fences or unfences the member, and returns what to log. Called before a turn votes or
+    /// proposes, if the review is [due](Findings::is_due).
     pub fn run(mut self) -> News {
         let now = self.node.now;
-        // A start applies earlier configurations again, and a change may be pending among them.
+        // A starting member replays earlier configurations, so it may lead alone only until a
+        // pending change.
         if self.raft.leads_alone() && !self.raft.change_pending() {
             self.fencing.placement.confirm();
         }
@@ -196,7 +195,8 @@ impl Review<'_> {
         voters.iter().filter(|voter| counts(voter)).count() > voters.len() / 2
     }
 
-    /// `member update` needs a majority without this member. The old name needs none.
+    /// Chooses the remedy for a process that peers do not reach. `member update` needs a majority
+    /// without this member, but going back to the old name does not.
     fn found_elsewhere(&self, seen: String) -> Found {
         let found = Found::new(Finding::Elsewhere, seen);
         let moved = Found { remedy: advice::UPDATE_URLS, ..found.clone() };
@@ -207,7 +207,8 @@ impl Review<'_> {
         }
     }
 
-    /// Advises the listed name, if only a new name keeps the peers from dialling this process.
+    /// Advises going back to the name in the member list, if only the new name keeps the peers from
+    /// dialling this process.
     fn with_old_name(&self, found: Found) -> Found {
         match self.fencing.placement.name_without_doubt().cloned() {
             None => found,
@@ -215,8 +216,8 @@ impl Review<'_> {
         }
     }
 
-    /// The remedy of a member that goes on beside peers of another history. It gives up data only if a
-    /// majority serves without those peers, or if no majority is left without them.
+    /// The remedy for a member that keeps running beside peers of another history. It gives up data
+    /// only if a majority serves without those peers, or if no majority is left without them.
     fn remedy_against(&self, now: Instant, peers: &[MemberId]) -> Remedy {
         match self.is_led(now) {
             true => advice::REPLACE_PEERS,

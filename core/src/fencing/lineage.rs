@@ -4,20 +4,21 @@
 //! when disks are rolled back, because a term may then have a second leader. So each entry also has a
 //! *fingerprint*, which stands for the whole log up to that entry.
 //!
-//! The fingerprint changes twice in a term. The first entry of a term is empty, so its fingerprint depends on
-//! the one before. The second entry has a request id with the random incarnation of a process, and the
-//! leader's time. Its content alone identifies the leader, and a leader never changes its log. All later
-//! entries of the term have the fingerprint of the second.
+//! The fingerprint changes twice in a term. The first entry of a term is empty, so its fingerprint depends
+//! on the previous fingerprint. The second entry has a request id with the random incarnation of a
+//! process, and the leader's time. So its content alone identifies the leader, and a leader never changes
+//! its log. All later entries of the term have the fingerprint of the second.
 //!
 //! ```text
 //! Table::Meta  "lineage"  → version:01 (term index fingerprint) *     8 bytes each, little-endian; 0 is unknown
 //! ```
 //!
 //! Laws:
-//!  1. Members that know the fingerprint of an entry have the same one, if their logs are equal up to there.
-//!  2. A fingerprint may be unknown: an older release has made the checkpoint, or the entry is too old. The
-//!     second entry of the next term has a known one again.
-//!  3. The row is no part of the state's digest or hash. An older release keeps it without updating it.
+//!  1. If two logs are equal up to an entry, all members that know its fingerprint have the same one.
+//!  2. A fingerprint is unknown if an older release has made the checkpoint, or if the entry is too
+//!     old. The fingerprint is known again from the second entry of the next term on.
+//!  3. The table row that stores the fingerprints is no part of the state's digest or hash. An
+//!     older release keeps the row without updating it.
 //!
 //! Price: a member that has missed more than 128 elections is not compared with its peers.
 //!
@@ -56,7 +57,7 @@ impl Point {
         self.at == other.at && self.fingerprint.zip(other.fingerprint).is_some_and(|(a, b)| a != b)
     }
 
-    /// Whether two logs differ up to here. Both points have the same index.
+    /// Whether two logs differ up to this index. Both points must have the same index.
     pub fn differs(self, other: Point) -> bool {
         self.at != other.at || self.forks(other)
     }
@@ -67,9 +68,10 @@ impl Point {
 // With this alignment, the tag of `Option<Proof>` shares a word with the small fields of the message.
 #[repr(Rust, packed(4))]
 pub struct Proof {
-    /// Its last committed entry.
+    /// The sender's last committed entry.
     pub committed: Point,
-    /// The entry that an append follows, the entry that an answer acknowledges, or else its last entry.
+    /// For an append, the preceding entry. For an answer, the acknowledged entry. Otherwise the
+    /// sender's last entry.
     pub entry: Point,
 }
 
@@ -91,7 +93,7 @@ pub struct Summary {
 pub struct Lineage(Vec<Point>);
 
 impl Lineage {
-    /// `None` unless there are few points, whose indexes rise and whose terms do not fall.
+    /// `None` if there are too many points, or unless their indexes rise and their terms do not fall.
     pub fn of(points: Vec<Point>) -> Option<Lineage> {
         let is_ordered =
             points.is_sorted_by(|a, b| a.at.index < b.at.index && a.at.term <= b.at.term);
@@ -102,12 +104,13 @@ impl Lineage {
         &self.0
     }
 
-    /// The lineage of a log that ends at `at`, and of which nothing else is known.
+    /// The fingerprints of a log of which only the end `at` is known.
     pub(crate) fn unknown(at: Position) -> Lineage {
         Lineage(vec![Point { at, fingerprint: (at.index.0 == 0).then_some(NonZeroU64::MIN) }])
     }
 
-    /// The lineage up to the checkpoint `at`, which `view` has unless the state is lost.
+    /// Loads the fingerprints up to the checkpoint `at`. `view` is at that checkpoint, unless the
+    /// state is lost.
     pub(crate) fn load(view: &dyn View, at: Position) -> Lineage {
         let row = view.table(Table::Meta, LINEAGE_KEY).filter(|_| view.mark().applied == at);
         let is_current = |saved: &Lineage| {
@@ -117,7 +120,7 @@ impl Lineage {
         row.and_then(decode).filter(is_current).unwrap_or_else(|| Lineage::unknown(at))
     }
 
-    /// Saves the lineage up to an applied entry, if the fingerprint changes there.
+    /// Saves the fingerprints up to an applied entry, if the fingerprint changes there.
     pub(crate) fn save(&self, applied: Position, store: &mut dyn Store) {
         let end = self.0.partition_point(|point| point.at.index <= applied.index);
         if self.0[..end].last().is_none_or(|point| point.at != applied) {
@@ -133,13 +136,14 @@ impl Lineage {
         store.absorb(&mut batch);
     }
 
-    /// The point of an entry that the log has. `None` if the lineage begins later.
+    /// The position and fingerprint of an entry of the log. `None` if the entry is older than all
+    /// kept points.
     pub(crate) fn point(&self, index: Index) -> Option<Point> {
         let point = self.0[..self.0.partition_point(|point| point.at.index <= index)].last()?;
         Some(Point { at: Position { index, ..point.at }, ..*point })
     }
 
-    /// Whether an entry after the last point keeps its fingerprint.
+    /// Whether an entry at `at`, after the last point, has the same fingerprint as that point.
     pub(crate) fn is_settled_at(&self, at: Position) -> bool {
         match &self.0[..] {
             [.., before, last] => last.at.term == at.term && before.at.term == at.term,
@@ -165,7 +169,7 @@ impl Lineage {
         self.0.push(Point { at, fingerprint });
     }
 
-    /// Whether the log has a second entry of a term at this position, with other data.
+    /// Whether the log's entry at `at` is the second of its term, and has other data than `data`.
     pub(crate) fn forks_with(&self, at: Position, data: &[u8]) -> bool {
         let place = self.0.partition_point(|point| point.at.index < at.index);
         let is_second = place > 0 && self.0[place - 1].at.term == at.term;
@@ -175,7 +179,7 @@ impl Lineage {
 }
 
 /// Gives a restored state a fingerprint, because two different snapshots may have the same revision. It
-/// covers only the index of the living keys: equal states may differ in the old versions that they keep.
+/// covers only the index of the live keys: equal states may differ in the old versions that they keep.
 pub(crate) fn begin_restored(store: &mut dyn Store) {
     let (mut sum, at) = (0, store.mark().applied);
     store.scan(&KeyRange { start: Bytes::new(), end: RangeEnd::Open }, &mut |key, row| {
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_an_older_release_has_not_updated_gives_no_fingerprint() {
+    fn stored_fingerprints_that_an_older_release_has_not_updated_count_as_unknown() {
         let whole = lineage(&[(1, ""), (1, "a"), (1, "b"), (2, ""), (2, "c"), (2, "d")]);
         let at = |index| whole.point(Index(index)).unwrap().at;
         for saved in 1..=6 {
@@ -259,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn points_must_be_few_and_in_order() {
+    fn fingerprint_points_must_be_in_order_and_at_most_points_max() {
         let point = |index, term| Point { at: Position::new(index, term), fingerprint: None };
         for (index, term, is_valid) in [(6, 2, true), (6, 3, true), (5, 3, false), (6, 1, false)] {
             assert_eq!(Lineage::of(vec![point(5, 2), point(index, term)]).is_some(), is_valid);

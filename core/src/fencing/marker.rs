@@ -9,8 +9,8 @@
 //!     snapshot separately have the same history.
 //!  2. The marker of a forced start is random.
 //!
-//! Price: two restores of the same revision have the same marker. Only the births of their members
-//! tell them apart.
+//! Price: two restores of the same revision have the same marker. Only their members' births
+//! (random ids of the data directories) tell them apart.
 //!
 //! Worked example: n1 and n2 restore revision 7, and get the marker `ffffff0100000007`. n3 still has
 //! its data from before, without a marker. n1 and n2 refuse n3.
@@ -19,12 +19,12 @@ use std::collections::BTreeSet;
 
 use crate::id::{Incarnation, MemberId, Revision};
 
-/// The upper halves of the two kinds of markers. The id of a member is a hash, so one of two
-/// thousand million ids looks like a marker.
+/// The upper 32 bits of the ids that record a restore and a forced start. The id of a member is a
+/// hash, so one in two thousand million ids looks like such a record.
 const RESTORED: u64 = 0xffff_ff01;
 const FORCED: u64 = 0xffff_ff02;
 
-/// The beginning of a history.
+/// The record of a restore or a forced start, with which a history begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Marker {
     Restored(u32),
@@ -48,7 +48,6 @@ impl Marker {
         }
     }
 
-    /// The id under which the marker is stored.
     pub(crate) fn id(self) -> MemberId {
         MemberId(match self {
             Marker::Restored(number) => RESTORED << 32 | u64::from(number),
@@ -60,7 +59,7 @@ impl Marker {
 /// The identity of a history. The default is that of a cluster that was founded without data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The marker of the restore with which the cluster began, or 0.
+    /// The marker (id in the removed members) of the restore with which the cluster began, or 0.
     pub restored: u64,
     /// The sum of the markers of all forced starts, or 0.
     pub forced: u64,

@@ -4,19 +4,22 @@
 //! The process asks all peers that it knows, again and again. Meanwhile it listens at its peer URLs,
 //! and notes which member the peers try to reach there.
 //!
-//! Leaves out what the leader does with a claim (`node/members/replacements.rs`).
+//! Leaves out what the leader does with a claim (a request to replace a member): see
+//! `node/members/replacements.rs`.
 //!
 //! Laws:
 //!  1. A cluster is founded only if every other initial member answers that it is empty, and nobody
 //!     has ever shown this process that a cluster exists.
-//!  2. The process takes an id only if no answer shows that the id was used or removed. For the id of an
-//!     initial member all others must answer, because one that was down may not know of its use.
-//!  3. It claims the place of a member only if the peers dial this process for that member. So a
-//!     second process with the same flags claims nothing while the peer URLs lead to the first.
-//!  4. It claims no removed member.
+//!  2. The process takes an id only if no answer shows that the id was used or removed. For the id
+//!     of an initial member, all other initial members must answer, because a member that was down
+//!     may not know that the id was used.
+//!  3. The process asks to replace a member only if the peers dial this process for that member. So
+//!     a second process with the same flags asks for nothing while the peer URLs lead to the first.
+//!  4. The process never asks to replace a removed member.
 //!
-//! Worked example: b has lost its disk. a lists b as n2 and knows its birth, and a dials b's URL for
-//! n2. So b claims n2. Later a lists the unused learner n7 at b's URL, and b starts as n7.
+//! Worked example: member b has lost its disk. Member a lists b as n2, knows that n2 has run, and
+//! dials b's URL for n2. So b asks to replace n2. Later a lists the unused learner n7 at b's URL,
+//! and b starts as n7.
 
 use crate::api::response::Member;
 use crate::id::{ClusterId, MemberId};
@@ -38,7 +41,7 @@ pub struct Listing {
     pub members: Vec<Member>,
     /// The members that the cluster began with.
     pub genesis: Vec<Member>,
-    /// The members whose births it knows. Empty before peer protocol 7.
+    /// The members whose births (ids of data directories) the sender knows. Empty before peer protocol 7.
     pub born: Vec<MemberId>,
     /// The removed members. Empty before peer protocol 7.
     pub removed: Vec<MemberId>,
@@ -68,19 +71,19 @@ pub struct Newcomer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next<'a> {
-    /// It founds the cluster of its flags.
+    /// The process founds the cluster that its flags describe.
     Found,
-    /// It starts as this member.
+    /// The process starts as this member.
     Join(MemberId, &'a Listing),
-    /// It claims the place of this member in its next questions.
+    /// The process asks to replace this member in its next round of questions.
     Claim(ClusterId, MemberId),
-    /// It asks again. The text is the reason, for the log.
+    /// The process asks again. The text is the reason, for the log.
     Wait(&'static str),
 }
 
 impl Newcomer {
-    /// Applies the laws. `is_own` tells whether a member has the name and the peer URLs of this
-    /// process.
+    /// Decides the next step. `is_own` tells whether a member has the name and the peer URLs of
+    /// this process.
     pub fn next<'a>(&mut self, survey: &'a Survey, is_own: impl Fn(&Member) -> bool) -> Next<'a> {
         let Survey { listings, are_all_empty, have_all_answered, dialled } = survey;
         self.may_found &= listings.is_empty() && dialled.is_empty();
@@ -112,7 +115,8 @@ impl Newcomer {
 }
 
 impl Listing {
-    /// A member publishes its birth and its client URLs when it has started.
+    /// Whether a member has run under `id`. A started member publishes its client URLs and the id
+    /// of its data directory.
     #[doc(hidden)]
     pub fn shows_use_of(&self, id: MemberId) -> bool {
         self.born.contains(&id)
@@ -143,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn any_sign_of_a_cluster_prevents_a_new_one() {
+    fn any_sign_of_an_existing_cluster_prevents_founding_a_new_one() {
         let empty = Survey { are_all_empty: true, ..Survey::default() };
         assert_eq!(fresh().next(&empty, |_| true), Next::Found);
         let dialled = Survey { dialled: vec![Default::default()], ..empty.clone() };
@@ -159,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn one_answer_with_a_birth_or_a_removal_outweighs_a_stale_one() {
+    fn one_answer_that_shows_an_id_as_used_or_removed_outweighs_a_stale_answer() {
         let (stale, id) = (listing(2, false), MemberId(2));
         let mut survey = Survey { listings: vec![stale.clone()], ..Survey::default() };
         assert_eq!(fresh().next(&survey, |_| true), Next::Wait(NOT_DIALLED), "a peer is silent");
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_has_run_starts_only_as_a_learner() {
+    fn a_process_that_has_run_before_joins_only_as_a_learner() {
         let mut lost = Newcomer { may_found: false, has_run: true };
         for is_learner in [false, true] {
             let survey = Survey { listings: vec![listing(2, is_learner)], ..Survey::default() };

@@ -1,8 +1,9 @@
 //! Notices that this process is not the one that its peers know as their member.
 //!
-//! A clone has the id and the birth of its original. If the listed address fails, peers dial the address that a
-//! process names, or send over the connection that the process has dialled. By either way a clone would take the
-//! place of the original whenever that is down.
+//! A clone has the member id and the birth (random id of the data directory) of its original. If
+//! the address in the member list fails, peers dial the address that a process announces, or send
+//! over the connection that the process has dialled. Either way, a clone would take the place of
+//! the original whenever the original is down.
 //!
 //! Laws:
 //!  1. A process is *in doubt* if neither its name nor its peer URLs are the listed ones. A member that has a
@@ -12,14 +13,14 @@
 //!  3. A process in doubt says so in its Hello, and names only the listed URLs. It gets no messages over the
 //!     connections that it has dialled. The doubt ends with the first message over a connection that a peer has
 //!     dialled, because that peer has reached the process at an address of its member.
-//!  4. A doubt fences the process if it lasts after the process has met a peer. Until then, the peers may only
-//!     be down.
+//!  4. A process is fenced if it stays in doubt after it has met a peer. Before that, the peers may
+//!     simply be down.
 //!  5. A process with a listed URL and another name also says that it may be a clone, until a peer has dialled
 //!     it. The process is not fenced, because its peers already dial the listed URL.
 //!
-//! Price: a clone that keeps the name, and starts while its original is down, counts as the moved member.
-//! A process in doubt that no peer can dial stays fenced until it starts again. That also holds for an original
-//! whose clone has reached one peer first: two processes must not both go on as one voter.
+//! Price: a clone that keeps the name, and starts while its original is down, is accepted as the member at
+//! a new address. A process in doubt that no peer can dial stays fenced until it restarts. That also holds
+//! for an original whose clone has reached one peer first: two processes must not both act as one voter.
 //!
 //! Worked example: the disk of m2 starts as m4 on another machine, and is fenced. The operator runs
 //! `member update`. The peers dial the new URL, and the fence ends.
@@ -30,7 +31,8 @@ use crate::api::membership::Advertised;
 use crate::api::response::Member;
 use crate::time::Instant;
 
-/// How long a doubt lasts before it fences. Peers may need five seconds to give up an earlier connection.
+/// How long a process may be a suspected clone before it is fenced. Peers may need five seconds to
+/// give up an earlier connection.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 const MOVED: &str = "the data belong to a member with another name and other URLs";
@@ -40,13 +42,12 @@ const CLONE: &str = "another process runs under this member's id";
 pub(crate) struct Placement {
     /// The peer URLs of this member in its state and its log, as of the start.
     listed: Vec<String>,
-    /// The name of this member in that list, if its flags have another one.
+    /// The name of this member in the member list, if its flags have another one.
     listed_name: Option<String>,
     /// Whether a peer has dialled this process.
     is_confirmed: bool,
-    /// When this process has first met a peer.
     met_at: Option<Instant>,
-    /// When the doubt has begun, and its reason.
+    /// Since when this process is a suspected clone, and why.
     doubt: Option<(Instant, &'static str)>,
 }
 
@@ -66,19 +67,19 @@ impl Placement {
         }
     }
 
-    /// Laws 3 and 5: the URLs to name in place of the advertised ones, if this process may be a clone. The
-    /// list is empty if the member has joined the cluster since this process started.
+    /// The URLs to announce instead of the advertised ones, if this process may be a clone (laws 3
+    /// and 5). The list is empty if the member has joined the cluster since this process started.
     pub fn urls_in_doubt(&self) -> Option<&Vec<String>> {
         let is_renamed = self.listed_name.is_some() && !self.is_confirmed;
         Some(&self.listed).filter(|_| self.doubt.is_some() || is_renamed)
     }
 
-    /// A peer has reached this process, or nobody else has a vote.
+    /// Clears the suspicion of being a clone: a peer has dialled this process, or nobody else has a vote.
     pub fn confirm(&mut self) {
         (self.doubt, self.is_confirmed) = (None, true);
     }
 
-    /// A listed peer runs, so it dials this member.
+    /// Notes that a member of the cluster is running, and so will dial this member.
     pub fn meet_peer(&mut self, now: Instant) {
         self.met_at.get_or_insert(now);
     }
@@ -87,20 +88,22 @@ impl Placement {
         self.doubt.is_some_and(|(_, reason)| reason == CLONE)
     }
 
-    /// The name with which a new start would get messages (laws 1 and 5). No name helps while no peer answers.
+    /// The name under which a restarted process would not be suspected as a clone (laws 1 and 5).
+    /// `None` while no peer answers, because then no name helps.
     pub fn name_without_doubt(&self) -> Option<&String> {
         self.listed_name
             .as_ref()
             .filter(|_| !self.is_confirmed && self.met_at.is_some() && !self.has_clone())
     }
 
-    /// Puts this process in doubt, because another one runs for its member (law 2).
+    /// Marks this process as a suspected clone, because another process runs under its member id (law 2).
     pub fn meet_clone(&mut self, now: Instant) {
         self.meet_peer(now);
         self.doubt.get_or_insert((now, CLONE)).1 = CLONE;
     }
 
-    /// Law 4: what this process has seen, if that fences it.
+    /// The evidence that this process is a clone, once the suspicion has lasted long enough to
+    /// fence it (law 4).
     pub fn evidence(&self, now: Instant) -> Option<String> {
         let met_at = self.met_at?;
         let (_, reason) =

@@ -6,12 +6,15 @@
 //! Laws:
 //!  1. Two logs *contradict* each other if their committed entries differ, or if they have different
 //!     entries with one index and term. No delay and no repairable loss explains either.
-//!  2. The same holds if a peer has an entry of a leader's term that the leader lacks.
-//!  3. A leader or a candidate does not count a peer whose committed entry it lacks. That is no evidence,
-//!     because a leader may have been deposed. But a rightful leader never needs such a peer.
+//!  2. Two logs also contradict each other if a peer has an entry of a leader's term that the
+//!     leader lacks.
+//!  3. A leader or a candidate does not count a peer towards a quorum if it lacks that peer's
+//!     committed entry. That is no contradiction, because the leader may have been deposed. But a
+//!     rightful leader never needs such a peer.
 //!
-//! Worked example: n3 has committed 100@2. n1 and n2 were rolled back, and have 61@3 to 120@3. n3 answers
-//! an append with "I have all up to 100". Its proof names 100@2, so n1 does not count the answer.
+//! Worked example: n3 has committed 100@2. n1 and n2 were rolled back, and have 61@3 to 120@3. n3
+//! answers an append with "I have all up to 100". The fingerprint in the answer is for 100@2, so n1
+//! does not count the answer.
 
 use crate::api::status::Role;
 use crate::fencing::lineage::{Point, Proof, Summary};
@@ -19,14 +22,13 @@ use crate::id::Index;
 use crate::message::{RaftKind, RaftMessage};
 use crate::raft::{Raft, is_possible};
 
-/// How a peer's log relates to this member's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Relation {
     /// No difference is known.
     Agrees,
-    /// One of the two has another entry where the other has a committed one (law 3).
+    /// One log has a different entry where the other log has a committed one (law 3).
     Conflicts,
-    /// The two differ at this index or before (laws 1 and 2).
+    /// The two logs contradict each other at this index or before (laws 1 and 2).
     Contradicts(Index),
 }
 
@@ -35,13 +37,13 @@ impl Relation {
         matches!(self, Relation::Contradicts(_))
     }
 
-    /// Judges a message by its proof, and by what no member of this history can send.
+    /// Judges a message by its fingerprints, and by whether a member of this history could have sent it.
     pub fn of_message(raft: &Raft, received: &RaftMessage) -> Relation {
         let (last, leads) = (raft.last(), raft.role() == Role::Leader);
         let Some(lineage) = raft.lineage().filter(|_| !raft.is_installing()) else {
             return Relation::Agrees;
         };
-        // This much also shows a peer of an older release.
+        // This check needs no fingerprints, so it also works for a peer of an older release.
         let is_beyond = received.is_acknowledgement() && received.log.index > last.index;
         if !is_possible(received) || is_beyond && leads && received.term == last.term {
             return Relation::Contradicts(received.lost_entry().unwrap_or(received.log).index);
@@ -75,7 +77,6 @@ impl Relation {
         }
     }
 
-    /// Judges a peer by its summary.
     pub fn of_summary(raft: &Raft, peer: &Summary) -> Relation {
         let both = |index: Index| {
             raft.point(index).zip(peer.lineage.point(index)).filter(|_| index <= peer.last)

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::id::MemberId;
 use crate::message::Route;
 
-/// The routes that are not the usual one.
+/// The route of each peer whose route is not `Route::Usual`.
 #[derive(Debug, Default)]
 pub(crate) struct Routes(BTreeMap<MemberId, Route>);
 
@@ -26,7 +26,7 @@ impl Routes {
         self.0.get(&peer).copied().unwrap_or_default()
     }
 
-    /// A clause for each peer with which one direction is missing.
+    /// Text for a log line: one clause for each peer that is connected in only one direction.
     pub fn missing(&self) -> String {
         let clause = |(peer, route): (&MemberId, &Route)| match route {
             Route::OnlyOut => Some(format!("; {:x} cannot dial this member", peer.0)),

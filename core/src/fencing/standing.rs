@@ -16,22 +16,19 @@ pub struct Standing {
     pub history: Option<History>,
     /// The members in its applied state.
     pub members: Vec<ListedMember>,
-    /// What it has committed. `None` from a release before peer protocol 8.
+    /// How much the sender has committed. `None` from a release before peer protocol 8.
     pub contents: Option<Contents>,
     /// Whether it may be a clone (`fencing/placement.rs`). `None` from a release before peer
     /// protocol 10.
     pub may_be_clone: Option<bool>,
 }
 
-/// How much a member has committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contents {
-    /// No entry.
     #[default]
     Nothing,
     /// Entries, none of which has written a key.
     Entries,
-    /// A key was written.
     Keys,
 }
 
@@ -40,7 +37,7 @@ pub enum Contents {
 pub struct ListedMember {
     pub id: MemberId,
     pub is_learner: bool,
-    /// Its birth, or 0 if the sender does not know it.
+    /// The member's birth (random id of its data directory), or 0 if the sender does not know it.
     pub birth: u64,
 }
 
@@ -48,7 +45,7 @@ pub struct ListedMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
     pub peer: MemberId,
-    /// The birth of its data directory.
+    /// The random id of the peer's data directory.
     pub birth: u64,
     /// `None` from a release before peer protocol 5.
     pub standing: Option<Standing>,
@@ -69,7 +66,7 @@ impl Introduction {
         self.standing.as_ref().map_or(&[], |standing| &standing.members)
     }
 
-    /// The birth by which the peer knows a member.
+    /// The birth (id of the data directory) that the peer knows for a member.
     pub(crate) fn birth_of(&self, member: MemberId) -> Option<u64> {
         let listed = self.members().iter().find(|listed| listed.id == member);
         listed.map(|listed| listed.birth).filter(|birth| *birth != 0)

@@ -1,15 +1,15 @@
 //! The hashes of a member's last compactions, from which its edges answer HashKV.
 //!
-//! Laws: (1) at most [`CompactionHashes::MAX`] hashes are kept, those of the highest revisions; (2)
-//! a hash is found by its revision, and if the caller says so also by the compacted revision before
-//! it; (3) the state of an unfinished hash is kept only by those who compute that hash. The hashes
-//! are in memory only, as in etcd.
+//! Laws: (1) at most [`CompactionHashes::MAX`] hashes are kept, those of the highest revisions; (2) a hash
+//! is looked up by its revision, and optionally also by the previous compacted revision; (3) only the
+//! tasks that compute an unfinished hash keep its state alive. The hashes are in memory only, as in etcd.
 //!
 //! A hash is computed in the background, so that a compaction delays no write. Until it is
 //! finished, it keeps the compacted files on the disk.
 //!
-//! Worked example: compactions to r5 and r9 leave two hashes: of r5, compacted at r-1 before, and
-//! of r9, compacted at r5 before. HashKV at r5 returns the first, though r5 can no longer be read.
+//! Worked example: compactions to r5 and r9 leave two hashes: of r5 (previous compacted revision
+//! r-1), and of r9 (previous compacted revision r5). HashKV at r5 returns the first, though r5 can
+//! no longer be read.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::mvcc::hash::{Audience, HashKv, KvHash};
 use crate::mvcc::{Budget, ReadError};
 use crate::store::View;
 
-/// The hashes. Clones share them.
+/// The hashes of the last compactions. Clones of this value share them.
 #[derive(Clone, Debug, Default)]
 pub struct CompactionHashes(Arc<Mutex<Lists>>);
 
@@ -46,14 +46,14 @@ struct Compaction {
 }
 
 impl CompactionHashes {
-    /// Most hashes that are kept (etcd's number).
+    /// The maximum number of hashes that are kept (etcd's number).
     pub const MAX: usize = 10;
 
     pub fn remember(&self, hash: KvHash) {
         self.insert([hash; 2]);
     }
 
-    /// Remembers a complete hash for both audiences.
+    /// Stores a complete hash in both forms: for Holdfast and for etcd.
     pub fn remember_both(&self, hash: &UnfinishedHash) {
         self.insert([Audience::Holdfast, Audience::Etcd].map(|audience| hash.finish_for(audience)));
     }
@@ -67,8 +67,8 @@ impl CompactionHashes {
         }
     }
 
-    /// The hash of the compaction to `revision`. `compacted` is the compacted revision before, if
-    /// it matters.
+    /// The hash of the compaction to `revision`. If `compacted` is given, the previous compacted
+    /// revision must match it.
     pub fn find(&self, revision: Revision, compacted: Option<Revision>) -> Option<KvHash> {
         let fits = |hash: &&KvHash| {
             hash.revision == revision && compacted.is_none_or(|before| before == hash.compacted)
@@ -86,8 +86,8 @@ impl CompactionHashes {
         self.lock().finished.iter().map(|both| both[Audience::Holdfast as usize]).collect()
     }
 
-    /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. Remember
-    /// the result before dropping the returned value.
+    /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. Store the
+    /// finished hash here before dropping the returned value.
     #[doc(hidden)]
     pub fn begin(
         &self,
@@ -102,8 +102,8 @@ impl CompactionHashes {
         UnfinishedHash::new(compaction)
     }
 
-    /// Begins the hash of the compaction to `revision` once more, if somebody still computes it.
-    /// Call this before [`CompactionHashes::find`], because the hash may be finished in between.
+    /// Begins a second computation of the hash of the compaction to `revision`, if the first is still
+    /// running. Call this before [`CompactionHashes::find`], because the hash may be finished in between.
     #[doc(hidden)]
     pub fn begin_again(&self, revision: Revision) -> Option<UnfinishedHash> {
         let unfinished = self.lock().unfinished.clone();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_are_kept_and_found_by_what_they_were_compacted_at() {
+    fn ten_hashes_are_kept_and_found_by_revision_and_previous_compacted_revision() {
         let hashes = CompactionHashes::default();
         (1..=12).for_each(|at| hashes.clone().remember(hash(at * 10, at * 10 - 10)));
         assert_eq!(hashes.all().len(), CompactionHashes::MAX);

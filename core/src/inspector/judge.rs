@@ -20,7 +20,6 @@ use crate::id::MemberId;
 use crate::message::{HashAnswer, HashOutcome};
 use crate::mvcc::hash::KvHash;
 
-/// A member whose data differ from the others'.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accusation {
     /// The member; 0 if it is not known which one is wrong.
@@ -28,7 +27,6 @@ pub struct Accusation {
     pub why: String,
 }
 
-/// The result of comparing the hashes of one compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub accused: Vec<Accusation>,
@@ -130,7 +128,7 @@ pub(super) fn initial(own: KvHash, answers: &Answers) -> Result<(), String> {
     ))
 }
 
-/// A peer's hash, if it may be compared (law 1).
+/// A peer's hash, if it has the same revision and compacted revision as `own` (law 1).
 fn comparable(own: KvHash, answer: &HashAnswer) -> Option<u32> {
     match answer.outcome {
         HashOutcome::Hash(hash)
@@ -158,7 +156,6 @@ fn majority(groups: &BTreeMap<u32, Vec<MemberId>>, others: &BTreeSet<MemberId>) 
     groups.iter().find(|(_, members)| members.len() >= quorum).map(|(hash, _)| *hash)
 }
 
-/// The members with another hash than the right one.
 fn unlike(
     right: u32,
     own: KvHash,

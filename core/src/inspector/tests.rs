@@ -24,11 +24,11 @@ fn hash(hash: u32, revision: i64, compacted: i64) -> KvHash {
     KvHash { hash, revision: Revision(revision), compacted: Revision(compacted) }
 }
 
-/// What a peer does when it is asked.
 #[derive(Clone, Copy, Debug)]
 enum Peer {
     Silent,
-    /// Says that it is behind, as often as the second number, then answers the first as its hash.
+    /// Answers with the first number as its hash, after reporting that it is behind as many times
+    /// as the second number.
     Late(u32, u32),
     Compacted,
     /// Answers a hash that was made at another compacted revision.
@@ -72,7 +72,6 @@ impl Rig {
         self.inspector.next_compactions = self.now;
     }
 
-    /// Runs one round to its end, and carries out its orders.
     fn run(&mut self) {
         let mut orders = Vec::new();
         self.inspector.turn(self.now, &self.scene, &mut orders);
@@ -150,7 +149,7 @@ proptest! {
     /// check believes the leader, and the check of compactions accuses member 0. A silent member is
     /// never accused.
     #[test]
-    fn whoever_differs_is_named_and_nobody_else(
+    fn a_check_accuses_exactly_the_members_whose_hash_differs(
         own in 7u32..9, peers in vec(peer(), 0..6), compactions in any::<bool>(),
     ) {
         let mut rig = Rig::new(own, &peers);
@@ -189,7 +188,7 @@ proptest! {
 }
 
 #[test]
-fn the_worked_examples() {
+fn the_inspector_accuses_the_members_named_in_the_worked_examples() {
     let mut rig = Rig::new(7, &[Peer::Late(7, 0), Peer::Late(8, 0)]);
     rig.run();
     assert_eq!(rig.inspector.take_finished(), Some(Finished::Periodic(2)));
@@ -200,7 +199,7 @@ fn the_worked_examples() {
 }
 
 #[test]
-fn a_peer_ahead_of_the_second_hash_is_named() {
+fn a_peer_ahead_of_the_leaders_second_hash_is_accused() {
     let own = hash(7, 9, 4);
     let answer = |revision, compacted| HashAnswer {
         number: 1,
@@ -220,7 +219,7 @@ fn a_peer_ahead_of_the_second_hash_is_named() {
 }
 
 #[test]
-fn of_compactions_the_newest_that_all_know_is_compared_once() {
+fn the_newest_compaction_that_all_members_know_is_compared_once() {
     let mut rig = Rig::new(7, &[Peer::Late(7, 0), Peer::Compacted]);
     rig.check_compactions(vec![hash(7, 5, -1), hash(7, 8, 5)]);
     rig.run();
@@ -238,7 +237,7 @@ fn of_compactions_the_newest_that_all_know_is_compared_once() {
 }
 
 #[test]
-fn a_follower_begins_nothing_and_a_deposed_leader_ends() {
+fn a_follower_begins_no_check_and_a_deposed_leader_ends_its_check() {
     let mut rig = Rig::new(7, &[Peer::Silent]);
     rig.scene.leads = false;
     rig.run();

@@ -26,7 +26,6 @@ pub fn alarms(view: &dyn View) -> Vec<Alarm> {
     rows(view).into_iter().map(|active| active.alarm).collect()
 }
 
-/// An alarm that was raised and not cleared.
 #[derive(Clone, Copy, Debug)]
 pub struct ActiveAlarm {
     pub alarm: Alarm,

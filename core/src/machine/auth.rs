@@ -8,14 +8,14 @@
 //! list := count:varint item * count                         bytes := length:varint byte * length
 //! ```
 //!
-//! Leaves out who may call what. [`super::guard`] has decided that before.
+//! Leaves out who may call what. [`super::guard`] checks that first.
 //!
 //! Laws:
 //!  1. Every effective change of users and roles raises the auth revision by one, and so does
 //!     disabling authentication. Enabling it, reading, and granting a role that the user already
 //!     has do not.
-//!  2. While authentication is on, the user root, its role root and the role root itself cannot be
-//!     removed.
+//!  2. While authentication is on, the user root and the role root cannot be deleted, and the user
+//!     root cannot lose that role.
 //!  3. Every change that makes tokens invalid is reported to the edges ([`TokenChange`]).
 //!
 //! Worked example: `RoleDelete "reader"` removes the role's row, takes the role from every user
@@ -114,8 +114,8 @@ fn disable(draft: &mut Draft<'_>) -> Done {
     Ok(AuthReply::Done)
 }
 
-/// Logs a user in. The edge has compared the password with the tables of the revision `checked`. If
-/// they have changed since, it must compare again.
+/// Logs a user in. The edge has checked the password at the auth revision `checked`. If users or
+/// roles have changed since, the edge must check it again.
 fn authenticate(draft: &mut Draft<'_>, name: &str, token: &Secret, checked: u64) -> Done {
     let state = auth_state(draft.view());
     if !state.enabled {
@@ -258,7 +258,7 @@ fn revoke_permission(draft: &mut Draft<'_>, name: &str, key: &Bytes, end: &Bytes
     Ok(changed(draft))
 }
 
-/// Raises the auth revision (law 1).
+/// Raises the auth revision, as every change of users and roles must (law 1).
 fn changed(draft: &mut Draft<'_>) -> AuthReply {
     let state = auth_state(draft.view());
     set_state(draft, AuthState { revision: state.revision + 1, ..state });
@@ -341,7 +341,7 @@ fn decode_user(value: &[u8]) -> Option<User> {
     let password = Secret(Bytes::copy_from_slice(take_bytes(&mut rest)?));
     let count = take_varint(&mut rest)?;
     let role = |rest: &mut &[u8]| Some(str::from_utf8(take_bytes(rest)?).ok()?.to_owned());
-    // Each item takes a byte at least, so a wrong count ends with the data.
+    // Each item takes at least one byte, so a wrong count stops at the end of the data.
     let roles = (0..count).map(|_| role(&mut rest)).collect::<Option<Vec<String>>>()?;
     Some(User { password, no_password: flags & NO_PASSWORD != 0, roles })
 }

@@ -122,7 +122,7 @@ fn decode(key: &[u8], value: &[u8]) -> Option<Member> {
 
 fn take_list(data: &mut &[u8]) -> Option<Vec<String>> {
     let count = take_varint(data)?;
-    // Each item takes a byte at least, so a wrong count ends with the data.
+    // Each item takes at least one byte, so a wrong count stops at the end of the data.
     (0..count).map(|_| take_text(data)).collect()
 }
 

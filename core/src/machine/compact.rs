@@ -34,7 +34,6 @@ pub(super) fn compact(draft: &mut Draft<'_>, revision: Revision) -> Result<(), R
     Ok(())
 }
 
-/// Checks whether the state at `mark` can be compacted to `revision`.
 pub(super) fn check(mark: Mark, revision: Revision) -> Result<(), Rejection> {
     if revision <= mark.compacted {
         return Err(Rejection::Compacted);
@@ -48,7 +47,7 @@ pub(super) fn check(mark: Mark, revision: Revision) -> Result<(), Rejection> {
 /// The progress of the physical work. There is work while `cursor < target`.
 #[derive(Clone, Debug)]
 pub(super) struct Compaction {
-    /// No tombstone is below this revision.
+    /// The index has no tombstone below this revision.
     cursor: RevSub,
     /// Tombstones below this revision must be removed.
     target: RevSub,
@@ -71,7 +70,6 @@ impl Compaction {
         Compaction { cursor: compaction_cursor(view), target, pass: None }
     }
 
-    /// Takes over a new compacted revision.
     pub(super) fn decide(&mut self, compacted: Revision) {
         self.target = target_of(compacted);
     }
@@ -98,7 +96,7 @@ impl Compaction {
     }
 }
 
-/// The bound of the tombstones that a compaction to `compacted` must remove.
+/// A compaction to `compacted` must remove the tombstones below the returned position.
 pub(super) fn target_of(compacted: Revision) -> RevSub {
     if compacted.0 < 0 { RevSub::default() } else { compacted.after() }
 }

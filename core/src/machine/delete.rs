@@ -2,12 +2,12 @@
 //!
 //! Law: a range without a living key changes nothing, not even the revision.
 //!
-//! Price: an examined row counts as one key of the slice. A deleted key counts as
+//! Price: an examined row counts as one key of the turn's budget. A deleted key counts as
 //! [`DELETION_KEYS`], and as twice that if it is attached to a lease, because writing a tombstone
 //! and detaching a key take so much longer than reading a row.
 //!
-//! Worked example: with "a" at r2 and "b" at r3, deleting [a, c) writes tombstones r4.0 and r4.1
-//! and answers 2, and r2.0 and r3.0 when the previous pairs are wanted.
+//! Worked example: with "a" at r2 and "b" at r3, deleting [a, c) writes the tombstones r4.0 and r4.1. The
+//! answer is the count 2, with the positions r2.0 and r3.0 if the previous pairs are wanted.
 
 use std::ops::{ControlFlow, Range};
 
@@ -20,15 +20,14 @@ use crate::mvcc::Budget;
 use crate::mvcc::range::after;
 use crate::store::Row;
 
-/// Keys of a slice that a deletion counts as.
+/// The cost of a deletion, in keys of the turn's budget.
 pub(super) const DELETION_KEYS: usize = 4;
 
-/// The same for the key of this row, which may be attached to a lease.
+/// The cost of deleting this row's key, in keys of the budget. An attached lease doubles it.
 fn deletion_keys(row: &Row) -> usize {
     if row.lease == LeaseId::NONE { DELETION_KEYS } else { 2 * DELETION_KEYS }
 }
 
-/// A DeleteRange in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Deletion {
     /// The part of the range that was not examined yet.
@@ -84,9 +83,9 @@ impl Deletion {
 }
 
 struct RangePart {
-    /// The living keys, one after the other.
+    /// The live keys, concatenated.
     names: Vec<u8>,
-    /// The place of each key in `names`, and its row.
+    /// The byte range of each key in `names`, and its row.
     found: Vec<(Range<usize>, Row)>,
     ended: bool,
 }

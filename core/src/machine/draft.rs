@@ -6,8 +6,8 @@
 //! Laws:
 //!  1. A draft is empty until its command can no longer be refused. Changes of earlier steps are in
 //!     the store. Changes of this step cannot be read within it.
-//!  2. The first change of a key takes the next revision for the command. Sub-revisions count up
-//!     from 0 through all its steps.
+//!  2. A command's first change of any key takes the next revision. Sub-revisions count up from 0
+//!     through all steps of the command.
 //!  3. Keys in changes and events are slices of their own pair's bytes, never of the log entry. So
 //!     a small key does not keep a megabyte of log entry in memory. Small pairs share a chunk of
 //!     memory with pairs of neighbouring revisions, which are usually dropped together.
@@ -29,7 +29,7 @@ use crate::store::{Batch, Change, Fault, Mark, Record, Row, Table, View};
 use crate::support::arena::Arena;
 use crate::takeover::Rules;
 
-/// Memory that one draft after the other uses, so that a command allocates little.
+/// Memory that successive drafts reuse, so that a command allocates little.
 #[derive(Clone, Debug)]
 pub(super) struct DraftBuffer {
     pub(super) batch: Batch,
@@ -47,7 +47,6 @@ impl DraftBuffer {
     }
 }
 
-/// One step's changes so far.
 pub(super) struct Draft<'a> {
     view: &'a dyn View,
     mark: Mark,
@@ -58,7 +57,6 @@ pub(super) struct Draft<'a> {
     out: &'a mut Applied,
 }
 
-/// The value and the lease that a put gives a key.
 pub(super) struct Written<'a> {
     pub(super) value: &'a [u8],
     pub(super) lease: LeaseId,
@@ -80,14 +78,13 @@ impl<'a> Draft<'a> {
         Draft { view, mark, next, room, delta: Delta::default(), out }
     }
 
-    /// Leaves the changes and the new mark in the room's batch. Returns the position for the next
-    /// step, and the bytes that the changes count.
+    /// Leaves the changes and the new mark in the batch of `room`. Returns the position for the
+    /// next step, and the bytes that the changes add to the quota.
     pub(super) fn close(self) -> (RevSub, Delta) {
         self.room.batch.set_mark(self.mark);
         (self.next, self.delta)
     }
 
-    /// Whether this step has changed nothing.
     pub(super) fn is_empty(&self) -> bool {
         self.room.batch.changes().is_empty()
     }
@@ -102,7 +99,7 @@ impl<'a> Draft<'a> {
         self.mark.revision
     }
 
-    /// The bound of a read that sees the changes so far.
+    /// The exclusive upper bound for a read that sees the changes so far.
     pub(super) fn below(&self) -> RevSub {
         self.next
     }
@@ -147,7 +144,7 @@ impl<'a> Draft<'a> {
         let prev = before.map(|row| row.modified);
         let event = Event { at, prev, delete: false, key: key.clone(), kv: kv.clone() };
         self.out.events.push(event);
-        // A tombstone counts as the change before as long as its row exists. A read of an older
+        // A tombstone counts as the previous change as long as its row exists. A read of an older
         // revision, resolved after this command, still needs it.
         let prev = newest.map(|row| row.modified);
         self.write(key, row, Record { at, prev, tombstone: false, kv });
@@ -179,13 +176,11 @@ impl<'a> Draft<'a> {
         self.room.batch.push(Change::Clear { table, key });
     }
 
-    /// Reports the change to the lessor.
     pub(super) fn lease_changed(&mut self, change: LeaseChange) {
         self.delta.count_lease(change);
         self.out.leases.push(change);
     }
 
-    /// Reports the change to the edges.
     pub(super) fn token_changed(&mut self, change: TokenChange) {
         self.out.tokens.push(change);
     }

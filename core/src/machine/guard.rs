@@ -5,14 +5,14 @@
 //! it reads. Nothing is refused earlier: a member that lags would refuse what has been allowed
 //! meanwhile.
 //!
-//! Leaves out whose token a client has, which the edge knows, and the merging of ranges
+//! Leaves out mapping a token to its user, which the edge does, and the merging of ranges
 //! ([`super::rights`]).
 //!
 //! Laws (every refusal is etcd's, and so is their order):
 //!  1. While authentication is off, everything is allowed. The cluster itself may always do
 //!     everything.
 //!  2. Permissions for keys hold only for the present auth revision. A request that was admitted
-//!     under an older one is refused as old. Requests that need only root or an identity are not.
+//!     under an older one is refused as old, unless it needs only root or an identity.
 //!  3. A user with the role root may do everything.
 //!  4. A transaction needs the permissions for both its branches and its compares, at every depth.
 //!  5. To attach a key to a lease, to renew a lease or to revoke it, a user must be allowed to
@@ -41,7 +41,6 @@ use crate::api::request::{DeleteRange, Identity, Op, Put, Txn, TxnOp};
 use crate::id::LeaseId;
 use crate::store::View;
 
-/// An action that may be allowed or not.
 #[derive(Clone, Copy, Debug)]
 pub enum Act<'a> {
     Op(&'a Op),
@@ -54,18 +53,16 @@ pub enum Act<'a> {
     /// also checks whether each attached key may be read. [`Guard::reader`] does that, since there
     /// may be millions.
     Identified,
-    /// Anything that only root may do.
     Admin,
 }
 
-/// Decides, and remembers the permissions of users for the present auth revision.
+/// Checks permissions, and caches those of each user for the present auth revision.
 #[derive(Clone, Debug)]
 pub struct Guard {
     state: AuthState,
     known: BTreeMap<Bytes, Arc<Known>>,
 }
 
-/// The roles and permissions of a user.
 #[derive(Debug, Default)]
 struct Known {
     roles: Vec<String>,
@@ -82,7 +79,7 @@ impl Guard {
         Guard { state: auth_state(view), known: BTreeMap::new() }
     }
 
-    /// Takes over the tables of `view`, which may have changed.
+    /// Reloads the auth tables from `view`, because they may have changed.
     pub fn refresh(&mut self, view: &dyn View) {
         let state = auth_state(view);
         if state.revision != self.state.revision {
@@ -116,8 +113,8 @@ impl Guard {
         }
     }
 
-    /// Checks many keys for one user, which [`Guard::permit`] leaves to the caller. `None` if the
-    /// user may read every key.
+    /// Returns a checker for reading many keys as one user; [`Guard::permit`] leaves those checks
+    /// to the caller. `None` if the user may read every key.
     pub fn reader(&mut self, view: &dyn View, who: &Identity) -> Option<KeyReader> {
         let open = !self.state.enabled || who.is_system() || self.admin(view, who).is_ok();
         (!open).then(|| {
@@ -210,8 +207,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks law 5. A missing lease has no keys. There may be millions of keys, so this looks only
-    /// at the first key of each allowed range.
+    /// Checks that the user may write all keys of the lease (law 5). A missing lease has no keys.
+    /// There may be millions of keys, so this looks only at the first key of each allowed range.
     pub(super) fn lease(&mut self, view: &dyn View, who: &Identity, id: LeaseId) -> Decision {
         if lease_ttl(view, id).is_none() || self.admin(view, who).is_ok() {
             return Ok(());
@@ -294,7 +291,7 @@ impl KeyReader {
     /// Whether the user may read a key.
     ///
     /// # Errors
-    /// etcd's refusals.
+    /// The refusal that etcd would give.
     pub fn permit(&self, key: &[u8]) -> Decision {
         if let Some(refusal) = self.refusal {
             return Err(refusal);

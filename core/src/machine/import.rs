@@ -8,7 +8,8 @@
 //!
 //! Laws:
 //!  1. Every revision that could be read in the old store can be read here, with the same answer.
-//!  2. A record that contradicts itself or its place is refused, and the import is over.
+//!  2. A record that contradicts itself or its position in the revision order is refused, which
+//!     ends the import.
 //!  3. The state depends on the data alone, so all members begin with the same one.
 //!
 //! A role of etcd can have several permissions for one range. They become one permission, which
@@ -123,8 +124,8 @@ impl Import {
         Ok(())
     }
 
-    /// Ends the part with records. The newest revision of the state becomes `revision`, or that of
-    /// the last record if it is higher.
+    /// Call this after the last record. The newest revision of the state becomes `revision`, or
+    /// that of the last record if it is higher.
     pub fn end_of_records(&mut self, store: &mut dyn Store, revision: Revision) {
         let revision = revision.max(self.compacted).max(store.mark().revision);
         self.move_to(store, revision);
@@ -133,8 +134,8 @@ impl Import {
         }
     }
 
-    /// Adds a lease. `ttl` are the seconds that it was granted, and `left` those that a leader has
-    /// last noted.
+    /// Adds a lease. `ttl` is the granted time, and `left` the remaining time that a leader has
+    /// last logged, both in seconds.
     pub fn lease(&mut self, store: &mut dyn Store, id: LeaseId, ttl: i64, left: Option<i64>) {
         let left = left.filter(|left| *left > 0 && *left < ttl);
         let value = row_of(ttl, Index(0), left);
@@ -181,7 +182,8 @@ impl Import {
         store.absorb(&mut self.batch);
     }
 
-    /// Compacts the state before the first revision above the compacted one.
+    /// Applies the old store's compaction, once, when `next` is the first revision above the
+    /// compacted one.
     fn pass(&mut self, store: &mut dyn Store, next: Revision) {
         if !self.is_compacted && next > self.compacted {
             self.compact(store);
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_hash_for_etcd_has_the_last_bump_record() {
+    fn the_last_bump_revision_record_counts_only_in_the_hash_for_etcd() {
         let mut store = MemoryStore::default();
         let mut import = Import::new(&mut store, Position::new(1, 1), &[], Revision(9));
         let records = [(5, Bytes::new()), (9, Bytes::new()), (10, pair(10, 10, 1))];

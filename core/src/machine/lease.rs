@@ -16,7 +16,7 @@
 //!  1. A key is in `LeaseKeys` under the lease its row names, and under no other.
 //!  2. A revocation removes the lease, its attachments and its keys in one command. The keys are
 //!     deleted in byte order, at one revision. Without keys the revision stays the same.
-//!  3. A note of the time left applies only to the lease that the leader meant, and is at most its
+//!  3. A logged remaining time applies only to the lease that the leader meant, and is at most its
 //!     TTL. A newer lease with the same id has its whole TTL.
 //!
 //! Worked example: "b" and "a" are attached to lease 7. Revoking it at r5 writes the tombstones
@@ -108,7 +108,6 @@ pub fn attached_from(
     });
 }
 
-/// A lease without its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRow {
     pub id: LeaseId,
@@ -131,7 +130,7 @@ pub fn lease_rows(view: &dyn View, visit: &mut dyn FnMut(LeaseRow)) {
     });
 }
 
-/// Notes how long leases have left. A note does not apply to a newer lease with the same id.
+/// Stores how long leases have left. A note does not apply to a newer lease with the same id.
 pub(super) fn checkpoint(draft: &mut Draft<'_>, notes: &[LeaseNote]) {
     for note in notes {
         let key = key_of(note.id);
@@ -177,8 +176,8 @@ impl Revocation {
         Revocation { granted: Some(granted), begun: false }
     }
 
-    /// Deletes some of the lease's keys, and with the last ones the lease. Returns whether that is
-    /// done.
+    /// Deletes some of the lease's keys. After the last key, deletes the lease too. Returns whether
+    /// the revocation is complete.
     pub(super) fn step(
         &mut self,
         draft: &mut Draft<'_>,
@@ -189,8 +188,7 @@ impl Revocation {
             return Err(Rejection::LeaseNotFound);
         }
         self.begun = true;
-        // Earlier steps have detached their keys. So the first keys that are left are the next
-        // ones.
+        // Earlier steps have detached their keys, so each step starts at the first remaining key.
         let (mut names, mut ends, mut ended) = (Vec::new(), Vec::new(), true);
         lease_keys(draft.view(), id, &mut |key| {
             if !ends.is_empty() && budget.is_spent() {

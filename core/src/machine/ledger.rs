@@ -22,9 +22,9 @@
 //!     has changed and refused. It does not depend on this member's own state, such as its
 //!     compaction cursor or its caches.
 //!
-//! Price: old values of `garbage` are kept as samples, at most some thousands of rows. So a
-//! compaction frees up to one step too little: a 4096th of the stored bytes, or 4 KiB if that is
-//! more. The next compaction makes up for it. One row is written for each entry.
+//! Price: old values of `garbage` are kept as samples, at most some thousands of rows. So a compaction may
+//! free too little, by up to the distance between two samples: a 4096th of the stored bytes, or 4 KiB if
+//! that is more. The next compaction makes up for it. One row is written for each entry.
 //!
 //! Worked example: `put a=1` at r2 and `put a=22` at r3 write 66 and 67 bytes. From r3 on 66 of
 //! them are garbage. Compacting at r2 frees nothing. Compacting at r3 frees the 66 bytes, and 67
@@ -52,7 +52,7 @@ const VERSION: u8 = 1;
 /// Smallest step between two samples, in bytes of garbage.
 const STEP_MIN: u64 = 4 << 10;
 
-/// The bytes that are stored in a state: live data and the history that can still be read.
+/// The bytes that are stored in a state: live data and the old revisions that can still be read.
 pub fn stored_bytes(view: &dyn View) -> u64 {
     Ledger::load(view).stored()
 }
@@ -69,7 +69,7 @@ pub fn applied_digest(view: &dyn View) -> Option<u64> {
     Ledger::load(view).digest
 }
 
-/// The first row, with which a new cluster begins.
+/// The ledger's initial row, with which a new cluster begins.
 pub(super) fn genesis() -> Change {
     Ledger { digest: Some(0), ..Ledger::default() }.row()
 }
@@ -88,7 +88,6 @@ pub(super) struct Delta {
 }
 
 impl Delta {
-    /// Counts a lease that begins or ends.
     pub(super) fn count_lease(&mut self, change: LeaseChange) {
         match change {
             LeaseChange::Granted { .. } => self.written += LEASE_OVERHEAD,
@@ -104,7 +103,6 @@ impl Delta {
     }
 }
 
-/// The counts of stored bytes, and the digest of all applied commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     written: u64,
@@ -135,7 +133,7 @@ impl Ledger {
     /// digest does not show how a command is divided into steps.
     pub(super) fn note(&mut self, batch: &Batch) {
         if batch.changes().is_empty() {
-            return; // its revision may not be taken yet
+            return; // the command may have no revision yet
         }
         if let Some(digest) = self.digest {
             self.digest = Some(digest_of(digest, self.begun, batch, ""));
@@ -175,17 +173,16 @@ impl Ledger {
         }
     }
 
-    /// Begins the digest anew, for a state that no log has made.
+    /// Resets the digest, for a state that was not built by applying a log.
     pub(super) fn restart_digest(&mut self) {
         self.digest = Some(0);
     }
 
-    /// Ends the digest, for a mixed state.
+    /// Stops keeping a digest, for a cluster that still runs on etcd's log.
     pub(super) fn drop_digest(&mut self) {
         self.digest = None;
     }
 
-    /// The row to store.
     pub(super) fn row(&self) -> Change {
         let mut value = BytesMut::with_capacity(41);
         value.put_u8(VERSION);
@@ -264,8 +261,8 @@ fn decode(row: &[u8]) -> Option<Ledger> {
 }
 
 /// The digest after a step of a command (law 3). `before` is the digest before the step, and
-/// `begun` says whether the command has added an earlier step. The batches contain all changes, and
-/// events and changes of leases follow from them. Only a refusal must be added.
+/// `begun` says whether an earlier step of the command is in it. The batch contains all changes,
+/// from which events and lease changes follow. So only `refusal` must be hashed in addition.
 fn digest_of(before: u64, begun: bool, batch: &Batch, refusal: &str) -> u64 {
     let mut digest = Digest(before);
     if !begun {

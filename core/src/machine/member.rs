@@ -9,8 +9,10 @@
 //! Laws:
 //!  1. The id of a removed member is never used again.
 //!  2. The last voter cannot be removed.
-//!  3. A member's first birth counts; a later one changes nothing.
-//!  4. The cluster's version never falls, unless the state is mixed (`core/src/takeover.rs`).
+//!  3. Only the first birth (random id of the data directory) that a member announces counts; a
+//!     later one changes nothing.
+//!  4. The cluster's version never falls, unless the cluster still runs on etcd's log
+//!     (`core/src/takeover.rs`).
 //!
 //! Worked example: `Add n4` when n4 was removed once is refused with "member not found", as etcd
 //! words it.
@@ -43,7 +45,7 @@ pub fn membership(view: &dyn View) -> Membership {
     Membership { births: births.collect(), ..Membership::decode(members(view), removed) }
 }
 
-/// The births and versions that started members have announced.
+/// The births (ids of data directories) and versions that started members have announced.
 pub fn started(view: &dyn View) -> BTreeMap<MemberId, Started> {
     let mut found = BTreeMap::new();
     view.table_scan(Table::Meta, BIRTH, &mut |key, value| {
@@ -120,8 +122,8 @@ pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Bod
         }
         MemberChange::BeginHistory(marker) => return self::change(draft, &marker.stored_change()),
         MemberChange::ForceNew { .. } => {
-            // The member's data may end before the entry that added it. Then it is not in the list.
-            // etcd makes up this URL, too.
+            // The member's data may end before the entry that added it, so it may be missing from
+            // the list. etcd uses the same placeholder URL.
             let peer_urls = vec!["http://localhost:2380".into()];
             let unknown = Member { id, peer_urls, ..Member::default() };
             let own = Member { is_learner: false, ..all.remove(&id).unwrap_or(unknown) };
@@ -133,7 +135,8 @@ pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Bod
     Ok(Body::Members(all.into_values().collect()))
 }
 
-/// Stores a member's birth and version, unless the member was removed meanwhile.
+/// Stores a member's birth (id of its data directory) and version, unless the member was removed
+/// meanwhile.
 pub(super) fn start(draft: &mut Draft<'_>, id: MemberId, record: Started) {
     let view = draft.view();
     let known = started(view).get(&id).copied();
@@ -145,7 +148,6 @@ pub(super) fn start(draft: &mut Draft<'_>, id: MemberId, record: Started) {
     }
 }
 
-/// Raises the cluster's version.
 pub(super) fn decide_version(draft: &mut Draft<'_>, version: Version) {
     if cluster_version(draft.view()).is_none_or(|before| before < version) {
         let (key, value) = version_row(version);
@@ -153,7 +155,6 @@ pub(super) fn decide_version(draft: &mut Draft<'_>, version: Version) {
     }
 }
 
-/// The row of `Table::Meta` with the cluster's version.
 pub(super) fn version_row(version: Version) -> (Bytes, Bytes) {
     (Bytes::from_static(CLUSTER_VERSION), Bytes::copy_from_slice(&[version.major, version.minor]))
 }

@@ -6,8 +6,8 @@
 //! Laws:
 //!  1. All checks read the state before the command, never the command's own changes. So a put with
 //!     ignore_value is refused if the key was created by the same transaction.
-//!  2. Operations are checked in order, and the first refusal counts. Of a put the lease is checked
-//!     before the key, as in etcd.
+//!  2. Operations are checked in order, and the first refusal counts. For a put, the lease is
+//!     checked before the key, as in etcd.
 
 use crate::api::rejection::Rejection;
 use crate::api::request::{Compare, Put, Txn, TxnOp};
@@ -20,9 +20,8 @@ use crate::store::{Fault, View};
 /// The branches that a transaction takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Path {
-    /// Whether all compares held.
     pub(crate) succeeded: bool,
-    /// The same for each nested transaction of the branch taken, in order.
+    /// The path of each nested transaction in the branch taken, in order.
     pub(crate) nested: Vec<Path>,
 }
 
@@ -32,13 +31,13 @@ impl Path {
     }
 }
 
-/// The compares of a transaction and of its nested ones while they are evaluated, in their order.
+/// The progress of evaluating the compares of a transaction and of its nested ones, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Compared {
     known: Vec<bool>,
-    /// The compare after the known ones.
+    /// The compare being evaluated, which follows those in `known`.
     current: Option<Comparison>,
-    /// How many known results this walk has used.
+    /// How many results in `known` the current walk through the transaction has used.
     passed: usize,
 }
 
@@ -107,7 +106,6 @@ impl Compared {
     }
 }
 
-/// Checks the operations along `path`.
 pub(crate) fn check(view: &dyn View, txn: &Txn, path: &Path) -> Result<(), Rejection> {
     let mut nested = path.nested.iter();
     for op in path.branch(txn) {
@@ -124,7 +122,6 @@ pub(crate) fn check(view: &dyn View, txn: &Txn, path: &Path) -> Result<(), Rejec
     Ok(())
 }
 
-/// Checks a put, in a transaction or alone.
 pub(super) fn check_put(view: &dyn View, put: &Put) -> Result<(), Rejection> {
     check_lease(view, put)?;
     check_present(view, put)

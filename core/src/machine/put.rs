@@ -15,13 +15,13 @@ use crate::machine::draft::{Draft, Written};
 use crate::mvcc::Budget;
 use crate::store::{Fault, Row};
 
-/// Whether the put must pause while the disk reads the value that it keeps.
+/// Whether a put with `ignore_value` must pause while the disk reads the old value.
 pub(super) fn awaits_value(draft: &Draft<'_>, request: &Put, budget: &mut Budget) -> bool {
     let kept = request.ignore_value.then(|| draft.row(&request.key)).flatten();
     kept.is_some_and(|row| !row.is_tombstone() && budget.awaits(draft.view(), &[row.modified]))
 }
 
-/// Writes the key. Spends the length of its value, whether that is new or kept.
+/// Writes the key. Charges the length of its value to the budget, whether the value is new or kept.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     request: &Put,

@@ -1,10 +1,10 @@
 //! What a user may read and write: the union of the ranges of all its roles.
 //!
 //! Laws:
-//!  1. A range is allowed exactly if every key of it is in the union. So grants that touch combine.
+//!  1. A range is allowed exactly if every key of it is in the union. So adjacent grants combine.
 //!  2. An empty range is allowed exactly if its start is, since etcd looks only for the start.
 //!     etcd may still refuse a range that ends before its start (`takeover/inverted.rs`).
-//!  3. An empty granted range allows nothing, nor does a kind that etcd does not know.
+//!  3. An empty granted range allows nothing, nor does a permission type that etcd does not know.
 //!
 //! Worked example: reading `[a, c)` and `c` are granted: `[a, c\0)` may be read, `[a, d)` may not.
 
@@ -22,7 +22,6 @@ pub enum Need {
     Write,
 }
 
-/// The merged permissions of one user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rights {
     read: Union,
@@ -100,7 +99,7 @@ fn span(permission: &Permission) -> Option<(Bytes, Option<Bytes>)> {
     }
 }
 
-/// Whether `end` lies behind `other`.
+/// Whether `end` is greater than `other`.
 fn further(end: &Option<Bytes>, other: &Option<Bytes>) -> bool {
     let order = match (end, other) {
         (Some(end), Some(other)) => end.cmp(other),
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn grants_that_touch_combine() {
+    fn adjacent_grants_combine_into_one_range() {
         let rights = [
             grant("a", "c", PermissionType::READ),
             grant("c", "", PermissionType::READ_WRITE),
@@ -180,7 +179,7 @@ mod tests {
     proptest! {
         /// Compares with a simple model, which checks every key of a small alphabet.
         #[test]
-        fn the_union_is_that_of_its_points(
+        fn a_range_is_allowed_exactly_if_each_of_its_keys_is_granted(
             grants in proptest::collection::vec((border(), end()), 0..6),
             start in border(),
             last in end(),
@@ -192,8 +191,8 @@ mod tests {
                 KeyRange::from_wire(granted.key.clone(), granted.range_end.clone())
                     .contains(key.as_bytes())
             });
-            // Between two neighbouring borders all keys are treated alike. A key just behind each
-            // border stands for them.
+            // All keys between two neighbouring borders are treated alike. One key just after each
+            // border represents them.
             let mut world: Vec<String> = points();
             world.extend(points().iter().map(|point| format!("{point}\0\0\0")));
             let inside: Vec<&String> =

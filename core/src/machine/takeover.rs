@@ -1,10 +1,12 @@
-//! Applies the commands of a mixed state by etcd's rules, and carries out the switch ([`crate::takeover`]).
+//! Applies commands by etcd's rules while the cluster is *mixed* (runs on etcd's log), and carries
+//! out the *switch* to Holdfast's own log ([`crate::takeover`]).
 //!
-//! Law: a member proposes no command that etcd's rules would allow and Holdfast's refuse on its present
-//! state ([`Machine::admits`]). So its clients gain no permission in a mixed cluster.
+//! Law: a member proposes no command that etcd's rules would allow on the member's present state,
+//! but Holdfast's rules would refuse ([`Machine::admits`]). So its clients gain no permission in a
+//! cluster with etcd.
 //!
-//! Worked example: bob, who is not root, asks for a compaction. Every etcd would apply it. The member
-//! refuses it before the log.
+//! Worked example: bob, who is not root, asks for a compaction. Every etcd would apply it. The
+//! member refuses it without proposing it.
 
 use std::ops::ControlFlow;
 
@@ -48,7 +50,7 @@ pub struct MixedParts {
 }
 
 impl MixedParts {
-    /// Makes the state of a finished import a mixed one.
+    /// Adds these parts to a finished import, so that the state can follow etcd's log.
     pub fn add_to(self, store: &mut dyn Store) {
         let (mut batch, mut ledger) = (Batch::new(store.mark()), Ledger::load(store));
         ledger.drop_digest();
@@ -69,7 +71,7 @@ impl MixedParts {
     }
 }
 
-/// A command in the form that has etcd's effect under Holdfast's rules.
+/// A command rewritten so that Holdfast's rules give it the effect that it has in etcd.
 #[derive(Clone, Debug)]
 pub(super) struct Substitute {
     pub command: Command,
@@ -82,8 +84,8 @@ impl Machine {
         self.room.rules
     }
 
-    /// Checks a client's command before it is proposed. A range of a transaction counts in either
-    /// branch, because the branch is not known yet.
+    /// Checks a client's command before it is proposed. The ranges in both branches of a
+    /// transaction are checked, because the branch is not known yet.
     pub(crate) fn admits(&mut self, view: &dyn View, command: &Command) -> Result<(), Rejection> {
         self.permit(view, command)?;
         let Rules::Etcd(mixed) = self.rules() else { return Ok(()) };
@@ -109,7 +111,7 @@ impl Machine {
         }
     }
 
-    /// Prepares a command of a mixed state. Returns the command to apply in its place, if one is needed.
+    /// Prepares a command from etcd's log. Returns the command to apply in its place, if one is needed.
     pub(super) fn begin_mixed(
         &mut self,
         mut mixed: Mixed,
@@ -147,7 +149,7 @@ impl Machine {
         Some(Substitute { command: Command { identity, op, ..*command }, lacks_ranges })
     }
 
-    /// Finishes a command of a state that was mixed before it.
+    /// Finishes a command that began under etcd's rules.
     pub(super) fn end_mixed(&mut self, op: &Op, view: &dyn View, out: &mut Applied) {
         if self.substitute.take().is_some_and(|it| it.lacks_ranges) && out.result.is_ok() {
             // This error tells a client that its write may have taken effect.
@@ -193,7 +195,7 @@ impl Machine {
         }
     }
 
-    /// A transaction without its outermost ranges, if one of them could refuse it.
+    /// The transaction without its top-level ranges, if one of them would be refused.
     fn without_refused_ranges(
         &mut self,
         view: &dyn View,
@@ -218,8 +220,8 @@ impl Machine {
     }
 }
 
-/// Whether etcd allows the inverted ranges of a request that is allowed otherwise. `listed` gives the
-/// permissions of a role in etcd's order.
+/// Whether etcd allows the inverted ranges (end before start) of a request that is allowed
+/// otherwise. `listed` gives the permissions of a role in etcd's order.
 pub fn permits_inverted(
     release: Release,
     view: &dyn View,
@@ -236,7 +238,7 @@ pub fn permits_inverted(
     roles.iter().any(|role| role == ROOT) || ranges.are_found(&permissions, release)
 }
 
-/// Carries out a command that has another effect in a mixed state. `None` for all others.
+/// Carries out a command whose effect differs under etcd's rules. `None` for all other commands.
 pub(super) fn decide(draft: &mut Draft<'_>, op: &Op) -> Option<Result<Body, Rejection>> {
     let Rules::Etcd(mixed) = draft.rules() else { return None };
     Some(match op {
@@ -270,7 +272,7 @@ fn perform(draft: &mut Draft<'_>, mixed: Mixed, op: &TakeoverOp) -> Result<Body,
     Ok(Body::Done)
 }
 
-/// Ends the mixed state. Later members join as if `members` had founded the cluster.
+/// Switches from etcd's log to Holdfast's own. Later members join as if `members` had founded the cluster.
 fn switch(draft: &mut Draft<'_>, members: &[Member]) {
     let value = switched_value(draft.applied().index);
     draft.set(Table::Meta, Bytes::from_static(KEY), value);
@@ -326,7 +328,7 @@ mod tests {
     use crate::mvcc::memory_store::MemoryStore;
 
     #[test]
-    fn only_a_range_that_etcd_would_ignore_is_refused_before_the_log() {
+    fn a_bad_range_in_a_txn_is_refused_before_proposing_only_if_etcd_would_ignore_it() {
         let mark = Mark { revision: Revision(5), compacted: Revision(3), ..Mark::EMPTY };
         for (release, ignores) in [
             (Some(Release(3, 6, 0)), true),

@@ -7,8 +7,8 @@
 //! Laws:
 //!  1. It makes no difference where a command was stopped: its answer, its changes, their order and
 //!     the digest are the same.
-//!  2. Every step makes progress. With a spent budget it does the least that it can. A step whose
-//!     budget allows no waiting may instead pause for a value on the disk.
+//!  2. Every step makes progress. With a spent budget it does the minimum of work. The exception: a
+//!     step whose budget allows no waiting may pause until a value is read from the disk.
 //!
 //! Worked example: DeleteRange of "a" to "c" in slices of one key. The steps write the tombstone
 //! r4.0, write the tombstone r4.1, and find nothing more: two keys are deleted. Until the end
@@ -26,17 +26,16 @@ use crate::machine::put;
 use crate::machine::txn::TxnTask;
 use crate::mvcc::{Budget, ReadError};
 
-/// A command in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     work: Work,
     /// The position of the next change of a key; `None` before the first step.
     pub(super) next: Option<RevSub>,
-    /// The bytes that the changes so far count.
+    /// The bytes that the changes so far add to the quota.
     pub(super) delta: Delta,
 }
 
-/// Most keys that an operation counts as in a slice; `None` if that depends on the state.
+/// The maximum cost of an operation, in keys of the turn's budget; `None` if that depends on the state.
 pub(crate) fn keys_max(op: &Op) -> Option<usize> {
     match op {
         Op::DeleteRange(request) => deletion_max(request),

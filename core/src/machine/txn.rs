@@ -1,4 +1,4 @@
-//! Transactions: decide the path, check it, then run it; all at one revision.
+//! Transactions: choose the branches, check their operations, then run them; all at one revision.
 //!
 //! Leaves out refusals that come before the log (too many operations, keys written twice), and the
 //! evaluation of ranges, which the edge does with the bound recorded here.
@@ -23,7 +23,6 @@ use crate::machine::precheck::{self, Compared, Path};
 use crate::machine::put;
 use crate::mvcc::{Budget, ReadError};
 
-/// A transaction in progress.
 #[derive(Clone, Debug)]
 pub(super) enum TxnTask {
     /// Its compares are being evaluated.
@@ -59,7 +58,6 @@ impl TxnTask {
     }
 }
 
-/// The operations of a transaction in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     path: Path,
@@ -96,7 +94,7 @@ impl Run {
                 continue;
             };
             if matches!(op, TxnOp::Put(_) | TxnOp::DeleteRange(_)) && !draft.is_empty() {
-                return Ok(None); // law 4
+                return Ok(None); // store earlier changes first (law 4)
             }
             let done = match op {
                 TxnOp::Range(range) => OpDone::Range {

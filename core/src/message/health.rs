@@ -36,7 +36,7 @@ pub enum HealthNote {
     },
 }
 
-/// The default says that all is well again.
+/// A member's report on its health. The default says that all is well again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {
     pub trouble: Option<Trouble>,

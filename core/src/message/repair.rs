@@ -3,8 +3,8 @@
 //! Files differ between members. So a question names only what is equal on all of them: records by
 //! their revisions, log entries by their indexes, and states by their last entries.
 //!
-//! Worked example: a block with the records from `r40.0` up to `r52.0` is damaged. The member asks
-//! a peer for this range. The peer answers with five records, and that its answer reaches `r52.0`.
+//! Worked example: a block with the records from `r40.0` up to `r52.0` is damaged. The member asks a peer
+//! for this range. The peer answers with five records, and says that they cover the range up to `r52.0`.
 
 use crate::entry::Entry;
 use crate::id::{Index, Position, RevSub, Revision, Term};
@@ -13,11 +13,10 @@ use crate::store::Record;
 /// A question or an answer of a repair. Each may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// Asks for the records in a range of revisions.
     AskRecords {
         number: u64,
         from: RevSub,
-        /// The revision after the last one.
+        /// The exclusive end of the range.
         below: RevSub,
     },
     Records {
@@ -26,7 +25,7 @@ pub enum Repair {
     },
     /// Asks for the end of the receiver's log, and for its entries.
     AskEntries {
-        /// The run of the asking member.
+        /// Identifies the asking process.
         number: u64,
         /// The first index that is wanted; `None` if no entries are.
         from: Option<Index>,
@@ -40,7 +39,8 @@ pub enum Repair {
         /// The snapshot must include the entry with this index.
         least: Index,
     },
-    /// Precedes [`Repair::Entries`] if the sender has started from a copy, and has had no leader since.
+    /// Precedes [`Repair::Entries`] if the sender has started from a copy of its data, and has had
+    /// no leader since.
     IsCopy {
         number: u64,
     },
@@ -51,23 +51,21 @@ pub enum Repair {
 pub struct RecordsAnswer {
     /// All records that the peer has before `below`, in order.
     pub records: Vec<Record>,
-    /// The end of the answer. It is the first revision of the question if the peer cannot help.
+    /// The exclusive end of the answered range. It equals the start of the requested range if the
+    /// peer cannot help.
     pub below: RevSub,
     /// The peer may lack records that a compaction to this revision has made unreadable.
     pub compacted: Revision,
 }
 
-/// The description of a peer's log, and some of its entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogAnswer {
     /// The term in which the peer leads, if it does.
     pub leads_in: Option<Term>,
-    /// The end of its log.
     pub last: Position,
-    /// The same, or its virtual tail if that is later. The peer has certainly never acknowledged a
-    /// committed entry after this position.
+    /// The end of its log, or the last entry that it may have acknowledged and lost, if that is
+    /// later. The peer has certainly never acknowledged a committed entry after this position.
     pub tail: Position,
-    /// Its last committed entry.
     pub commit: Position,
     /// The last entry of the state that it can send as a snapshot; 0 if it has no state.
     pub applied: Index,
@@ -80,7 +78,7 @@ pub struct LogAnswer {
 }
 
 impl LogAnswer {
-    /// Whether the peer has committed entries, and no state to show for them.
+    /// Whether the peer has committed entries, but no state.
     pub(crate) fn lacks_state(&self) -> bool {
         self.applied == Index(0) && self.commit.index > Index(0)
     }
@@ -89,9 +87,9 @@ impl LogAnswer {
 /// A log entry outside of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fragment {
-    /// The term of the entry before it. If that is unknown, the entry's own term stands here. That
-    /// is safe: if any log has an entry of the same term at the index before, it is the predecessor,
-    /// because one leader has made both.
+    /// The term of the previous entry, or this entry's own term if that is unknown. The substitute
+    /// is safe: an entry of the same term at the previous index must be the predecessor, because
+    /// one leader has made both.
     pub prev_term: Term,
     /// The entry. Its index is at least 1.
     pub entry: Entry,

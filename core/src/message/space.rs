@@ -11,8 +11,8 @@ pub enum SpaceNote {
         clear_below_bytes: u64,
     },
     HasRoom,
-    /// The voters with room are a majority.
+    /// The voters with free disk space are a majority.
     Spared,
-    /// The voters with room are no majority.
+    /// The voters with free disk space are no majority.
     Needed,
 }

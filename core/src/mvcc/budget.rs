@@ -1,13 +1,13 @@
 //! Limits how much is read before other work gets a turn.
 //!
-//! A reader gets a budget from its caller, spends it, and may lend a part of it to other readers.
-//! Every reader can stop when it is spent, and continue later. Leaves out when that is.
+//! A reader gets a budget from its caller, spends it, and may lend a part of it to other readers. Every
+//! reader can stop when its budget is spent, and continue later. Leaves out when a reader continues.
 //!
 //! Laws:
 //!  1. A reader checks its budget after a piece of work, not before. So each call makes progress.
 //!  2. Overspending is counted, too: the lender learns what was really spent.
-//!  3. A reader whose budget allows no waiting pauses before a value that is on the disk. This is
-//!     the exception to law 1: its caller must continue it where it may wait.
+//!  3. A reader whose budget allows no waiting pauses before a value that is on the disk, even without
+//!     progress (an exception to law 1). Its caller must continue it on a thread that may wait.
 //!
 //! Worked example: 4 of 10 keys and 100 of 1,024 bytes are lent. A value of 900 bytes is read. The
 //! borrower has -800 bytes left and stops. The lender has 9 keys and 124 bytes left.
@@ -43,7 +43,7 @@ impl Budget {
         self.may_wait
     }
 
-    /// Stops the reader as if the budget were spent. A lender keeps what is left.
+    /// Stops the reader as if the budget were spent. The unspent part still returns to the lender.
     pub fn pause(&mut self) {
         self.is_paused = true;
     }
@@ -55,8 +55,8 @@ impl Budget {
         reaches
     }
 
-    /// Whether the reader must pause while the disk reads the first of these changes. The disk is
-    /// asked for the others, too. A view that cannot prefetch is read at once.
+    /// Whether the reader must pause while the disk reads the first of these changes. The others
+    /// are prefetched, too. If the view cannot prefetch, the reader does not pause.
     pub(crate) fn awaits(&mut self, view: &dyn View, at: &[RevSub]) -> bool {
         let is_on_disk = |first: &RevSub| !view.is_in_memory(*first);
         let awaits = !self.may_wait && at.first().is_some_and(is_on_disk) && view.prefetch(at);
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lender_learns_what_was_really_spent() {
+    fn a_lender_is_charged_what_the_borrower_really_spent() {
         let mut budget = Budget::new(10, 1024);
         budget.lend(Budget::new(4, 100), |share| {
             assert_eq!((share.keys(), share.bytes()), (4, 100));

@@ -5,7 +5,7 @@
 //!
 //! Laws:
 //!  1. Snapshots include the record, and so do hashes that are compared with an etcd's.
-//!  2. Other hashes leave it out, because earlier releases have dropped it at their import.
+//!  2. Other hashes leave the record out, because earlier releases dropped it during an import.
 
 use bytes::{Buf, Bytes};
 

@@ -23,16 +23,15 @@ use std::time::Duration;
 use crate::id::Revision;
 use crate::time::Instant;
 
-/// How much history is kept.
+/// How many old revisions are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// History of this duration, not zero.
+    /// The revisions of this duration, which is not zero.
     Periodic(Duration),
     /// This number of revisions, at least 1.
     Revisions(i64),
 }
 
-/// A rule for automatic compaction, with the revisions that it has sampled.
 #[derive(Clone, Debug)]
 pub struct Compactor {
     rule: AutoCompaction,
@@ -96,8 +95,8 @@ impl Compactor {
         Some(target)
     }
 
-    /// The outcome of the requested compaction. It is a success if another member has compacted,
-    /// too.
+    /// Takes the outcome of the requested compaction. A compaction by another member also counts as
+    /// a success.
     pub fn done(&mut self, now: Instant, success: bool) {
         if let Some(revision) = self.asked.take().filter(|_| success) {
             self.last = revision;
@@ -130,7 +129,7 @@ mod tests {
 
     const MINUTE: u64 = 60_000_000_000;
 
-    /// The minutes at which it compacts, and the revisions. Ten revisions a minute are written,
+    /// Returns the minute and the revision of each compaction. Ten revisions a minute are written,
     /// from r1 on.
     fn run(rule: AutoCompaction, minutes: u64, leads: impl Fn(u64) -> bool) -> Vec<(u64, i64)> {
         let revision = |minute: u64| Revision(1 + 10 * minute as i64);
@@ -147,26 +146,26 @@ mod tests {
     }
 
     #[test]
-    fn a_short_period_is_kept_and_compacted_every_period() {
+    fn a_retention_of_an_hour_compacts_once_per_period() {
         let hour = AutoCompaction::Periodic(Duration::from_secs(3600));
         assert_eq!(run(hour, 180, |_| true), [(60, 1), (120, 541), (180, 1141)]);
     }
 
     #[test]
-    fn a_long_period_is_kept_and_compacted_every_hour() {
+    fn a_retention_of_ten_hours_compacts_every_hour_after_the_first_period() {
         let ten_hours = AutoCompaction::Periodic(Duration::from_secs(36_000));
         assert_eq!(run(ten_hours, 720, |_| true), [(600, 1), (660, 541), (720, 1141)]);
     }
 
     #[test]
-    fn revisions_are_kept_and_only_a_leader_acts() {
+    fn the_revision_rule_keeps_its_revisions_and_only_a_leader_compacts() {
         let kept = AutoCompaction::Revisions(100);
         assert_eq!(run(kept, 21, |minute| minute > 6), [(10, 1), (15, 51), (20, 101)]);
         assert_eq!(run(AutoCompaction::Revisions(1000), 60, |_| true), []);
     }
 
     #[test]
-    fn what_failed_is_tried_again_at_the_next_sample() {
+    fn a_failed_compaction_is_retried_at_the_next_sample() {
         let rule = AutoCompaction::Periodic(Duration::from_secs(600));
         let mut compactor = Compactor::new(rule, Instant(0), Revision(1));
         let mut asked = Vec::new();

@@ -1,7 +1,7 @@
 //! Evaluates one compare of a transaction, in steps.
 //!
-//! Law: a missing key compares as zeros, and so does a range without a key. Every compare of its
-//! value is false.
+//! Law: a missing key compares as if its version, revisions and lease were 0, and so does a range
+//! without a key. Every compare of a missing key's value is false.
 //!
 //! Worked example: `if value(a) != "x"` is false while "a" does not exist, and `if mod(a) < 1`
 //! true.
@@ -23,7 +23,6 @@ pub(crate) struct Comparison {
     rest: KeyRange,
     /// Whether a living key was found.
     seen: bool,
-    /// Whether all keys were examined.
     scanned: bool,
     /// Records of examined keys whose values were not compared yet.
     pending: VecDeque<RevSub>,
@@ -46,7 +45,7 @@ impl Comparison {
         if !self.scanned && self.pending.is_empty() && !self.scan_rows(view, compare, budget) {
             return Ok(Some(false));
         }
-        // Values are read after the scan, so that `visit` does not read the view that calls it.
+        // Values are read after the scan, so that the scan's callback does not re-enter the view.
         while let (Some(at), CompareTarget::Value(operand)) =
             (self.pending.front(), &compare.target)
         {
@@ -120,7 +119,6 @@ impl Comparison {
 /// Rows examined before their values are compared.
 const BATCH: usize = 256;
 
-/// The row that stands for a missing key.
 const MISSING: Row = Row {
     modified: RevSub::new(0, 0),
     created: Revision(0),

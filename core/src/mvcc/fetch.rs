@@ -1,9 +1,9 @@
 //! Reads the pairs of the keys that a range has found, a batch of them at a time.
 //!
 //! Values are stored by revision. So pairs that are not in memory are read in that order,
-//! neighbours together, and kept until the answer takes them. The disk is asked for up to a thousand of
-//! them at once, and other reads get a turn while it works. Leaves out which keys are found, and
-//! the answer.
+//! neighbours together, and buffered until they are copied into the answer. Up to a thousand of
+//! them are prefetched at once, and other reads get a turn while the disk works. Leaves out which
+//! keys are found, and the answer.
 //!
 //! Laws:
 //!  1. `kept` is at least the memory of the pairs that were read and not taken yet.
@@ -24,16 +24,15 @@ use crate::id::RevSub;
 use crate::store::{Fault, Pair, View};
 use crate::support::arena::Arena;
 
-/// Makes the bytes that are kept of a pair; `None` if the pair is kept as it is.
+/// Converts a pair into the bytes to keep; `None` keeps the pair as it is.
 pub(super) type Make<'a> = dyn Fn(RevSub, &[u8]) -> Result<Option<Bytes>, Fault> + 'a;
 
-/// The pairs of a batch that are being read.
 #[derive(Debug, Default)]
 pub(super) struct Fetch {
-    /// The places of the keys to read, by revision, and how many of them were read.
+    /// The indexes of the keys to read, sorted by revision, and how many of them were read.
     turns: Vec<usize>,
     done: usize,
-    /// How many of them the disk was asked for.
+    /// How many of `turns` were prefetched.
     asked: usize,
     /// How many pairs were read before [`Fetch::begin`].
     earlier: usize,
@@ -49,7 +48,7 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    /// Turns to another batch, of which `kept` bytes were read before.
+    /// Moves on to another batch, of which `kept` bytes were already read.
     pub fn turn_to(&mut self, kept: usize) {
         self.kept = kept;
     }
@@ -77,17 +76,16 @@ impl Fetch {
         self.read
     }
 
-    /// The mean length of these pairs.
+    /// The mean length of the pairs that were read since `begin`.
     pub fn mean_len(&self) -> usize {
         self.read / self.done.max(1)
     }
 
-    /// Bytes that are kept for the batch.
     pub fn kept(&self) -> usize {
         self.kept
     }
 
-    /// Continues until all these keys were read, or the budget is spent.
+    /// Continues until all wanted keys of the batch were read, or the budget is spent.
     pub fn read(
         &mut self,
         view: &dyn View,
@@ -127,7 +125,7 @@ impl Fetch {
         fault.map_or(Ok(()), Err)
     }
 
-    /// Asks the disk for the next pairs. Returns whether it has to read any.
+    /// Prefetches the next pairs. Returns whether the disk has to read any.
     fn prefetch(&mut self, view: &dyn View, found: &[Found]) -> bool {
         let count = (2 * (self.earlier + self.done)).clamp(PREFETCHED_PAIRS_MIN, PREFETCHED_PAIRS);
         let next = self.turns[self.done..].iter().take(count);
@@ -168,12 +166,12 @@ impl Fetch {
     }
 }
 
-/// Most pairs that the disk is asked for at once: two pages of a list of Kubernetes.
+/// The maximum number of pairs that are prefetched at once: two pages of a list in Kubernetes.
 const PREFETCHED_PAIRS: usize = 1024;
 
-/// The pairs that the disk is asked for first. Many new lists would otherwise fill its queue with reads
-/// that they take only much later.
+/// The size of the first prefetch. With more, many new lists would fill the disk's queue with reads
+/// that they need only much later.
 const PREFETCHED_PAIRS_MIN: usize = 16;
 
-/// Most bytes of shared blocks.
+/// The maximum bytes of shared blocks.
 const SHARED_BYTES: usize = 4 << 20;

@@ -5,29 +5,29 @@
 //! big-endian, `_`, sub likewise, `t` for a tombstone) and its stored bytes.
 //!
 //! Laws:
-//!  1. A record at or below the compacted revision counts only if it is the newest version of a key
-//!     that lives at the revision asked for. If no key lives there, it counts if it lived at the
-//!     compacted revision. A tombstone at the compacted revision itself never counts.
+//!  1. A record at or below the compacted revision counts only if it is the newest version of a key that
+//!     is live at the requested revision. If no key at all is live there, the record counts if it was live
+//!     at the compacted revision. A tombstone at the compacted revision itself never counts.
 //!  2. So members with the same log have the same hash, regardless of their physical compaction.
 //!  3. A hash is computed from one view. The caller keeps that view, and passes it to each step.
-//!  4. The bump record counts only for [`Audience::Etcd`], and then as a key that lives (`mvcc/bump.rs`).
-//!     The same audience takes the deletion at a compaction's own revision for a key that lives. Members of
-//!     earlier releases do not, so the hash for [`Audience::Holdfast`] cannot follow it.
+//!  4. The record of `--bump-revision` counts only for [`Audience::Etcd`], and then as a live key
+//!     (`mvcc/bump.rs`). That audience also treats a deletion at a compaction's own revision as a live
+//!     key. Earlier releases of Holdfast do not, so the hash for [`Audience::Holdfast`] must not either.
 //!
-//! Hash is Holdfast's own, since etcd's depends on the layout of its file. It is a CRC-32C over the
-//! HashKV of the newest revision, the leases with their granted TTLs and their keys, and the tables
-//! of users and roles.
+//! The result of the call Hash is Holdfast's own, since etcd's depends on the layout of its file.
+//! It is a CRC-32C over the HashKV of the newest revision, the leases with their granted TTLs and
+//! their keys, and the tables of users and roles.
 //!
 //! Law of Hash: it depends only on what clients have stored. So it is the same on all members at a
 //! revision, and before and after a restart, a checkpoint, a snapshot or an election. It leaves out
-//! the cluster's own notes, since entries that change no data change them: counts, digests,
-//! members, alarms, and the time that leases have left.
+//! the cluster's bookkeeping, which changes without a change of data: counts, digests, members,
+//! alarms, and the time that leases have left.
 //!
 //! Price: every readable record is read, and for an old revision also the newer versions of each
 //! key.
 //!
-//! Worked example: puts of "a" at r2 and r3, compacted at r2: HashKV at r3 is over r3.0 alone,
-//! since r2.0 is at the compacted revision and not what lives at r3.
+//! Worked example: puts of "a" at r2 and r3, compacted at r2. HashKV at r3 covers only r3.0, since
+//! r2.0 is at the compacted revision and is not the live version at r3.
 
 use std::ops::ControlFlow;
 
@@ -49,11 +49,11 @@ pub struct HashKv {
     stage: Stage,
     crc: u32,
     is_of_compaction: bool,
-    /// The checksum for etcd, if that may differ (law 4).
+    /// The checksum as etcd computes it, if that may differ from Holdfast's (law 4).
     crc_for_etcd: Option<u32>,
 }
 
-/// The program whose hashes a hash is compared with (law 4).
+/// The program that a hash is compared with. etcd and Holdfast count some records differently (law 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     Holdfast,
@@ -62,8 +62,8 @@ pub enum Audience {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Looking for a key that lives at the revision. The range has the keys that were not examined,
-    /// and the search has the progress with the first of them.
+    /// Looking for a key that is live at the revision. Holds the keys that were not examined, and
+    /// the version search for the first of them.
     Probing(KeyRange, VersionSearch),
     Reading {
         kept: Kept,
@@ -72,7 +72,7 @@ enum Stage {
 }
 
 impl HashKv {
-    /// Begins; a revision of 0 is the newest.
+    /// Begins the hash; a revision of 0 is the newest.
     ///
     /// # Errors
     /// A revision that is compacted, or in the future.
@@ -93,9 +93,8 @@ impl HashKv {
         Ok(hash)
     }
 
-    /// Begins the hash of a compaction to `revision`. `before` is the compacted revision until
-    /// then. Each step must get a view in which the compaction is decided, and nothing was removed
-    /// for it.
+    /// Begins the hash of a compaction to `revision`. `before` is the previous compacted revision. Each
+    /// step must get a view in which the compaction is decided, but has not removed anything yet.
     pub fn of_compaction(revision: Revision, before: Revision) -> HashKv {
         let (stage, crc) =
             (Stage::Probing(everything(), VersionSearch::default()), crc32c::crc32c(b"key"));
@@ -170,7 +169,8 @@ impl HashKv {
         Ok(())
     }
 
-    /// Begins to read, now that it is known whether a key `lives` at the revision (law 1).
+    /// Begins to read the records. `lives` says whether any key is live at the revision, which
+    /// decides the old records that count (law 1).
     fn read(&mut self, view: &dyn View, lives: bool) {
         let alive_at = if lives { self.revision } else { self.compacted };
         let kept = Kept::new(self.compacted, alive_at, self.revision).with_bump(view);
@@ -213,7 +213,7 @@ pub struct HashAll {
 }
 
 impl HashAll {
-    /// Begins.
+    /// Begins the hash at the newest revision.
     ///
     /// # Errors
     /// None: the newest revision can always be read.
@@ -286,7 +286,7 @@ mod tests {
     use crate::mvcc::memory_store::MemoryStore;
 
     #[test]
-    fn the_hash_of_a_compaction_that_leaves_no_key_is_etcds_for_etcd() {
+    fn the_hash_for_etcd_matches_etcd_after_a_compaction_that_leaves_no_key() {
         let put = |key: &'static str, value: &'static str| {
             let (key, value, lease) = (key.into(), value.into(), LeaseId::NONE);
             Op::Put(Put {

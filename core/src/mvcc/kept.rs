@@ -2,12 +2,12 @@
 //!
 //! Laws:
 //!  1. Above the compacted revision every record counts, up to the last one asked for.
-//!  2. At or below it a record counts if it is the version of its key that lives at a given
-//!     revision. So the progress of a member's physical compaction makes no difference.
+//!  2. At or below the compacted revision, a record counts if it is its key's live version at a
+//!     given revision. So the progress of a member's physical compaction makes no difference.
 //!
-//! Price: the living version of a key is looked for from its newest change back. If the key has
-//! changed since, the result is remembered, because each of its old records needs it. After
-//! [`KNOWN_BYTES`] of such keys all results are forgotten.
+//! Price: the search for a key's live version goes back from its newest change. If the key has
+//! changed since the given revision, the result is cached, because each of its old records needs
+//! it. The cache is cleared when its keys reach [`KNOWN_BYTES`].
 //!
 //! Worked example: "a" was put at r2, r3 and r5, and the store was compacted at r4. r3.0 lives at
 //! r4, so r3.0 and r5.0 count.
@@ -24,19 +24,19 @@ use crate::store::{Fault, Record, View};
 /// Records that are read before the first of them is examined.
 const BATCH: usize = 256;
 
-/// Most bytes of remembered keys, with 64 more for each.
+/// The maximum bytes of cached keys, counting 64 extra bytes for each.
 const KNOWN_BYTES: usize = 4 << 20;
 
 /// A visit of the records that a hash or a copy includes. It can stop and continue.
 #[derive(Clone, Debug)]
 pub struct Kept {
     compacted: Revision,
-    /// The revision at which an old record must live.
+    /// A record at or below the compacted revision counts only if it is live at this revision.
     alive_at: Revision,
     last: Revision,
     /// Whether deletions at the compacted revision count.
     has_deletions: bool,
-    /// The bump record, until it is in the batch.
+    /// The record of `--bump-revision`, until it is added to the batch.
     bump: Option<Record>,
     next: RevSub,
     read_all: bool,

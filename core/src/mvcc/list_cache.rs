@@ -5,9 +5,9 @@
 //! processor. A kept piece costs one look-up, and all answers that contain it share its bytes.
 //! Leaves out how pairs are read.
 //!
-//! The first pair of each batch that is answered together begins a piece. After it a pair's own
-//! revision and length decide whether it begins one. So overlapping lists have the same pieces, and
-//! changing a key invalidates one of them.
+//! A piece begins at the first pair of each batch of an answer. For later pairs, the pair's own
+//! revision and length decide whether a new piece begins. So overlapping lists have the same
+//! pieces, and changing a key invalidates one of them.
 //!
 //! Laws:
 //!  1. A piece is identified by all changes whose pairs it contains. The pair of a change is always
@@ -15,12 +15,12 @@
 //!     snapshot begins with an empty cache.
 //!  2. A piece is kept when it is answered for the second time between two calls of [`ListCache::age`].
 //!     So a list that is rarely requested costs no memory.
-//!  3. All pieces together have at most `bytes_max`. The oldest ones are dropped, but a piece that
-//!     was used since it was last the oldest gets another round. `age` drops unused ones.
-//!  4. Nobody waits for another user of the cache, since the thread that applies commands answers
-//!     lists, too. If the cache is in use, nothing is found and nothing is kept.
+//!  3. All pieces together have at most `bytes_max`. The oldest piece is evicted first, but gets a
+//!     second chance if it was used since it was last the oldest. `age` drops unused pieces.
+//!  4. Nobody waits for the cache's lock, since the thread that applies commands answers lists,
+//!     too. If the cache is locked, nothing is found and nothing is kept.
 //!
-//! Price: `bytes_max` for each edge of a member. Each pair takes 16 bytes more than its own.
+//! Price: `bytes_max` for each edge of a member. Each cached pair has an overhead of 16 bytes.
 //!
 //! Worked example: 10,000 pairs of 300 bytes are some 190 pieces of 16 KiB. The third list shares
 //! them. One key changes: the next list copies its piece, of about 50 pairs, and the one after that
@@ -35,7 +35,7 @@ use bytes::Bytes;
 use super::page_counts::PageCounts;
 use crate::id::RevSub;
 
-/// Number of places to remember pieces that were answered once.
+/// The size of the table that remembers pieces that were answered once.
 const MET: usize = 1 << 13;
 
 /// The cache. Clones share it.
@@ -57,7 +57,7 @@ struct Pieces {
     /// The first changes of all pieces, the oldest piece first.
     line: VecDeque<RevSub>,
     bytes: usize,
-    /// Parts of the hashes of pieces that were answered once; empty before the first of them.
+    /// Partial hashes of the pieces that were answered once; empty until the first such piece.
     seen_once: Vec<u32>,
 }
 
@@ -65,32 +65,32 @@ struct Pieces {
 struct Known {
     changes: Box<[RevSub]>,
     pairs: Bytes,
-    /// Whether it was used since it was last the oldest, and since the last [`ListCache::age`].
+    /// Whether the piece was used since it was last the oldest, and since the last [`ListCache::age`].
     used: bool,
     is_recent: bool,
 }
 
-/// A piece of a list that is being answered.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub places: Range<usize>,
-    /// Its pairs, encoded as in an answer. `None` if the piece is to be kept once they were copied.
+    /// The piece's pairs, encoded as in an answer. `None` if they are not cached yet, but should be
+    /// once they are copied.
     pub pairs: Option<Bytes>,
 }
 
 impl ListCache {
-    /// An empty cache of at most `bytes_max`, with pieces of `piece_bytes` on average.
     pub fn new(bytes_max: usize, piece_bytes: usize) -> ListCache {
         let (pieces, counts) = (Mutex::default(), PageCounts::default());
         ListCache(Arc::new(Shared { bytes_max, piece_bytes, pieces, counts }))
     }
 
-    /// An empty cache with the same bounds. Users of this one go on with it.
+    /// An empty cache with the same bounds. Users of the old cache can keep using it.
     pub fn anew(&self) -> ListCache {
         ListCache::new(self.0.bytes_max, self.0.piece_bytes)
     }
 
-    /// The counts of earlier pages. They are dropped with the pieces when a snapshot replaces the state.
+    /// The key counts from earlier pages of lists. They are dropped with the pieces when a snapshot
+    /// replaces the state.
     pub(super) fn counts(&self) -> &PageCounts {
         &self.0.counts
     }
@@ -107,9 +107,9 @@ impl ListCache {
         !known.is_empty()
     }
 
-    /// Appends the pieces of a list that are known, or are to be kept, in order. `pairs` are the
-    /// changes that the list has found, each with the length of its pair, and `first` is the place
-    /// of the first.
+    /// Appends, in order, the pieces of a list that are cached or should be cached. `pairs` are the
+    /// changes that the list has found, each with the length of its pair. `first` is the index of
+    /// the first of them.
     pub(super) fn look_up(
         &self,
         first: usize,
@@ -144,8 +144,8 @@ impl ListCache {
         }
     }
 
-    /// The pieces, unless somebody uses them (law 4). After a panic of a user the cache stays
-    /// unused.
+    /// Locks the pieces without waiting (law 4). `None` if they are locked, and always after a
+    /// panic under the lock.
     fn pieces(&self) -> Option<MutexGuard<'_, Pieces>> {
         self.0.pieces.try_lock().ok()
     }
@@ -158,8 +158,8 @@ impl ListCache {
 }
 
 impl Pieces {
-    /// The pairs of the piece with these changes. `Some(None)` if it is to be kept, `None` if it is
-    /// answered for the first time.
+    /// The cached pairs of the piece with these changes. `Some(None)` if the piece should now be
+    /// cached, `None` if it is answered for the first time.
     fn find(&mut self, changes: &[RevSub]) -> Option<Option<Bytes>> {
         let known = self.known.get_mut(changes.first()?);
         if let Some(known) = known.filter(|known| *known.changes == *changes) {
@@ -202,7 +202,6 @@ impl Known {
     }
 }
 
-/// A hash of some changes.
 fn mark(changes: impl IntoIterator<Item = RevSub>) -> u64 {
     changes.into_iter().fold(0, |mark, at| {
         let next = (mark ^ at.main.0 as u64 ^ u64::from(at.sub) << 40).wrapping_mul(FACTOR);
@@ -224,8 +223,7 @@ mod tests {
         mains.map(|main| (RevSub::new(main, 0), 100))
     }
 
-    /// Lists some changes, and keeps the pieces that are to be kept. Returns how many pairs were
-    /// known.
+    /// Lists some changes, and caches the pieces that qualify. Returns how many pairs came from the cache.
     fn list(cache: &ListCache, mains: Range<i64>) -> usize {
         let mut pieces = VecDeque::new();
         cache.look_up(7, pairs(mains.clone()), &mut pieces);
@@ -248,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_listed_for_the_third_time_is_known_but_for_what_has_changed() {
+    fn the_third_list_is_served_from_the_cache_except_for_changed_pieces() {
         let cache = ListCache::new(1 << 20, 1000);
         assert_eq!([1, 2].map(|_| list(&cache, 0..5000)), [0, 0]);
         // Pieces that are too short are copied each time.
@@ -261,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_more_is_kept_than_may_be(
+        fn the_cache_never_exceeds_its_byte_limit(
             bytes_max in 0..4000usize,
             lists in vec((0..300i64, 0..300i64), 0..60),
         ) {

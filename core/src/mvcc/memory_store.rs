@@ -1,7 +1,7 @@
 //! A [`Store`] in ordered maps: a simple reference for the engine, for tests and checkers.
 //!
-//! Leaves out disk, pages, sharing and all bounds on cost ([`View::count`] visits every row). It is
-//! simple on purpose: if it differs from an engine, the engine is wrong.
+//! Leaves out the disk, index pages, sharing and all bounds on cost ([`View::count`] visits every
+//! row). It is simple on purpose: if it differs from an engine, the engine is wrong.
 //!
 //! Laws:
 //!  1. Records arrive in ascending order, and belong to the rows that come with them.
@@ -44,8 +44,8 @@ impl Default for MemoryStore {
 
 impl MemoryStore {
     /// Removes the records that compaction allows to remove. These are below the compacted
-    /// revision, were examined by the physical compaction, and are not the newest version of a key
-    /// that lives there. Records at the compacted revision all stay, since a watch may start there.
+    /// revision, were examined by the physical compaction, and are not a key's live version at that
+    /// revision. Records at the compacted revision all stay, since a watch may start there.
     pub fn reclaim(&mut self) {
         let compacted = self.mark.compacted;
         let cursor = compaction_cursor(self);
@@ -120,7 +120,7 @@ impl View for MemoryStore {
             .ok_or_else(|| Fault::new("cannot read a record", at.to_string(), "it does not exist"))
     }
 
-    /// Half of the revisions, so that tests cover both ways of reading.
+    /// Pretends that the older half of the revisions is on disk, so that tests cover both ways of reading.
     fn resident(&self) -> RevSub {
         RevSub::new(self.mark.revision.0 / 2, 0)
     }

@@ -1,13 +1,13 @@
-//! Remembers the counts of the last pages of lists, each with its revision.
+//! Remembers the key counts of the most recent pages of lists, each with its revision.
 //!
-//! Later pages derive their counts from these (`range/paging.rs`).
+//! Later pages of a list derive their counts from these (`range/paging.rs`).
 //!
 //! Laws:
 //!  1. A count at a revision never changes, so no entry is ever stale.
-//!  2. Nobody waits for another user. If the counts are in use, nothing is found and nothing is kept.
+//!  2. Nobody waits for the lock. If the counts are locked, nothing is found and nothing is kept.
 //!
-//! Worked example: pages at r9 have begun with a and with c, and end before z. The nearest one for a
-//! page from d up to z is that from c.
+//! Worked example: two pages of a list at r9 began at a and at c, and both ranges end before z. For
+//! a page from d up to z, the nearest one is the page from c.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -17,10 +17,10 @@ use bytes::Bytes;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::id::RevSub;
 
-/// The most pages that are remembered.
+/// The maximum number of pages of lists that are remembered.
 const PAGES_MAX: usize = 256;
 
-/// The most bytes of a remembered page's start and end together.
+/// The maximum bytes of the start and end keys together, for a remembered page of a list.
 const KEYS_BYTES_MAX: usize = 4096;
 
 /// The counts, oldest first. Clones share them.
@@ -35,7 +35,7 @@ struct Page {
 }
 
 impl PageCounts {
-    /// Notes that a read below `below` sees `count` of `keys`.
+    /// Remembers that a read below `below` sees `count` keys in the range `keys`.
     pub fn keep(&self, below: RevSub, keys: &KeyRange, count: i64) {
         let end = match &keys.end {
             RangeEnd::Before(end) => &end[..],
@@ -44,7 +44,7 @@ impl PageCounts {
         if keys.start.len() + end.len() > KEYS_BYTES_MAX {
             return;
         }
-        // The keys of a request share the memory of all that was received with it.
+        // Copy the keys, because they would keep the request's whole receive buffer alive.
         let start = Bytes::copy_from_slice(&keys.start);
         let end = match &keys.end {
             RangeEnd::Before(end) => RangeEnd::Before(Bytes::copy_from_slice(end)),
@@ -57,7 +57,8 @@ impl PageCounts {
         pages.push_back(Page { below, keys: KeyRange { start, end }, count });
     }
 
-    /// The start and the count of the page that ends like `keys`, and begins closest before them.
+    /// The start and the count of the remembered page of a list that has the same end as `keys`,
+    /// and the closest start before them.
     pub fn nearest(&self, below: RevSub, keys: &KeyRange) -> Option<(Bytes, i64)> {
         let pages = self.0.try_lock().ok()?;
         let of_list = pages.iter().filter(|page| page.below == below && page.keys.end == keys.end);
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_pages_with_short_keys_are_remembered() {
+    fn only_the_last_list_pages_with_short_keys_are_remembered() {
         let (counts, below) = (PageCounts::default(), |main: usize| RevSub::new(main as i64, 0));
         let from = |len| KeyRange { start: vec![b'a'; len].into(), end: RangeEnd::Open };
         (0..=PAGES_MAX).for_each(|main| counts.keep(below(main), &from(1), 7));

@@ -1,7 +1,7 @@
 //! Answers reads of single keys that arrive together, such as those of one connection.
 //!
-//! Such a read mostly waits for memory: for a page of the index, for a record and for its pair.
-//! Read together, many keys wait at the same time.
+//! Such a read mostly waits for RAM: for a page of the index, for a record and for its pair. When
+//! many keys are read together, these waits overlap.
 //!
 //! Leaves out permissions, and every read of more than the newest pair of a key.
 //!
@@ -22,12 +22,12 @@ use crate::store::{Fault, View};
 /// large answers.
 const PAIR_BYTES_MAX: usize = 32 << 10;
 
-/// Whether a read is of one key, at the newest revision, and of no more than its pair.
+/// Whether a read asks only for the pair of one key, at the newest revision.
 pub fn is_newest(range: &Range) -> bool {
     range.revision <= 0 && is_point(range)
 }
 
-/// Whether a read is of one key and of no more than its pair.
+/// Whether a read asks only for the pair of one key.
 pub(super) fn is_point(range: &Range) -> bool {
     range.keys.end == RangeEnd::Single
         && !range.keys_only
@@ -39,8 +39,8 @@ pub(super) fn has_filters(range: &Range) -> bool {
     [range.mod_min, range.mod_max, range.create_min, range.create_max] != [0; 4]
 }
 
-/// Calls `visit` with the place of each key and its answer, in any order. A large answer is not
-/// made, nor one that needs the disk: `visit` gets `None` instead.
+/// Calls `visit` with the index of each key and its answer, in any order. `visit` gets `None` if
+/// the answer is large or needs the disk.
 pub fn read(
     view: &dyn View,
     keys: &[&[u8]],

@@ -14,7 +14,6 @@ use super::Budget;
 use crate::id::{RevSub, Revision};
 use crate::store::View;
 
-/// Pairs that are being loaded.
 #[derive(Debug)]
 pub struct Preload {
     from: Revision,

@@ -7,20 +7,20 @@
 //!     filters. At the newest revision it comes from the index in O(log n).
 //!  2. With the default order and no filter a read stops after limit + 1 keys, *then* sorts them by
 //!     the target, and then cuts. With an order or a filter it reads everything, filters, sorts and
-//!     cuts. If that order is the keys', stopping after limit + 1 keys that pass gives the same
-//!     answer. So does reading only the last limit + 1 keys for a descending order.
+//!     cuts. In ascending key order, stopping after limit + 1 keys that pass the filters gives the
+//!     same answer. In descending key order, so does reading only the last limit + 1 keys.
 //!  3. `more` says whether the limit has cut off anything.
 //!  4. keys_only answers from the index, and so without the lease, unless the target is the value.
 //!  5. Equal results have no defined order in etcd. Here they are in key order.
 //!
-//! Values are read last, and only those of the answer, so a small page costs little. Pairs in
-//! memory are copied in the answer's order. At the first one that is not in memory, all pairs in
-//! files of the next megabytes of the answer are read by revision, and kept until the answer takes
-//! them (`fetch.rs`). A long answer is only measured (`range/long.rs`).
+//! Values are read last, and only those of the answer, so a small page of a list costs little.
+//! Pairs in memory are copied in the answer's order. At the first pair that is on disk, all such
+//! pairs for the next megabytes of the answer are read in revision order, and buffered
+//! (`fetch.rs`). A long answer is only measured (`range/long.rs`).
 //!
-//! An answer in key order also takes some thousands of keys at a time. A list of all found keys
-//! would have 64 MB for a million of them, and grow again and again. The allocator copies such a
-//! block under a lock that the thread which applies commands may need.
+//! An answer in key order is also built some thousands of keys at a time. A vector of all found
+//! keys would take 64 MB for a million of them, and be reallocated again and again. The allocator
+//! copies such a block under a lock that the thread which applies commands may need.
 //!
 //! Worked example: the keys are a=3, b=1, c=2, the limit is 1, and the target is the value. Without
 //! an order the read takes a and b (limit + 1), sorts them to b, a, and answers b with more = true
@@ -88,39 +88,39 @@ pub struct RangeScan {
     below: RevSub,
     /// Whether a compaction beyond the revision ends the scan.
     pinned: bool,
-    /// The keys whose rows were not read. It has no meaning when `exhausted`.
+    /// The keys whose rows were not read yet. Meaningless when `exhausted`.
     rest: KeyRange,
     exhausted: bool,
     /// Rows that were read and not examined yet, with their keys.
     rows: VecDeque<(Bytes, Row)>,
-    /// The memory of these keys.
+    /// The memory of the keys in `rows`.
     keys: Arena,
-    /// Whether the disk was asked for the changes that these rows name.
+    /// Whether the changes that `rows` point to were prefetched.
     is_prefetched: bool,
-    /// The search for the visible version of the first of these keys.
+    /// The search for the visible version of the first key in `rows`.
     look: VersionSearch,
     /// Whether the count comes from examining every key. Otherwise it is known already.
     counting: bool,
-    /// Whether the keys behind the limit are counted, too.
+    /// Whether the keys beyond the limit are counted, too.
     counts_all: bool,
     count: i64,
-    /// The counts of earlier pages, if this page uses them or adds its own.
+    /// The key counts from earlier pages of lists, if this read uses them or adds its own.
     counts: Option<PageCounts>,
     earlier_page: Option<Box<EarlierPage>>,
     /// Found keys that are not in the answer yet, or are being copied into it.
     found: Vec<Found>,
-    /// Number of keys that were found before those, and are in the answer.
+    /// The number of keys before `found`, which are already in the answer.
     answered: usize,
-    /// Whether the search for keys has ended.
     scanned: bool,
-    /// Keys that are moved into the answer at a time: two slices' worth.
+    /// Keys that are moved into the answer at a time: the budget of two turns.
     batch_keys: usize,
     /// Reads the pairs of a batch that are not in memory.
     fetch: Fetch,
     /// Changes whose pairs are copied together. The memory is reused.
     together: Vec<RevSub>,
     pairs: Pairs,
-    /// Pieces of earlier lists, if the edge keeps them, and those found for the present batch.
+    /// The edge's cache of pieces of earlier lists, if any, and the pieces found in it for the
+    /// present batch.
     lists: Option<ListCache>,
     known: VecDeque<Piece>,
     /// Length of the answer before the first piece in `known`, if that piece is being copied.
@@ -130,7 +130,7 @@ pub struct RangeScan {
     phase: Phase,
     /// Bytes of pairs that were read and are not in the answer yet.
     loose: usize,
-    /// The memory of the answer, if it is counted.
+    /// The memory reservation of the answer, if its memory is accounted.
     hold: Option<Hold>,
     /// The scan ends early when its pairs have this many bytes.
     bytes_max: usize,
@@ -138,13 +138,12 @@ pub struct RangeScan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Looking up the only row that there can be.
+    /// Looking up the row of a single key.
     Point,
-    /// Deriving the count from that of an earlier page.
+    /// Deriving the count from that of an earlier page of the list.
     DeriveCount,
-    /// Examining rows.
     Scan,
-    /// Reading the values to sort by. This many keys have theirs, or will have with this step.
+    /// Reading the values to sort by. This many keys have their value, or will have it after this step.
     Values(usize),
     /// Sorting by another property than the key.
     SortIn,
@@ -152,9 +151,9 @@ enum Phase {
     SortOut,
     /// Beginning the next batch of the found keys. This many are in the answer.
     NextBatch(usize),
-    /// Reading the pairs that are not in memory, between these places of a batch.
+    /// Reading the pairs that are not in memory, between these indexes of a batch.
     ReadSealed(usize, usize),
-    /// Copying pairs into the answer, from the first place up to the second, the batch's end.
+    /// Copying pairs into the answer, from the first index up to the second, which is the batch's end.
     CopyPairs(usize, usize),
     Done,
 }
@@ -165,9 +164,9 @@ pub(super) struct Found {
     pub at: RevSub,
     created: Revision,
     version: i64,
-    /// The length of its pair, if its row tells. Otherwise a small guess.
+    /// The length of its pair if the row has it, otherwise a small estimate.
     len: u32,
-    /// Whether a known piece contains the pair.
+    /// Whether a cached piece of a list contains the pair.
     known: bool,
     pub kv: Option<Bytes>,
 }
@@ -185,7 +184,6 @@ impl Found {
         Found { at, created, version, len: PAIR_OVERHEAD, known: false, kv }
     }
 
-    /// Bytes of its pair, if that was read.
     fn weight(&self) -> usize {
         self.kv.as_ref().map_or(0, Bytes::len)
     }
@@ -250,8 +248,8 @@ impl RangeScan {
         }
     }
 
-    /// The caller needs `count` only if the answer has all keys. A page of an older revision then
-    /// does not examine the keys behind it.
+    /// The caller needs `count` only if the answer has all keys. A page of a list at an older
+    /// revision then does not examine the keys after it.
     pub fn without_count(self) -> RangeScan {
         RangeScan { counts_all: false, counts: None, ..self }
     }
@@ -276,12 +274,12 @@ impl RangeScan {
         RangeScan { lists: Some(lists.clone()), ..self }
     }
 
-    /// The ticket of the answer's hold, if the last step has stopped for lack of memory.
+    /// The ticket of the answer's memory reservation, if the last step has stopped for lack of memory.
     pub fn starved(&self) -> Option<u64> {
         self.hold.as_ref()?.starved()
     }
 
-    /// Whether there is memory for what the answer uses.
+    /// Reserves the memory that the answer uses now. Returns whether that has succeeded.
     fn cover(&mut self, view: &dyn View) -> bool {
         let found = self.found.capacity() * size_of::<Found>();
         let beside = found + self.sorted.kept() + self.loose + self.fetch.kept();
@@ -322,7 +320,7 @@ impl RangeScan {
         Ok(done)
     }
 
-    /// The answer of a complete scan. Its chunks return their memory after they were sent.
+    /// The answer of a complete scan. Its chunks release their memory after they were sent.
     pub fn into_answer(self) -> RangeAnswer {
         let (mut answer, hold) = self.into_parts();
         if let Some(hold) = hold {
@@ -331,7 +329,7 @@ impl RangeScan {
         answer
     }
 
-    /// The same, together with the hold, which still covers the answer.
+    /// The answer of a complete scan, and the memory reservation that still covers it.
     pub(super) fn into_parts(mut self) -> (RangeAnswer, Option<Hold>) {
         assert!(self.phase == Phase::Done, "step said that the scan is complete");
         if let Some(counts) = self.counts.as_ref().filter(|_| self.more) {
@@ -342,7 +340,8 @@ impl RangeScan {
         (RangeAnswer { kvs: self.pairs, more: self.more, count: self.count }, self.hold)
     }
 
-    /// Number of keys to find before the search stops (law 2).
+    /// The number of further keys to find before the search stops. A read with a limit may stop
+    /// after limit + 1 keys (law 2).
     fn wanted(&self) -> usize {
         let stops =
             self.in_order() || self.range.order == SortOrder::None && !has_filters(&self.range);
@@ -358,12 +357,12 @@ impl RangeScan {
         self.range.target == SortTarget::Key && self.range.order != SortOrder::Descend
     }
 
-    /// Whether the rows are enough for the answer (law 4).
+    /// Whether the index alone can answer: `keys_only`, and not sorted by value (law 4).
     fn index_only(&self) -> bool {
         self.range.keys_only && self.range.target != SortTarget::Value
     }
 
-    /// All keys were found, or in key order as many as are answered together.
+    /// Continues after all keys were found or, in key order, after one batch of them.
     fn found_some(&mut self) {
         if self.range.count_only {
             self.phase = Phase::Done;
@@ -424,9 +423,8 @@ impl RangeScan {
         }
     }
 
-    /// Adds the next known pieces to the answer, and keeps a piece that was just copied. Returns
-    /// the place of the next pair, and the place up to which pairs can be copied before the next
-    /// call.
+    /// Adds the next cached pieces to the answer, and caches a piece that was just copied. Returns the
+    /// index of the next pair, and the index up to which pairs can be copied before the next call.
     fn take_known(&mut self, mut next: usize, end: usize, budget: &mut Budget) -> (usize, usize) {
         while let Some(piece) = self.known.front().filter(|piece| piece.places.start <= next) {
             let places = piece.places.clone();
@@ -482,7 +480,7 @@ impl RangeScan {
             false => Ok(None),
         };
         self.fetch.read(view, &mut self.found, &make, budget)?;
-        // Older versions may be much longer than their guesses.
+        // Older versions may be much longer than estimated.
         if self.fetch.is_done() || self.fetch.has_read() > 2 * FETCHED_BYTES {
             self.phase = Phase::CopyPairs(start, end);
         }
@@ -549,7 +547,8 @@ impl RangeScan {
         Ok(())
     }
 
-    /// Prepares chunks for the pairs of these places. With `more` also for those of a next batch.
+    /// Prepares chunks for the pairs at the indexes `places`. With `more`, also for those of the
+    /// next batch.
     fn expect_pairs(&mut self, places: std::ops::Range<usize>, more: bool, without_values: bool) {
         let each =
             |found: &Found| if without_values { PAIR_OVERHEAD } else { found.len + FIELD_OVERHEAD };
@@ -610,23 +609,23 @@ impl RangeScan {
     }
 }
 
-/// About the bytes of a pair beside its value.
+/// The approximate bytes of a pair without its value.
 const PAIR_OVERHEAD: u32 = 48;
 
-/// The most bytes of the tag and the length before a pair of less than 2 MiB.
+/// The maximum bytes of the tag and the length before a pair of less than 2 MiB.
 const FIELD_OVERHEAD: u32 = 4;
 
 /// Pairs requested from the store at a time: not many more than a piece of an answer has.
 pub(super) const TOGETHER: usize = 512;
 
-/// Pairs that are read by revision together: enough to have neighbours among them, and sorted in
-/// less than half a millisecond.
+/// The number of pairs that are read together in revision order. It is large enough to include
+/// neighbours, and small enough to sort in half a millisecond.
 const BATCH_KEYS: usize = 8192;
 
-/// The most bytes of pairs that are read by revision together.
+/// The maximum bytes of pairs that are read together in revision order.
 const FETCHED_BYTES: usize = 4 << 20;
 
-/// The pair without value and lease, as a read shows it that answers from the index.
+/// The pair without value and lease, as in an answer that comes from the index alone.
 fn index_only_pair(kv: &KeyValue<'_>) -> Bytes {
     KeyValue { lease: LeaseId::NONE, ..kv.without_value() }.encode()
 }
@@ -636,7 +635,6 @@ fn checked(at: RevSub, pair: &[u8]) -> Result<Option<Bytes>, Fault> {
     decode_pair(at, pair).map(|_| None)
 }
 
-/// The newest version of a key, without its value.
 fn row_kv<'a>(key: &'a [u8], row: &Row) -> KeyValue<'a> {
     KeyValue {
         key,

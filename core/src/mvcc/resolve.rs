@@ -14,7 +14,8 @@
 //!     transaction of plain ranges, which never reaches the state machine, can be refused here,
 //!     once its branch is known.
 //!  3. A step reads what its budget allows: one operation at a time, a long one in parts.
-//!  4. Once an answer has kept as many pairs as its hold allows, further ones are only measured.
+//!  4. Once an answer has kept as many pairs as its memory reservation allows, further ones are
+//!     only measured.
 //!
 //! Worked example: `TxnDone { ops: [Range { below: r5.1, .. }] }` reads the published state as it
 //! was strictly below r5.1, after the first change of that transaction.
@@ -124,28 +125,36 @@ pub struct Resolution {
     /// The transactions around the present operation, the innermost last.
     around: Vec<Branch>,
     stage: Stage,
-    /// The memory of the answer, unless the range in progress has it.
+    /// The memory reservation of the answer, unless the range in progress has it.
     hold: Option<Hold>,
 }
 
-/// What the next step does.
 #[derive(Debug)]
 enum Stage {
     /// Find out which branch a transaction of plain ranges takes.
-    Deciding { txn: Txn, compare: usize, comparison: Option<Comparison> },
-    /// Begin this operation.
+    Deciding {
+        txn: Txn,
+        compare: usize,
+        comparison: Option<Comparison>,
+    },
     Next(OpDone),
-    /// Continue this read.
     Range(Revision, Box<RangeScan>),
-    /// Read the pair before a put.
+    /// Read the previous pair of a put.
     Put(Revision, RevSub),
-    /// Read the pairs before a removal. `kvs` contains those that were read.
-    Delete { revision: Revision, done: DeleteDone, kvs: Pairs<3> },
-    /// Take memory for previous pairs, before anything else is read.
-    Counting { answer: OpAnswer, len: usize, held: usize },
+    /// Read the previous pairs of a delete. `kvs` contains those that were read.
+    Delete {
+        revision: Revision,
+        done: DeleteDone,
+        kvs: Pairs<3>,
+    },
+    /// Reserve memory for previous pairs, before anything else is read.
+    Counting {
+        answer: OpAnswer,
+        len: usize,
+        held: usize,
+    },
     /// Give this answer to the transaction around it.
     Done(OpAnswer),
-    /// Nothing: the answer is complete.
     Complete(AnswerBody),
 }
 
@@ -158,7 +167,6 @@ struct Branch {
 }
 
 impl Resolution {
-    /// A transaction of plain ranges.
     pub fn of_reads(txn: Txn) -> Resolution {
         assert!(txn.is_read_only(), "any other transaction goes through the log");
         Resolution::of(Stage::Deciding { txn, compare: 0, comparison: None })
@@ -172,7 +180,7 @@ impl Resolution {
         Resolution { hold: Some(hold), ..self }
     }
 
-    /// The ticket of the answer's hold, if the last step has stopped for lack of memory.
+    /// The ticket of the answer's memory reservation, if the last step has stopped for lack of memory.
     pub fn starved(&self) -> Option<u64> {
         match &self.stage {
             Stage::Range(_, scan) => scan.starved(),
@@ -266,7 +274,8 @@ impl Resolution {
         })
     }
 
-    /// The stage after a put's previous pair was read (law 4).
+    /// The stage after a put's previous pair was read. Without memory to keep it, the pair is only
+    /// measured (law 4).
     fn previous_of_put(&self, revision: Revision, at: RevSub, kv: Bytes) -> Stage {
         let len = kv.len();
         if self.around.is_empty() || len <= self.whole_bytes_left() {
@@ -280,7 +289,8 @@ impl Resolution {
         Stage::Counting { answer: OpAnswer::UnreadPut(revision, prev), len, held }
     }
 
-    /// Continues to read the pairs before a removal (law 4).
+    /// Continues to read the previous pairs of a delete. Those beyond the memory reservation are
+    /// only measured (law 4).
     fn previous_of_delete(
         &mut self,
         revision: Revision,
@@ -320,7 +330,7 @@ impl Resolution {
         Err(error.into())
     }
 
-    /// Whether there is memory for what the present operation uses.
+    /// Reserves `used` bytes for the present operation. Returns whether that has succeeded.
     fn cover(&mut self, used: usize) -> bool {
         self.hold.as_mut().is_none_or(|hold| hold.cover(used))
     }
@@ -385,8 +395,8 @@ impl Resolution {
     }
 }
 
-/// Continues a compare. Returns whether it holds, once that is known. After the last compare there is
-/// none, which holds.
+/// Continues a compare. Returns whether it holds, once that is known. A `compare` of `None` (after
+/// the last one) holds.
 fn holds(
     view: &dyn View,
     compare: Option<&Compare>,
@@ -415,7 +425,7 @@ fn begin_branch(view: &dyn View, txn: Txn, succeeded: bool) -> Result<Stage, Rea
     Ok(Stage::Next(OpDone::Txn(TxnDone { succeeded, ops: reads.collect() })))
 }
 
-/// Gives all pairs their parts of the answer's memory.
+/// Gives all pairs their shares of the answer's memory reservation.
 fn attach(answer: &mut TxnAnswer, held: &mut Sealed) {
     for op in &mut answer.ops {
         match op {
@@ -436,7 +446,7 @@ fn deleted(count: u64, prev_kvs: Pairs<3>) -> DeleteAnswer {
 const PUT_PREVIOUS_FIELD: u8 = 2;
 const DELETE_PREVIOUS_FIELD: u8 = 3;
 
-/// The most pairs before a removal that are read from the disk at the same time.
+/// The maximum number of a delete's previous pairs that are read from the disk at the same time.
 const PREVIOUS_TOGETHER: usize = 128;
 
 /// Reads the pairs at `rest`, until the budget is spent.
@@ -461,8 +471,8 @@ fn read_previous(
     })
 }
 
-/// Makes a fault of the error. A range with a bound of its own is never refused, since it is not
-/// checked against the mark.
+/// Converts the error into a fault. A range inside a write transaction is never refused here, since
+/// its revision is not checked again.
 fn unrefusable(error: ReadError) -> Fault {
     match error {
         ReadError::Fault(fault) => fault,

@@ -6,9 +6,10 @@
 //!
 //! Law: the hash covers the revision, the compacted revision, the newest version of every key (with
 //! the deletions since the compaction), every version that can be read at the compacted revision or
-//! later, and all tables but the compaction cursor and the lineage. The length of each item comes before it.
+//! later, and all tables but the compaction cursor and the log's fingerprints. The length of each
+//! item comes before it.
 //!
-//! It is not for secrets, and differs from etcd's hashes.
+//! The hash is not cryptographic, and differs from etcd's hashes.
 //!
 //! Price: it reads every readable record.
 //!
@@ -82,8 +83,8 @@ fn hash_key(view: &dyn View, hash: &mut Hash, key: &[u8], row: &Row) -> Result<(
         hash.bytes(&record.kv);
         let born = !record.tombstone && decode(&record)?.version == 1;
         match record.prev {
-            // Below the compacted revision only a living version is readable. The version before a
-            // created one is a tombstone, whose record may be gone.
+            // Below the compacted revision only a live version is readable. The change before a
+            // key's creation is a tombstone, whose record may be gone.
             Some(prev) if at.main > compacted && (prev.main > compacted || !born) => at = prev,
             _ => return Ok(()),
         }

@@ -1,8 +1,9 @@
 //! Finds the version of a key that a read at an older revision sees.
 //!
-//! Each record names the previous change of its key, so the search follows these links back from the
-//! newest version. A key may have a million later versions. A long search therefore also reads the
-//! history forwards from the bound. The first change of the key that it meets names the answer.
+//! Each record links to the previous change of its key, so the search follows these links back from
+//! the newest version. A key may have a million later versions. A long search therefore also reads
+//! all records forwards from the read's revision. The first change of the key that it meets there
+//! links to the wanted version.
 //!
 //! Law: a search costs about the smaller of two numbers: the later versions of its key, and the
 //! changes of all keys between the bound and the key's next change.
@@ -16,10 +17,10 @@ use super::{Budget, decode};
 use crate::id::RevSub;
 use crate::store::{Fault, Record, Row, View};
 
-/// The links that are followed between two looks forwards. A look reads as many records at most.
+/// The number of links followed between two forward scans. A forward scan reads at most as many records.
 const LINKS_PER_LOOK: usize = 128;
 
-/// The bytes after which a look forwards ends.
+/// The bytes after which a forward scan ends.
 const LOOK_BYTES: usize = 64 << 10;
 
 /// Looks for the version of a key that a read strictly below a bound sees. It can stop in between.
@@ -27,7 +28,7 @@ const LOOK_BYTES: usize = 64 << 10;
 pub(crate) struct VersionSearch {
     /// The change to continue with; `None` before the first step.
     next: Option<RevSub>,
-    /// The first change that no look forwards has read; `None` before the first look.
+    /// The first change that no forward scan has read; `None` before the first scan.
     unread: Option<RevSub>,
     links: usize,
 }
@@ -37,7 +38,7 @@ impl VersionSearch {
     /// `Some(None)` if the key did not exist there. `None` if the budget is spent before that is
     /// known.
     ///
-    /// Never reads the record at the answer, nor a tombstone below the bound, since compaction may
+    /// Never reads the record of the wanted version, nor a tombstone below `below`, since compaction may
     /// have removed them. A put of version 1 shows that the change before it deleted the key.
     pub(crate) fn visible(
         &mut self,
@@ -75,8 +76,8 @@ impl VersionSearch {
         }
     }
 
-    /// Reads some more history from `below` on. Returns the first change of the key of `later`, if
-    /// it meets one.
+    /// Scans some more records forwards from `below`. Returns the first change of the key of
+    /// `later`, if it meets one.
     fn look_forwards(
         &mut self,
         view: &dyn View,
@@ -101,7 +102,7 @@ impl VersionSearch {
             first = decode(record).is_ok_and(|kv| kv.key == key).then_some(record.at);
             if first.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        // The damage may be in other keys. The links alone then lead to the answer.
+        // The damage may be in other keys. Following the links alone then still finds the version.
         if read.is_err() {
             self.unread = Some(later.at);
         }

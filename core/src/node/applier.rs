@@ -1,4 +1,4 @@
-//! Applies committed entries to the state, one slice in each turn.
+//! Applies committed entries to the state, one *slice* (a bounded amount of work) in each turn.
 //!
 //! The [`Applier`] keeps the committed entries that are not applied yet, and the one that is
 //! applied in part. A turn applies one slice of them
@@ -13,8 +13,8 @@
 //!  2. Within an entry nothing is published, compacted, saved in a checkpoint, or replaced by a
 //!     snapshot. So an entry that may need several turns begins only in a turn that has nothing to
 //!     publish.
-//!  3. Commands take effect in the order of the log. Of two turns with committed entries, at least
-//!     one applies a part of them.
+//!  3. Commands take effect in the order of the log. While committed entries wait, at least every
+//!     second turn applies a part of them.
 //!
 //! Price: if a huge command shares its entry with others, all of them are answered together with
 //! it.
@@ -52,15 +52,13 @@ pub(super) struct Applier {
     /// If an entry has more events, its turn publishes none. Watchers then read them from the
     /// store.
     events_max: usize,
-    /// Committed entries that are not fully applied.
     committed: VecDeque<Entry>,
-    /// Bytes of all `committed` entries.
     bytes: u64,
     /// The first entry that is not fully applied, once it is decoded. It may be uncommitted.
     begun: Option<DecodedEntry>,
     /// The state after the last whole entry.
     published: Mark,
-    /// A snapshot that has arrived, and is offered to raft when no committed entry waits.
+    /// A snapshot that has arrived. It is offered to raft once no committed entry waits to be applied.
     staged: Option<StagedSnapshot>,
     /// The entry that is applied in part waits while the store reads a value from the disk.
     pub awaits_value: bool,
@@ -80,11 +78,9 @@ pub(super) struct StagedSnapshot {
 pub(super) struct DecodedEntry {
     at: Position,
     bytes: usize,
-    /// A part of the entry is applied.
     is_under_way: bool,
-    /// Most keys that the entry can take from a slice; `None` if that depends on the state.
+    /// The maximum cost of the entry, in keys of the turn's budget; `None` if that depends on the state.
     keys_max: Option<usize>,
-    /// Commands that are not begun.
     rest: IntoIter<Command>,
     current: Option<BegunCommand>,
     events_max: usize,
@@ -98,7 +94,6 @@ pub(super) struct BegunCommand {
     pub stored_before: u64,
 }
 
-/// How far an entry is applied.
 pub(super) enum Progress {
     /// This command is applied. Its results are in [`DecodedEntry::applied`].
     Command(BegunCommand),
@@ -106,11 +101,9 @@ pub(super) enum Progress {
     Paused,
     /// The command needs a damaged value.
     Blocked,
-    /// All commands are applied.
     Done,
 }
 
-/// When an entry is applied.
 pub(super) enum Schedule {
     /// In this turn, as a whole.
     Whole,
@@ -136,7 +129,7 @@ pub(super) struct EntryResults {
 }
 
 impl Applier {
-    /// For a start with the state at `published`.
+    /// Creates the applier of a starting member whose state is at `published`.
     pub fn new(config: &NodeConfig, published: Mark) -> Applier {
         Applier {
             events_max: config.limits.publication_events_max,
@@ -155,17 +148,14 @@ impl Applier {
         self.committed.push_back(entry);
     }
 
-    /// Bytes of the committed entries that wait.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether committed entries wait.
     pub fn has_committed(&self) -> bool {
         !self.committed.is_empty()
     }
 
-    /// The first committed entry that is not fully applied.
     pub fn first(&self) -> Option<&Entry> {
         self.committed.front()
     }
@@ -185,7 +175,8 @@ impl Applier {
     /// follow unless it is done.
     ///
     /// # Errors
-    /// This version cannot decode the entry, or another one was applied ahead in its place.
+    /// This version cannot decode the entry, or a different entry at its index was applied before
+    /// the commit.
     pub fn begin(&mut self, entry: &Entry) -> Result<DecodedEntry, Fault> {
         let begun = match self.begun.take() {
             Some(begun) => begun,
@@ -254,7 +245,7 @@ impl Applier {
         self.begun.as_ref().is_some_and(|begun| begun.is_under_way)
     }
 
-    /// The published state (law 1).
+    /// The published state: the one after the last whole entry (law 1).
     pub fn published(&self) -> Mark {
         self.published
     }
@@ -274,7 +265,6 @@ impl DecodedEntry {
         self.at
     }
 
-    /// The commands that are not begun.
     pub fn rest(&self) -> &[Command] {
         self.rest.as_slice()
     }
@@ -340,7 +330,8 @@ impl DecodedEntry {
 }
 
 impl EntryResults {
-    /// Takes the events of a slice. If the entry has more than `max`, all its events are dropped.
+    /// Collects the events of this turn's part of the entry. If the entry has more than `max`, all
+    /// its events are dropped.
     fn take_events(&mut self, applied: &mut Applied, max: usize) {
         self.events_omitted |= self.events.len() + applied.events.len() > max;
         match self.events_omitted {

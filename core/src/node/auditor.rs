@@ -4,13 +4,14 @@
 //!  1. A member whose data differ from those of most voters raises the CORRUPT alarm for itself. It
 //!     proposes the alarm until it is raised. After an operator has cleared it, the next difference
 //!     raises it again.
-//!  2. A member whose data are equal to those of most voters does not raise it. So that all members
-//!     can know this, each one that notices a difference publishes its own digests.
-//!  3. If neither side has a majority, or is not known to have one after an election timeout, each
-//!     side raises the alarm. Nobody can say which side is wrong, and writes have to stop.
-//!  4. The leader clears the alarm of a removed member, unless an operator has raised it. The alarms of
-//!     the other members stay, so writes remain stopped after law 3. A member whose data differ from
-//!     no voter's raises no alarm, because it may only have replayed the digests of a removed member.
+//!  2. A member whose data are equal to those of most voters does not raise the alarm. Each member that
+//!     notices a difference publishes its own digests, so that all members can find the majority.
+//!  3. If neither side is known to have a majority after an election timeout, each side raises the
+//!     alarm. Nobody can say which side is wrong, and writes have to stop.
+//!  4. The leader clears the alarm of a removed member, unless an operator has raised it. The
+//!     alarms of the other members stay, so writes remain stopped if both sides raised one (law 3).
+//!     A member whose data differ from no voter's raises no alarm, because it may only have
+//!     replayed the digests of a removed member.
 //!
 //! Worked example: n3 applies entry 4 differently from n1 and n2. It notices that when n1's digests
 //! arrive in entry 6, and publishes its own. n1 and n2 notice the difference, and n2 publishes its
@@ -31,26 +32,23 @@ use crate::machine::{self, ActiveAlarm};
 use crate::store::View;
 use crate::time::Instant;
 
-/// The digests that this member knows, and what they show.
 #[derive(Debug, Default)]
 pub(super) struct Auditor {
     trail: Trail,
     /// For each member that has published digests: whether its data differ from this member's.
     differs: BTreeMap<MemberId, bool>,
-    /// When a difference was noticed. Set until it is known which side is wrong, and the alarm is
-    /// raised if it is this one.
+    /// When a difference was noticed. Stays set until the wrong side is known and, if that is this
+    /// member, its alarm is raised.
     differs_since: Option<Instant>,
     /// No alarm is raised or cleared before this time.
     quiet_until: Instant,
 }
 
 impl Auditor {
-    /// Remembers the digest after an applied entry.
     pub fn note(&mut self, at: Index, digest: u64, limits: &Limits) {
         self.trail.push(at, digest, limits.audit_trail);
     }
 
-    /// This member's digests, if there are new ones to publish.
     pub fn take_unpublished(&mut self) -> Option<Audit> {
         self.trail.take_unsent()
     }
@@ -68,7 +66,6 @@ impl Auditor {
         (known != Some(true)).then_some(at)
     }
 
-    /// Whether the data of any peer differ from this member's.
     pub fn knows_difference(&self) -> bool {
         self.differs.values().any(|differs| *differs)
     }
@@ -100,8 +97,8 @@ impl Auditor {
         proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
     }
 
-    /// Clears one alarm of a removed member (law 4). Called once per heartbeat. A leader whose own data
-    /// are in question waits, so that no write passes between the two alarms.
+    /// Clears one alarm of a removed member (law 4). Called once per heartbeat. A leader whose own
+    /// data may be wrong waits, so that no write passes before its own alarm is raised.
     pub fn clear_alarm(
         &mut self,
         node: &NodeContext<'_>,

@@ -5,15 +5,15 @@
 //!
 //! Laws:
 //!  1. One checkpoint is made at a time.
-//!  2. A checkpoint is due when the log has grown by the configured entries or bytes, or by about
-//!     the bytes of the index that every checkpoint writes, if these are more. The same number of
-//!     unsaved bytes makes it due, and half of their limit always does. Fewer do so after a while
-//!     (`checkpoints/unsaved.rs`).
-//!  3. A checkpoint to reclaim unreadable records is made once for each compaction, and again as
-//!     long as the last one has freed more than an eighth of them, or of `garbage_bytes`.
+//!  2. A checkpoint is due when the log has grown by the configured entries or bytes. If the index
+//!     that every checkpoint writes is larger, the log must grow by about that size. The same
+//!     number of unsaved bytes also makes a checkpoint due, and half of their limit always does.
+//!     Fewer unsaved bytes make one due after a while (`checkpoints/unsaved.rs`).
+//!  3. A checkpoint to reclaim unreadable records is made once for each compaction. It is repeated as long
+//!     as the last one has freed more than an eighth of those records, or of `garbage_bytes`.
 //!  4. If a checkpoint that reclaims sparse files fails, the next one only removes dead files. If
-//!     that fails too, the next one reclaims nothing. The same follows if merging small files
-//!     fails. So neither a full disk nor a damaged file keeps the log from being shortened.
+//!     that fails too, or if merging small files fails, the next one reclaims nothing. So neither a
+//!     full disk nor a damaged file keeps the log from being shortened.
 //!  5. A restart keeps the old entries that the last checkpoint has kept for followers.
 //!
 //! A compaction makes old revisions unreadable at once. It finds deleted keys in the index, and
@@ -58,13 +58,12 @@ pub(super) struct Checkpoints {
     /// The last entry of the checkpoint that was ordered last.
     ordered: Index,
     is_under_way: bool,
-    /// Description of the checkpoint that is being made.
     meta: SnapshotMeta,
     /// Bytes of the entries that were applied since the last checkpoint was ordered.
     log_bytes: u64,
     recent: RecentEntries,
     pub receivers: SnapshotReceivers,
-    /// The entries up to this one stay only for these receivers.
+    /// The entries up to this one are kept only for followers that are getting a snapshot.
     delayed_purge: Option<Index>,
     /// The last snapshot that this member has sent did not arrive.
     pub has_transfer_failed: bool,
@@ -76,8 +75,8 @@ pub(super) struct Checkpoints {
     /// A checkpoint that includes this entry is needed, once the entry is applied.
     pub wanted_entry: Index,
     garbage: Garbage,
-    /// How the checkpoint that is being made reclaims space; and how the next one does, if that is
-    /// decided by a failure (law 4) or a postponement.
+    /// How the checkpoint in progress reclaims space; and how the next one will, if a failure (law
+    /// 4) or a postponement has decided that.
     reclaim: Reclaim,
     next_reclaim: Option<Reclaim>,
 }
@@ -97,14 +96,12 @@ pub(super) struct CheckpointContext<'a> {
     /// counts for leases, because leases have no records.
     pub garbage_bytes: u64,
     pub compacted: Revision,
-    /// A physical compaction has more to remove.
     pub is_compacting: bool,
     pub is_disk_full: bool,
     /// A peer with a full disk waits for a snapshot without unreadable records.
     pub is_peer_full: bool,
 }
 
-/// Records that nobody can read any more.
 #[derive(Clone, Copy, Debug, Default)]
 struct Garbage {
     /// Revision up to which the store was compacted when they were counted.
@@ -132,7 +129,7 @@ impl Checkpoints {
         }
     }
 
-    /// Offers followers the old entries that a start has found (law 5).
+    /// Makes the old entries found at startup available to followers (law 5).
     pub fn resume(&mut self, kept: &KeptLog, limits: &Limits, raft: &mut Raft) {
         if let Some(bytes_max) = limits.catchup_bytes {
             for (last, bytes) in &kept.batches {
@@ -154,7 +151,6 @@ impl Checkpoints {
         self.log_bytes
     }
 
-    /// Counts the bytes of an applied entry.
     pub fn grow(&mut self, index: Index, bytes: usize, limits: &Limits) {
         self.log_bytes += bytes as u64;
         let on_disk = bytes as u64 + LOG_ENTRY_BYTES;
@@ -188,9 +184,8 @@ impl Checkpoints {
         }
     }
 
-    /// The checkpoint could not be made. If it was to reclaim nothing, the next one follows when it
-    /// is due or is retried. For the others see law 4. Returns whether one that does less follows at
-    /// once.
+    /// Notes that the checkpoint has failed. If it was to reclaim space, one that reclaims less follows at
+    /// once (law 4), and this returns true. Otherwise the next one follows when it is due or is retried.
     pub fn failed(&mut self) -> bool {
         self.is_under_way = false;
         self.next_reclaim = match std::mem::take(&mut self.reclaim) {
@@ -342,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_does_less_and_then_all_again() {
+    fn after_a_failed_checkpoint_the_next_reclaims_less_and_later_ones_reclaim_fully() {
         let meta =
             SnapshotMeta { at: Position::default(), voters: Vec::new(), learners: Vec::new() };
         let mut checkpoints = Checkpoints::new(meta);

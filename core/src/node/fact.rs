@@ -58,12 +58,10 @@ pub enum Fact {
         /// The first entry after which the states differ.
         at: Index,
     },
-    /// A peer asks for this member's hash.
     HashAsked {
         by: MemberId,
         ask: HashAsk,
     },
-    /// A peer has sent its hash.
     HashTold {
         by: MemberId,
         answer: HashAnswer,
@@ -86,7 +84,6 @@ pub enum Fact {
         /// The freed bytes, counted as by [`stored_bytes`](crate::machine::stored_bytes).
         bytes: u64,
     },
-    /// A snapshot from a peer became this member's state.
     SnapshotInstalled {
         /// Its last entry.
         at: Position,
@@ -114,7 +111,6 @@ pub enum Fact {
     },
     /// This leader replaces a member that has lost its data.
     Replacement(Replacement),
-    /// This member was removed; it stops.
     Removed,
     /// A peer came back without entries that it had acknowledged to this leader.
     MatchedLowered {
@@ -144,14 +140,12 @@ pub enum Fact {
         /// What is missing, and what the operator can do.
         what: String,
     },
-    /// The amount of damage has changed.
     DamageLeft {
-        /// The damaged places that are not repaired.
         places: usize,
         /// Whether the member cannot serve all its data because of them.
         lacks_data: bool,
     },
-    /// The cluster has begun or ceased to go on without this member, whose disk is full.
+    /// The cluster has begun or ceased to work without this member, whose disk is full.
     #[doc(hidden)]
     Spared {
         is_spared: bool,
@@ -161,7 +155,7 @@ pub enum Fact {
     HandsOverForRoom {
         to: MemberId,
     },
-    /// This leader of a mixed cluster is in trouble, and offers the leadership to a peer.
+    /// This leader of a cluster with etcd members is in trouble, and offers the leadership to a peer.
     #[doc(hidden)]
     Yields {
         to: MemberId,
@@ -178,7 +172,7 @@ pub enum Fact {
     StateDiscarded {
         at: Position,
     },
-    /// A client has asked for a leader that does not work.
+    /// A client has asked to move the leadership to a voter that cannot acknowledge writes.
     #[doc(hidden)]
     HandOverRefused {
         reason: String,
@@ -190,7 +184,7 @@ pub enum Fact {
     /// The member has found a broken assumption, or cannot serve. Repeated while that lasts.
     #[doc(hidden)]
     Found(Found),
-    /// The cause of a finding is gone, or a graver finding takes its place.
+    /// The cause of a reported problem is gone, or a graver problem takes its place.
     #[doc(hidden)]
     Resolved(Finding),
 }

@@ -21,7 +21,6 @@ pub enum Input {
     WallClock {
         unix_ms: u64,
     },
-    /// A request from an edge of this member.
     Request(Request),
     /// A message from a peer. The handshake of its connection was checked.
     Message {
@@ -32,7 +31,6 @@ pub enum Input {
         peer: MemberId,
         hello: PeerHello,
     },
-    /// The connection to a peer is gone.
     Disconnected {
         peer: MemberId,
     },
@@ -41,7 +39,7 @@ pub enum Input {
         peer: MemberId,
         route: Route,
     },
-    /// A peer's process has ended: its connections are closed, and no new one comes about.
+    /// A peer's process has ended: its connections are closed, and no new one can be made.
     Ended {
         peer: MemberId,
     },
@@ -79,13 +77,13 @@ pub enum Input {
     CheckpointUnusable,
     /// The durable checkpoint is usable, but the driver needs a newer one.
     CheckpointWanted,
-    /// Members of etcd need the entries after their snapshots, or would get one snapshot after the
-    /// other. `None` if they need no entries any more.
+    /// etcd members need the log entries after their snapshots, or they would get one snapshot
+    /// after the other. `None` if they need no entries any more.
     EntriesNeeded {
         after: Option<Index>,
     },
-    /// The etcds have applied what was committed when [`Node::awaits_etcds`](super::Node::awaits_etcds)
-    /// became true.
+    /// The etcd members have applied what was committed when
+    /// [`Node::awaits_etcds`](super::Node::awaits_etcds) became true.
     EtcdsCaughtUp,
     /// A comparison has found that this member's data differ from an etcd's.
     DiffersFromEtcd,
@@ -94,7 +92,6 @@ pub enum Input {
     DiskFailed(Fault),
     /// The storage engine has found damaged values, or can read some again.
     Damage {
-        /// Whether any values cannot be read now.
         is_unrepaired: bool,
     },
     /// The entries of `Effect::Fetch` were read from the log.
@@ -126,7 +123,6 @@ pub enum Input {
     /// The transfer of `Effect::Ship` has ended.
     Shipped {
         to: MemberId,
-        /// Whether the receiver has the whole snapshot.
         complete: bool,
     },
     /// The disk has no more room for the log to grow, or has room again.
@@ -148,7 +144,7 @@ pub enum Input {
     },
     /// The driver has checked whether the path of the data directory still names the opened folder.
     Folder {
-        /// What it has seen instead, as a sentence.
+        /// What the driver has found at the path instead, as a sentence.
         misplacement: Option<String>,
     },
     /// The archive needs a read index. [`Output::is_confirmed`](crate::node::output::Output) answers it,

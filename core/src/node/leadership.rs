@@ -16,8 +16,8 @@
 //! Laws:
 //!  1. The voters ask for votes one after the other, in the order of their ids, so that the votes
 //!     are not split. One that has voted in a new term does not ask.
-//!  2. A minority that is wrong about its leader does no harm: PreVote lets the others refuse as
-//!     long as they hear the leader, and the next heartbeat brings the minority back.
+//!  2. A minority that wrongly believes the leader dead does no harm: PreVote lets the others
+//!     refuse as long as they hear the leader, and the next heartbeat brings the minority back.
 //!
 //! Worked example: n1 leads, with an election timeout of 1 s. Its disk has spent 600 ms on a batch
 //! that n2 has long made durable. n1 offers the leadership to n2. Later the process of n2 is
@@ -47,24 +47,24 @@ pub(super) struct Leadership {
     next_offer: Instant,
     /// The leader's process has ended, and no other leader is known yet.
     succession: Option<Succession>,
-    /// The voter that a client wants as the leader, and until when this leader waits for it to work.
+    /// The voter that a client wants as the leader, and until when this leader waits for that voter
+    /// to be healthy.
     wanted_heir: Option<(MemberId, Instant)>,
 }
 
 /// This member's attempts to replace a leader whose process has ended.
 #[derive(Clone, Copy, Debug)]
 struct Succession {
-    /// The leader whose process has ended.
     leader: MemberId,
     term: Term,
     /// When this member next asks for votes.
     next: Instant,
-    /// From then on the usual election timeout counts.
+    /// When these attempts end, and the usual election timeout applies again.
     until: Instant,
 }
 
-/// The shortest time that each voter leaves to those with lower ids: enough for an election with four
-/// flushes on a usual SSD.
+/// The minimum head start that each voter gives to those with lower ids: enough for an election
+/// with four flushes on a usual SSD.
 const TURN_LEAST: Duration = Duration::from_millis(30);
 
 /// The shortest time between two attempts. The first one fails if the other members have not
@@ -122,8 +122,8 @@ impl Leadership {
         self.succession = Some(Succession { leader: peer, term: raft.term(), next, until });
     }
 
-    /// The leader that is being replaced. Clients are told that it leads: it is replaced within a few
-    /// milliseconds, and calls that require a leader can wait for that.
+    /// The dead leader that is being replaced. Clients are told that it still leads: it is replaced
+    /// within a few milliseconds, and calls that require a leader can wait for that.
     pub fn leader_in_replacement(&self) -> Option<MemberId> {
         self.succession.map(|succession| succession.leader)
     }
@@ -148,13 +148,12 @@ impl Leadership {
         }
     }
 
-    /// A client asks this leader to hand over to `heir`.
     pub fn want_heir(&mut self, node: &NodeContext<'_>, heir: MemberId) {
         self.wanted_heir = Some((heir, node.now + node.limits.election_timeout));
     }
 
-    /// Hands over to the wanted voter as soon as it works. A handover to any other voter would stop all
-    /// writes in vain. Called in every turn.
+    /// Hands over to the requested voter as soon as it can acknowledge writes. An earlier handover
+    /// would stop all writes in vain. Called in every turn.
     pub fn move_if_wanted(
         &mut self,
         now: Instant,
@@ -176,11 +175,10 @@ impl Leadership {
         }
     }
 
-    /// Offers the leadership to another member if this leader's disk is slow, before the others
-    /// depose it. Only a member gets the offer that has made durable what this disk is still
-    /// writing: otherwise no disk in the cluster is faster, and nothing would be won. There is at
-    /// most one offer in ten election timeouts. `oldest` is the oldest log batch that is not
-    /// durable. Returns the member that gets the offer.
+    /// Offers the leadership to another member if this leader's disk is slow, before the others depose it.
+    /// That member must have made durable what this disk is still writing: otherwise no disk in the
+    /// cluster is faster, and nothing would be won. There is at most one offer in ten election timeouts.
+    /// `oldest` is the oldest log batch that is not durable. Returns the member that gets the offer.
     pub fn offer(
         &mut self,
         node: &NodeContext<'_>,

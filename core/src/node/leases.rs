@@ -1,9 +1,9 @@
 //! Answers renewals and time-to-live requests for leases, by the clock of the leader.
 //!
-//! Any member takes such a question. A follower forwards it to the leader, and repeats it until it
-//! is answered or its deadline has passed. Asking twice renews twice, which is harmless. The leader
-//! first confirms by a read index that it still leads: a deposed leader must not promise time that
-//! its successor does not know of.
+//! Any member accepts such a request, here called a *question*. A follower forwards it to the
+//! leader, and repeats it until it is answered or its deadline has passed. Asking twice renews
+//! twice, which is harmless. The leader first confirms by a read index that it still leads: a
+//! deposed leader must not promise time that its successor does not know of.
 
 pub mod lessor;
 
@@ -42,7 +42,7 @@ pub(super) struct LeaseQuestion {
     pub renew: bool,
 }
 
-/// A question that this member, as leader, answers after its read index.
+/// A renewal or time-to-live request that this member, as leader, answers after its read index.
 #[derive(Clone, Debug)]
 pub(super) struct WaitingQuestion {
     asker: Asker,
@@ -57,7 +57,7 @@ impl WaitingQuestion {
     }
 }
 
-/// A question of this member that the leader, another member, has to answer.
+/// A renewal or time-to-live request that this member has forwarded to the leader.
 #[derive(Clone, Debug)]
 struct ForwardedQuestion {
     request: RequestId,
@@ -72,7 +72,6 @@ pub(super) struct AnswerContext<'a> {
     pub out: &'a mut Output,
 }
 
-/// The answer to a client's question.
 #[derive(Debug)]
 pub(super) struct LeaseReply {
     pub request: RequestId,
@@ -110,9 +109,9 @@ pub(super) struct Leases {
 /// What holds the revocations of expired leases back.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Brakes {
-    /// All of them would be refused.
+    /// During a CORRUPT alarm, all revocations would be refused.
     pub has_corrupt_alarm: bool,
-    /// They wait for the [`Pace`].
+    /// In a cluster with etcd members, revocations are throttled by the [`Pace`].
     pub is_beside_etcd: bool,
 }
 
@@ -121,8 +120,8 @@ impl Leases {
         Leases {
             lessor: Lessor::noting(config.limits.lease_checkpoint_interval),
             forwarded: BTreeMap::new(),
-            // Numbers begin at random. So a late answer to an earlier run matches no question of
-            // this one.
+            // Numbers start at a random value, so a late answer to an earlier process matches no
+            // question of this one.
             last_number: Rng::new(config.incarnation.0).next(),
             has_new_questions: false,
             awaiting_command: BTreeMap::new(),
@@ -164,7 +163,7 @@ impl Leases {
             && !brakes.has_corrupt_alarm
     }
 
-    /// Once per heartbeat: proposes to note the remaining time of some leases, if that is due.
+    /// Once per heartbeat: proposes to log the remaining time of some leases, if that is due.
     pub fn note(&mut self, node: &NodeContext<'_>, proposer: &mut Proposer) {
         let notes = self.lessor.to_note(node.now, node.limits.lease_checkpoint_batch);
         if !notes.is_empty() {
@@ -263,7 +262,8 @@ impl Leases {
         }
     }
 
-    /// A new leader can answer from now on. Questions to the leader before may be lost.
+    /// Repeats the forwarded questions for a new leader, because those sent to the previous leader
+    /// may be lost.
     pub fn ask_again(&mut self) {
         for forwarded in self.forwarded.values_mut() {
             forwarded.sent = None;
@@ -271,7 +271,6 @@ impl Leases {
         }
     }
 
-    /// Whether a question of this turn must go to the leader.
     pub fn has_new_questions(&self) -> bool {
         self.has_new_questions
     }
@@ -325,8 +324,9 @@ impl Leases {
         }
     }
 
-    /// Answers a question, and keeps law 4 of the node: the read index has confirmed the
-    /// leadership, and the lessor is primary only after an entry of this term was applied.
+    /// Answers a question. A leader may renew a lease only under two conditions (law 4 of the
+    /// node): the read index has confirmed its leadership, and it has applied an entry of this
+    /// term, which makes the lessor primary.
     pub fn answer(&mut self, work: WaitingQuestion, context: &mut AnswerContext<'_>) {
         let AnswerContext { node, applied, requests, out } = context;
         let applied = *applied;
@@ -393,7 +393,6 @@ impl Leases {
         }
     }
 
-    /// Forgets what is valid only within a turn.
     pub fn finish_turn(&mut self) {
         self.has_new_questions = false;
         self.listed = None;

@@ -19,9 +19,9 @@
 //!
 //! A removed member runs on for some election timeouts before it halts. Until then it still votes
 //! and acknowledges entries. Another member may not know yet that the removal is committed. That
-//! member needs a majority of the old members, and the removed member may have to be part of it.
-//! So the member halts earlier only if all voters have refused it as removed. If it has applied its
-//! removal, it still runs for a second after that entry, as in etcd.
+//! member needs a majority of the old members, and the removed member may have to be part of it. So
+//! the removed member halts earlier only if all voters have refused it as removed. If it has
+//! applied its removal, it still runs for a second after that entry, as in etcd.
 //!
 //! Laws:
 //!  1. The voters and learners of raft are exactly those in the replicated table.
@@ -29,10 +29,10 @@
 //!     could need the votes of members that have left.
 //!  3. Messages from removed members are dropped. The only voter also drops messages from members
 //!     that it does not know, because nobody else can have decided anything.
-//!  4. If one of two voters is removed, the remaining voter applies that entry only when its own log
-//!     has saved the commit index. After an earlier restart it needs the removed member's vote.
-//!  5. That removed member runs until the remaining voter has refused it, or for 300 election
-//!     timeouts. The remaining voter's machine may be rebooting.
+//!  4. If one of two voters is removed, the remaining voter applies that entry only when its own log has
+//!     saved the commit index. If it restarts before that, it needs the removed member's vote.
+//!  5. The removed one of two voters runs until the remaining voter has refused it, or for 300
+//!     election timeouts. The remaining voter's machine may be rebooting.
 //!
 //! Price: if one of two voters is lost for good just as a third one gets its vote, the other two
 //! may elect no leader. One of them may not know that the change is committed, and then needs a
@@ -71,20 +71,19 @@ pub(super) mod replacements;
 
 use checks::{ChangeError, Checks};
 
-/// Time between two attempts to publish this member's birth and version. A lost proposal of the
-/// cluster's version is also repeated after this time.
+/// Time between two attempts to publish this member's birth (id of its data directory) and version.
+/// A lost proposal of the cluster's version is also repeated after this time.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
 /// Election timeouts for which a removed member runs on. A follower that does not know that the
-/// removal is committed waits up to two of them before it asks for votes. Then its entry must be
-/// acknowledged.
+/// removal is committed waits up to two of them before it asks for votes. Once elected, it also
+/// needs its first entry acknowledged.
 const LINGER_TIMEOUTS: u32 = 3;
 
 /// Time for which a member that has applied its removal answers its clients, although no other
 /// member needs it any more. etcd has the same.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
-/// A change that is not proposed yet.
 #[derive(Debug)]
 struct AskedChange {
     command: Command,
@@ -98,7 +97,7 @@ struct AskedChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     ThisMember,
-    /// Another member, which has forwarded the change to the leader of this term, or of any.
+    /// Another member, which has forwarded the change to the leader of this term (`None`: of any term).
     Other(Option<Term>),
 }
 
@@ -110,7 +109,6 @@ struct ProposedChange {
     to: Option<MemberId>,
 }
 
-/// The parts of the node that a change of the members needs.
 pub(super) struct ChangeContext<'a, S> {
     pub now: Instant,
     pub config: &'a NodeConfig,
@@ -123,7 +121,7 @@ pub(super) struct ChangeContext<'a, S> {
 
 #[derive(Debug, Default)]
 pub(super) struct Members {
-    /// The birth and version that this member publishes, if it does.
+    /// The birth (id of the data directory) and version that this member publishes, if it does.
     start: Option<Started>,
     changes: VecDeque<AskedChange>,
     /// Changes whose clients have no answer yet. They are proposed again if their leader loses
@@ -141,22 +139,20 @@ pub(super) struct Members {
     force_new_entry: Option<Index>,
     /// The connected members, and since when.
     connected: BTreeMap<MemberId, Instant>,
-    /// The last greeting of each member that has connected during this run.
+    /// The last Hello of each member that has connected since this process started.
     greetings: BTreeMap<MemberId, PeerHello>,
     /// The term in which the last connection to each member was lost.
     lost_in: BTreeMap<MemberId, Term>,
     /// When this member halts, because it was removed.
     leaving: Option<Instant>,
-    /// When this member has applied its removal.
     removed_at: Option<Instant>,
     /// This member was removed, and runs beyond the usual time only to vote (law 5).
     only_votes: bool,
-    /// The replicated table has this member's current birth and version.
+    /// The replicated table has this member's current birth (id of its data directory) and version.
     is_start_published: bool,
     next_publication: Instant,
     /// The versions of the members may have changed, so the cluster's version must be checked.
     must_check_version: bool,
-    /// The table of members has changed in this turn.
     is_changed: bool,
     /// The commit index must be written to the log (law 2).
     save_commit: bool,
@@ -253,7 +249,7 @@ impl Members {
     }
 
     /// Whether messages to a peer would be dropped. A node that was never told of any connection
-    /// assumes that they arrive.
+    /// assumes that messages arrive.
     pub(super) fn is_lost(&self, peer: MemberId) -> bool {
         let was_told = !self.greetings.is_empty() || !self.lost_in.is_empty();
         was_told && !self.is_connected(peer)
@@ -271,7 +267,6 @@ impl Members {
         self.members_if_only_voter.is_some() || self.force_new_entry.is_some()
     }
 
-    /// Whether this member was removed.
     pub(super) fn is_leaving(&self) -> bool {
         self.leaving.is_some()
     }
@@ -284,7 +279,7 @@ impl Members {
         self.proposed.retain(|change| requests.owes(change.asked.command.id));
     }
 
-    /// This member has applied the first entry of `term`. Changes that the leaders before have lost
+    /// This member has applied the first entry of `term`. Changes that earlier leaders have lost
     /// are proposed again. They are checked again, too, because a member may have failed since.
     pub(super) fn term_begun(&mut self, now: Instant, term: Term, requests: &Requests) {
         self.term_begun = now;
@@ -311,7 +306,6 @@ impl Members {
         self.save_commit = true;
     }
 
-    /// Keeps a change that a client of this member asks for.
     pub(super) fn admit_change(&mut self, deadline: Instant, command: Command) {
         self.keep_change(deadline, command, Origin::ThisMember);
     }
@@ -350,11 +344,11 @@ impl Members {
         out: &mut Output,
     ) {
         while let Some(mut next) = self.changes.pop_front() {
-            // A client without permission must learn only that. So its change skips the checks, and
-            // apply refuses it.
+            // A client without permission must learn only that it lacks permission. So its change
+            // skips the checks, and is refused when it is applied.
             let term = context.raft.term();
             if matches!(next.origin, Origin::Other(Some(asked)) if asked != term) {
-                continue; // the member that has forwarded it proposes it again
+                continue; // the forwarding member will retry
             }
             let is_permitted = context.machine.rules().refuses_before_log()
                 || context.machine.permits(&next.command, context.store);
@@ -388,7 +382,7 @@ impl Members {
         }
     }
 
-    /// Whether this member leads, and does not know yet how far the learner is that the change
+    /// Whether this member leads, and does not yet know the progress of the learner that the change
     /// promotes.
     fn awaits_learner(&self, change: &MemberChange, raft: &Raft) -> bool {
         let MemberChange::Promote { id } = change else { return false };
@@ -469,24 +463,24 @@ impl Members {
         self.only_votes
     }
 
-    /// All voters know that this member was removed, so none of them needs its vote.
+    /// Lets this removed member halt early: all voters know of its removal, so none needs its vote.
     pub(super) fn leave_early(&mut self, now: Instant) {
         let end = self.removed_at.map_or(now, |at| at + LAST_ANSWERS);
         self.leaving = self.leaving.map(|until| until.min(end));
     }
 
-    /// A snapshot has replaced the state, and perhaps the published birth and version.
+    /// A snapshot has replaced the state, and perhaps what this member has published about itself.
     pub(super) fn state_replaced(&mut self) {
         self.is_start_published = false;
         self.proposed.clear();
     }
 
-    /// Once per heartbeat: publishes this member's birth and version, if the replicated table does
-    /// not have them.
+    /// Once per heartbeat: publishes this member's birth (id of its data directory) and version, if
+    /// the replicated table does not have them.
     ///
     /// # Errors
-    /// The table has another birth for this member. So the member has lost its former data
-    /// directory, with all votes and acknowledgements in it.
+    /// The table has another data directory id for this member. So the member has lost its former
+    /// data directory, with all votes and acknowledgements in it.
     pub(super) fn publish_start(
         &mut self,
         node: &NodeContext<'_>,
@@ -527,7 +521,6 @@ impl Members {
         }
     }
 
-    /// Whether the table of members has changed in this turn.
     pub(super) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.is_changed)
     }
@@ -540,14 +533,14 @@ impl Members {
         (save || !forced.is_empty()).then_some(forced)
     }
 
-    /// Whether this member was removed, and halts now.
     pub(super) fn has_left(&self, now: Instant) -> bool {
         self.leaving.is_some_and(|until| until <= now)
     }
 }
 
 impl Node {
-    /// The index of the next committed entry, if that entry must wait because of law 4.
+    /// The index of the next committed entry, if it removes one of two voters, and so must wait
+    /// until the commit index is durable (law 4).
     pub(super) fn unsaved_removal(&self) -> Option<Index> {
         let removal = Op::Member(MemberChange::Remove { id: self.members.only_other_voter? });
         let entry = self.applier.first().filter(|entry| entry.kind != EntryKind::Normal)?;
@@ -584,7 +577,6 @@ fn offer_permitted(waiting: &AskedChange, context: &mut ChangeContext<'_, impl S
     offer(waiting, context)
 }
 
-/// Whether no change can be proposed now.
 fn is_blocked(raft: &Raft, proposer: &Proposer) -> bool {
     let is_raft_busy = match raft.role() {
         Role::Leader => raft.change_pending(),
@@ -632,14 +624,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_voter_listens_to_no_strangers() {
+    fn a_lone_voter_ignores_messages_from_unknown_members() {
         let at = Position::new(1, 1);
         let forced = vec![Entry { at, kind: EntryKind::ConfChange, data: "".into() }];
         for (ids, forced, peer, heard) in [
             (&[1][..], Vec::new(), 2, false),
             // After a long absence, a member may know none of the others.
             (&[1, 2], Vec::new(), 3, true),
-            // A joining member starts with the first members of the cluster, and is none of them.
+            // A joining member starts with the cluster's initial members, and is not one of them.
             (&[2], Vec::new(), 3, true),
             (&[1, 2], forced, 2, false),
         ] {

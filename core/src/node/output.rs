@@ -50,7 +50,7 @@ pub enum Effect {
     },
     /// Read entries back from the log for a slow peer. Answered by `Input::Fetched`.
     Fetch {
-        /// Identifies this effect in the answer.
+        /// The answer repeats this number.
         number: u64,
         from: Index,
         /// The index after the last entry.
@@ -73,8 +73,8 @@ pub enum Effect {
         /// The hard state for the first batch of the log.
         hard_state: HardState,
     },
-    /// Make the staged snapshot this member's durable state, and keep the log, which has the
-    /// snapshot's last entry. Answered by `Input::Installed`.
+    /// Make the staged snapshot this member's durable state. The log contains the snapshot's last
+    /// entry, and is kept. Answered by `Input::Installed`.
     Replace {
         meta: SnapshotMeta,
     },
@@ -87,8 +87,8 @@ pub enum Effect {
     /// before any other input, or not at all if the driver cannot do that now.
     #[doc(hidden)]
     DiscardState,
-    /// The members, their URLs or births have changed. Connect to these members, and drop removed
-    /// ones.
+    /// The members, their URLs or their births (data directory ids) have changed. Connect to these
+    /// members, and drop removed ones.
     Membership(Membership),
     /// Stop the member, because its state cannot be trusted any more.
     Halt(Fault),
@@ -97,7 +97,6 @@ pub enum Effect {
 /// How a checkpoint frees the disk space of records that nobody can read any more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reclaim {
-    /// Not at all.
     #[default]
     Nothing,
     /// Merge small files, and keep all their records.
@@ -112,7 +111,6 @@ pub enum Reclaim {
 /// The driver's buffer.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// The effects, in order.
     pub effects: Vec<Effect>,
     /// What happened, for logs, metrics and checkers.
     pub facts: Vec<Fact>,

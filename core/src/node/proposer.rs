@@ -10,8 +10,8 @@
 //!     raft drops the proposal, for instance because the leader hands over, the command is proposed
 //!     again after the next tick.
 //!  2. Only a leader proposes revocations of expired leases and notes of their remaining time. A
-//!     deposed leader drops those in its queue. Its successor has given the leases more time, and
-//!     must not get decisions from before.
+//!     deposed leader drops such commands from its queue. The next leader has extended the leases,
+//!     and must not get the earlier decisions.
 //!  3. A forwarded proposal is taken only in the term in which it was sent (law 1 of
 //!     [`crate::node::proposer::in_flight`]).
 //!
@@ -45,7 +45,7 @@ use gathering::Gathering;
 use in_flight::InFlight;
 use queue::Queue;
 
-/// What happens to commands that a leader has taken and lost.
+/// What happens to commands that a leader has accepted and then lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfLost {
     /// They are proposed to the next leader.
@@ -63,7 +63,7 @@ pub(super) struct Proposer {
     queue: Queue,
     gathering: Gathering,
     in_flight: InFlight,
-    /// Dates the entries that this member appends as the leader.
+    /// Adds timestamps to the entries that this member appends as the leader.
     pub dater: Dater,
     /// The crate `raft` has dropped a proposal since the last tick.
     was_dropped: bool,
@@ -87,7 +87,6 @@ impl Proposer {
         Command::own(self.member, self.incarnation, op)
     }
 
-    /// Queues a command of this member's own.
     pub fn push(&mut self, op: Op) {
         let command = self.own(op);
         self.queue.push(&command);
@@ -101,12 +100,12 @@ impl Proposer {
     /// Queues a client's command.
     ///
     /// # Errors
-    /// It is larger than a request may be, or there is no room for it now.
+    /// The command is larger than a request may be, or the queue is full.
     pub fn admit(&mut self, command: &Command, limits: &Limits) -> Result<(), Rejection> {
         self.queue.admit(command, limits)
     }
 
-    /// Keeps a follower's proposal, which has this number of commands, until the next batch.
+    /// Keeps a follower's proposal until the next batch. `commands` is the number of its commands.
     pub fn gather(&mut self, proposal: RaftMessage, commands: usize) {
         self.gathering.keep(proposal, commands);
     }
@@ -169,12 +168,11 @@ impl Proposer {
         !self.was_dropped
     }
 
-    /// Whether raft has dropped a proposal since the last tick.
     pub fn was_dropped(&self) -> bool {
         self.was_dropped
     }
 
-    /// Proposals that raft has dropped may be tried again. Called once per heartbeat.
+    /// Allows a retry of the proposals that raft has dropped. Called once per heartbeat.
     pub fn tick(&mut self) {
         self.was_dropped = false;
     }
@@ -185,9 +183,9 @@ impl Proposer {
         self.in_flight.drop_answered(requests);
     }
 
-    /// This member has applied an entry of `term`. If it is the first one of that term, queues the
-    /// commands that the leaders before have lost, and returns `true`. `is_unapplied` tells which
-    /// requests wait for a command that this member has not applied.
+    /// Records that this member has applied an entry of `term`. At the first entry of a term,
+    /// queues the commands that earlier leaders have lost, and returns `true`. `is_unapplied` tells
+    /// which requests wait for a command that this member has not applied.
     pub fn applied(&mut self, term: Term, is_unapplied: impl Fn(RequestId) -> bool) -> bool {
         self.in_flight.drop_applied(&is_unapplied);
         let is_first = self.in_flight.note_term(term);
@@ -199,7 +197,7 @@ impl Proposer {
         is_first
     }
 
-    /// A snapshot has replaced the state. It may contain commands of this member.
+    /// Forgets the commands in flight, because the snapshot that has replaced the state may contain them.
     pub fn state_replaced(&mut self) {
         self.in_flight.forget();
     }
@@ -209,12 +207,11 @@ impl Proposer {
         self.gathering.close_batch(now, last);
     }
 
-    /// Whether the forwarded commands are as many bytes as one turn may propose.
+    /// Whether the forwarded commands have reached the bytes that one turn may propose.
     pub fn is_gathering_full(&self, limits: &Limits) -> bool {
         self.gathering.bytes() >= limits.turn_bytes_max
     }
 
-    /// Bytes of the forwarded commands that wait.
     pub fn gathered_bytes(&self) -> usize {
         self.gathering.bytes()
     }

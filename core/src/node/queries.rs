@@ -1,4 +1,4 @@
-//! What a node tells about itself. Each answer is computed from the parts, so none can be out of date.
+//! Queries about a node's state. Each result is computed from the node's parts, so none can be stale.
 
 use super::Node;
 use super::leases::Brakes;
@@ -89,14 +89,14 @@ impl Node {
         self.fencing.listens_to(peer)
     }
 
-    /// The last entry that this member may have acknowledged, while its durable log lacks that
-    /// entry. The driver keeps this position on the disk.
+    /// The last entry that this member may have acknowledged, if its durable log lacks that entry.
+    /// The driver saves this position on the disk.
     pub fn virtual_tail(&self) -> Option<Position> {
         self.raft.virtual_tail()
     }
 
-    /// Whether this member has started from a copy, and has had no leader since. The driver keeps that on
-    /// the disk.
+    /// Whether this member has started from a copy of its files, and has had no leader since. The
+    /// driver saves that flag on the disk.
     #[doc(hidden)]
     pub fn is_copy(&self) -> bool {
         self.repairs.is_copy(&self.raft)
@@ -112,7 +112,7 @@ impl Node {
         !self.may(Duty::Lead)
     }
 
-    /// Whether this member takes itself for removed, and so is no candidate.
+    /// Whether this member believes that it was removed, and so does not campaign.
     #[doc(hidden)]
     pub fn stands_aside(&self) -> bool {
         self.conditions().has(Condition::StandsAside)
@@ -143,7 +143,8 @@ impl Node {
         self.space.is_disk_full() && self.is_beside_etcd()
     }
 
-    /// The quota that this member enforces. Beside etcds, they do (`node/takeover.rs`, law 3).
+    /// The quota that this member enforces. None in a cluster with etcds, because the etcds enforce
+    /// it (`node/takeover.rs`, law 3).
     pub(super) fn quota(&self) -> Option<u64> {
         self.config.limits.quota_bytes.filter(|_| !self.is_beside_etcd())
     }

@@ -85,8 +85,8 @@ impl Node {
             }
             match message.snapshot {
                 Some(meta) if message.kind == RaftKind::Snapshot => {
-                    // The term of the message: this member may have stepped down since, in the same
-                    // turn.
+                    // Uses the message's term, because this member may have stepped down later in
+                    // the same turn.
                     let (to, term) = (message.to, message.term);
                     self.repairs.set_shipping(to, true);
                     self.checkpoints.receivers.offered(to, meta.at.index);
@@ -107,8 +107,8 @@ impl Node {
 }
 
 /// Whether a message may leave before the sender's log is durable. The crate holds back all
-/// messages of a follower. But its proposals and read requests say nothing about its log, and its
-/// clients would have to wait for its disk in addition to the leader's.
+/// messages of a follower. But proposals and read requests say nothing about the log, and holding
+/// them would make clients wait for the follower's disk as well as the leader's.
 fn promises_nothing(message: &RaftMessage) -> bool {
     matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex)
 }

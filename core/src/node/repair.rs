@@ -1,14 +1,14 @@
-//! Keeps a member in its cluster while its disk lacks something, and gets that back from peers.
+//! Keeps a member in its cluster while its disk lacks data, and fetches that data from peers.
 //!
 //! | what is missing | meanwhile the member | the repair |
 //! |---|---|---|
 //! | entries at the end of the log | votes as if it had them, and is no candidate | `repair/log.rs` |
 //! | a value that a command needs | applies nothing, and goes on with its log | the storage engine fetches the value; a snapshot is the last resort (`repair/state.rs`) |
-//! | the whole state | the same, and is no candidate | `repair/state.rs` |
+//! | the whole state | applies nothing, goes on with its log, and is no candidate | `repair/state.rs` |
 //! | any other value | goes on | the storage engine fetches it |
 //!
-//! Law: a leader that still has damage after half an election timeout hands over. Its successor may
-//! have damage, too, so the time until it tries again doubles each time.
+//! Law: a leader that still has damage after half an election timeout transfers the leadership. The
+//! next leader may have damage, too, so the pause between attempts doubles each time.
 //!
 //! Worked example: a transaction compares a value whose block is damaged. The turn stops applying.
 //! A millisecond later a peer has sent the block's records, and the next turn continues.
@@ -37,8 +37,8 @@ pub use fragments::Fragments;
 use log::LogRefill;
 use state::StateHealth;
 
-/// The index of a virtual tail whose end is unknown. The member may have acknowledged any entry up
-/// to the tail's term.
+/// Stands for an unknown index of the virtual tail (the last entry that may have been
+/// acknowledged). The member may then have acknowledged any entry up to the tail's term.
 pub const UNKNOWN_END: Index = Index(u64::MAX);
 
 /// Election timeouts until a member first reports that it waits, and between two such reports.
@@ -59,7 +59,7 @@ pub struct Losses {
     pub lacks_state: bool,
     /// The member has removed that state itself, to make room for a snapshot.
     pub has_discarded_state: bool,
-    /// The files are a copy, and no other loss explains the tail.
+    /// The files are a copy, and `tail` is set for no other reason.
     pub is_copy: bool,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Repairs {
     health: StateHealth,
     /// The peers to which a snapshot is on its way.
     shipping: BTreeSet<MemberId>,
-    /// When peers are asked next, and how often that has happened.
+    /// When the next round of questions to the peers is due, and the number of rounds so far.
     next_round: Instant,
     rounds: usize,
     /// When the member next reports what it waits for. `None` while it waits for nothing.
@@ -97,7 +97,7 @@ impl Repairs {
         }
     }
 
-    /// Whether this run has asked peers for anything. A snapshot need not come from a leader then.
+    /// Whether this run has asked peers for a repair. If so, a snapshot need not come from a leader.
     pub fn has_asked(&self) -> bool {
         self.rounds > 0
     }
@@ -110,7 +110,6 @@ impl Repairs {
         };
     }
 
-    /// Whether this member has started from a copy, and has had no leader since.
     pub fn is_copy(&self, raft: &Raft) -> bool {
         self.is_copy && raft.leader().is_none()
     }
@@ -163,7 +162,6 @@ impl RepairHandler<'_> {
         }
     }
 
-    /// Does what is due once per heartbeat.
     pub fn tick(&mut self, now: Instant, out: &mut Output) {
         self.repairs.is_copy = self.repairs.is_copy(self.raft);
         if self.is_fenced {

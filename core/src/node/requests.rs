@@ -29,7 +29,6 @@ pub(super) struct Answer {
     pub result: Result<Response, Rejection>,
 }
 
-/// The open requests of this member, and the answers that leave at the end of the turn.
 pub(super) struct Requests {
     member: MemberId,
     incarnation: Incarnation,
@@ -43,7 +42,7 @@ impl Requests {
         Requests { member, incarnation, pending: BySequence::default(), answers: Vec::new() }
     }
 
-    /// Adds a request. Its number must be higher than those before it of the same edge.
+    /// Adds a request. Its number must be higher than all earlier numbers of the same edge.
     pub fn add(&mut self, sequence: u64, request: OpenRequest) {
         self.pending.push(sequence, request);
     }
@@ -52,7 +51,6 @@ impl Requests {
         self.pending.len()
     }
 
-    /// Whether the request with this number has no answer yet.
     pub fn is_open(&self, sequence: u64) -> bool {
         self.pending.contains(sequence)
     }

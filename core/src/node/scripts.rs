@@ -4,8 +4,8 @@
 //! `UPDATE=1 cargo test -p holdfast-core --lib node::scripts` rewrites the expected lines; check
 //! the difference before you commit it.
 //!
-//! The commands of each part are listed at the head of its file. Files without such a list have
-//! tables in place of scripts.
+//! The first comment of each part's file lists its commands. Files without such a list have
+//! table-driven tests instead of scripts.
 
 mod applier;
 mod bounds;
@@ -133,7 +133,7 @@ fn boot(voters: u64) -> Boot {
     Boot { checkpoint, hard_state, entries: Vec::new(), last_seq: WalSeq(0), force_new: false }
 }
 
-/// The consensus of n1 in a cluster with these voters, at the start. A lone voter leads at once.
+/// The Raft state of n1 at startup, in a cluster with `voters` voters. A lone voter leads at once.
 fn raft(voters: u64) -> Raft {
     let boot = boot(voters);
     let mut raft = Raft::open(OWN, &Limits::default(), Rng::new(1), boot).expect("it is valid");

@@ -7,27 +7,27 @@
 //! "database space exceeded". etcd does the same: clients must expect that a write with this answer
 //! may have taken effect.
 //!
-//! A member with a full disk refuses the same requests. But the alarm follows only if the majority
-//! needs that member (`space/full_disks.rs`). A disk also counts as full if it takes no checkpoint
-//! while writers wait for one (`checkpoints/unsaved.rs`).
+//! A member with a full disk refuses the same requests. But it causes the alarm only if the
+//! majority needs that member (`space/full_disks.rs`). A disk also counts as full if a checkpoint
+//! cannot be written while writers wait for it (`checkpoints/unsaved.rs`).
 //!
 //! Laws:
 //!  1. A request over the quota is answered "database space exceeded" when the alarm is raised, or
 //!     at its deadline.
 //!  2. A member clears the alarm that it has raised itself, when an eighth of the quota is free
-//!     again and its disk is not full. It never clears one that an operator has raised, and none
-//!     with `--sticky-nospace-alarm`. The leader clears those of members that are
-//!     gone, or that cannot follow the log (`space/full_disks.rs`).
-//!  3. While the disk has no room, a failed checkpoint is tried again, even if one that does less
-//!     has succeeded. Room that an operator frees may suffice for a checkpoint, but not for the
-//!     log's next segment. The pause doubles from one election timeout to [`RETRY_PAUSE_MAX`],
-//!     because an attempt may rewrite files until the disk is full.
+//!     again and its disk is not full. It never clears an operator's alarm, and clears none with
+//!     `--sticky-nospace-alarm`. The leader clears the alarms of members that are gone, or that
+//!     cannot follow the log (`space/full_disks.rs`).
+//!  3. While the disk is full, a failed checkpoint is retried, even if a checkpoint that does less
+//!     work has succeeded. Space that an operator frees may suffice for a checkpoint, but not for
+//!     the log's next segment. The backoff doubles from one election timeout to
+//!     [`RETRY_PAUSE_MAX`], because an attempt may rewrite files until the disk is full.
 //!  4. During an alarm, a member with free space refuses writes without proposing them, because
 //!     their entries would fill the log of a member whose disk is full. Each write first waits for
 //!     a read index, because the alarm may have been cleared in entries that this member lacks.
 //!     A write that has another error first, such as the CORRUPT alarm, is still proposed.
-//!  5. The first alarm for a full disk is proposed at once, even if another alarm has just ended. Each
-//!     further put would use up the rest of that member's log, which the deletes need.
+//!  5. The first alarm for a full disk is proposed at once, even if another alarm has just ended.
+//!     Each further put would use log space on that member which the deletes need.
 //!
 //! Worked example, a quota of 1,000 bytes of which 900 are stored: a put that costs 300 raises the
 //! alarm and is refused. A compaction leaves 500, and the next tick proposes to clear the alarm.
@@ -56,7 +56,6 @@ use full_disks::FullDisks;
 /// The longest pause between two attempts at a checkpoint on a full disk (law 3).
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// State of the disk and of the NOSPACE alarm.
 #[derive(Debug)]
 pub(super) struct Space {
     member: MemberId,
@@ -70,13 +69,11 @@ pub(super) struct Space {
     /// The time at which a failed checkpoint is tried again, and the pause before it (law 3).
     retry_at: Option<Instant>,
     retry_pause: Duration,
-    /// No alarm is raised or cleared before this time, because the last proposal may be under way.
-    /// Without a leader nothing is proposed either: proposals would pile up, and be outdated when
-    /// they are applied.
+    /// No alarm is raised or cleared before this time, because the last proposal may be in flight. Without
+    /// a leader nothing is proposed either: proposals would pile up, and be stale when they are applied.
     quiet_until: Instant,
     /// This member has proposed an alarm, and has seen none raised since.
     awaits_alarm: bool,
-    /// An alarm is needed, and was not proposed yet.
     is_alarm_wanted: bool,
     /// Requests that are refused when the alarm is raised.
     refused: BTreeSet<u64>,
@@ -146,7 +143,6 @@ impl Space {
         is_due && !is_under_way
     }
 
-    /// Whether an alarm is to be proposed in the next turn.
     pub fn is_alarm_wanted(&self) -> bool {
         self.is_alarm_wanted
     }
@@ -162,7 +158,7 @@ impl Space {
         machine.raised().no_space && op.needs_space() && !self.has_no_room_for(op, machine, quota)
     }
 
-    /// Answers "no space" as soon as the alarm is raised, or at once if this member raises none.
+    /// Answers "no space" once the alarm is raised, or at once if this member raises no alarm.
     pub fn refuse(&mut self, id: RequestId, machine: &Machine, requests: &mut Requests) {
         if self.is_alarm_raised(machine) || self.refuses_without_alarm() {
             return requests.answer(id, Err(Rejection::NoSpace));
@@ -193,7 +189,7 @@ impl Space {
         }
     }
 
-    /// Whether no alarm stops the puts, and this member has proposed none (law 5).
+    /// Whether no alarm stops the puts, and this member has not proposed one (law 5).
     fn lacks_alarm(&self, machine: &Machine) -> bool {
         !machine.raised().no_space && !self.awaits_alarm
     }
@@ -204,7 +200,7 @@ impl Space {
         proposer.push(Op::Alarm(AlarmOp::Raise { member, kind, automatic: true }));
     }
 
-    /// Proposes the alarm for one of these peers with full disks that has none yet.
+    /// Proposes the alarm for the first of `peers` that has no alarm yet. Their disks are full.
     fn raise_for(
         &mut self,
         peers: &[MemberId],
@@ -271,7 +267,6 @@ impl Space {
         self.refused.remove(&sequence)
     }
 
-    /// Drops the held writes whose requests have timed out.
     pub fn drop_late(&mut self, requests: &Requests) {
         self.held.drop_late(requests);
         self.decidable.retain(|id| requests.is_open(id.sequence));
@@ -285,13 +280,12 @@ impl Space {
         self.is_disk_full() && !self.full_disks.is_raising()
     }
 
-    /// Whether this member's own NOSPACE alarm is raised.
     fn is_alarm_raised(&self, machine: &Machine) -> bool {
         has_alarm(machine, self.member)
     }
 }
 
-/// This member's alarm may be cleared while fewer bytes are stored (law 2).
+/// The number of stored bytes below which this member's alarm may be cleared (law 2).
 fn clear_below_bytes(quota: Option<u64>, limits: &Limits) -> u64 {
     match limits.sticky_no_space {
         true => 0,

@@ -2,19 +2,20 @@
 //!
 //! Laws:
 //!  1. An entry has one command and no time, because etcd's entries have no room for more.
-//!  2. The node publishes no birth, notes no remaining times of leases, clears no alarm, replaces no
-//!     member, and answers no question of a repair.
-//!  3. A learner raises no alarm, and tells no hash to a peer. So it cannot stop its cluster. Beside an
-//!     etcd no voter raises an alarm either. The etcds keep the quota, because they count bytes differently.
-//!  4. A command that Holdfast's rules refuse stays out of the log. The refusal waits for a read index,
-//!     because this member may lack the entry that has allowed the command.
+//!  2. The node publishes no birth (data directory id), records no remaining times of leases,
+//!     clears no alarm, replaces no member, and answers no repair request.
+//!  3. A learner raises no alarm, and sends no hash to a peer. So it cannot stop its cluster. While
+//!     an etcd is a member, no voter raises an alarm either. The etcds enforce the quota, because
+//!     they count bytes differently.
+//!  4. A command that Holdfast's rules refuse stays out of the log. The refusal waits for a read
+//!     index, because this member may not yet have an entry that allows the command.
 //!
-//! A member that has lost the end of its log catches up after the next change of the leader. An
-//! etcd that leads during its own removal can end before the others learn of the commit. They count
-//! it as a failed voter until the next election, which therefore needs all three of them.
+//! A member that has lost the end of its log catches up after the next change of the leader. An etcd that
+//! leads during its own removal can exit before the other members learn of the commit. They count it as a
+//! failed voter until the next election, which therefore needs all three of them.
 //!
-//! Worked example: 40 puts arrive in one turn, and become 40 entries in one log batch. After the switch
-//! they would be one entry.
+//! Worked example: 40 puts arrive in one turn, and become 40 entries in one log batch. After the
+//! switch to Holdfast's own log they would be one entry.
 
 pub(super) mod pace;
 pub(super) mod stall;
@@ -33,11 +34,12 @@ use crate::takeover::Rules;
 use stall::Stall;
 use yielding::Yielding;
 
-/// The state of a node that only a mixed cluster needs.
+/// The part of a node's state that only a mixed cluster (one with etcds) needs.
 #[derive(Default)]
 pub(super) struct Takeover {
-    /// The configured limits, while the node has the narrower ones of a mixed cluster. They follow the [`Rules`]
-    /// of the state only when a whole entry is applied, because the only voter applies commands before their commit.
+    /// The configured limits, saved while the node uses the narrower limits of a cluster with
+    /// etcds. The limits follow the [`Rules`] of the state only after a whole entry is applied,
+    /// because a sole voter applies commands before their commit.
     configured: Option<Box<Limits>>,
     yielding: Yielding,
     stall: Option<Stall>,
@@ -61,7 +63,7 @@ impl Takeover {
             && (!raft.is_member() || all().any(|id| id != own && self.is_etcd(id, members)))
     }
 
-    /// Enters or leaves the mixed mode.
+    /// Enters or leaves the mode for a cluster with etcds, as `rules` demand.
     pub fn follow(&mut self, rules: Rules, limits: &mut Limits, raft: &mut Raft) {
         if let Some(configured) = self.configured.take() {
             *limits = *configured;
@@ -75,13 +77,14 @@ impl Takeover {
         self.guard_snapshots(raft);
     }
 
-    /// Whether an operation is a switch that would leave an etcd, or wrong data, in the cluster.
+    /// Whether an operation is a switch to Holdfast's own log that would leave an etcd, or wrong
+    /// data, in the cluster.
     pub fn is_unfit_switch(&self, op: &Op, own: MemberId, members: &Members) -> bool {
         let Op::Takeover(TakeoverOp::Switch { members: listed }) = op else { return false };
         self.differs_from_etcd() || listed.iter().any(|id| *id != own && self.is_etcd(*id, members))
     }
 
-    /// Adapts a peer's message to a mixed cluster. `None` if it is dropped.
+    /// Adapts a peer's message to a cluster with etcds. `None` if the message is dropped.
     #[inline]
     pub fn adapt_message(
         &self,
@@ -94,7 +97,8 @@ impl Takeover {
             _ if !self.is_mixed() => Some(message),
             Message::Repair(Repair::AskEntries { .. } | Repair::AskState { .. }) => None,
             Message::HashAsk(_) if raft.role() == Role::Learner => None,
-            // A stalled leader only brings its successor up to date.
+            // A leader that cannot apply an entry takes no proposals. It only brings its successor
+            // up to date.
             Message::Raft(it) if it.kind == RaftKind::Propose && self.stall.is_some() => None,
             Message::Raft(mut proposal) if proposal.kind == RaftKind::Propose => {
                 proposal.entries = proposal.entries.into_iter().flat_map(single_commands).collect();
@@ -108,9 +112,10 @@ impl Takeover {
     }
 }
 
-/// A leader of etcd commits only entries that the receiver has acknowledged. So a higher commit index
-/// shows that this log has lost entries (`raft/older_copy.rs`). That leader never sends them again,
-/// and would answer each refused append with the same append. A snapshot or the next leader helps.
+/// Detects lost entries by the commit index of an etcd leader, which covers only entries that the
+/// receiver has acknowledged. A commit index beyond this log thus shows a loss
+/// (`raft/older_copy.rs`). That leader never resends the entries, and would answer each refused
+/// append with the same append. Only a snapshot or the next leader repairs the log.
 fn name_lost_entry(mut message: RaftMessage, raft: &Raft) -> Option<RaftMessage> {
     let last = raft.last().index;
     if message.kind == RaftKind::Heartbeat && message.commit > last && message.commit_term.0 == 0 {
@@ -122,7 +127,8 @@ fn name_lost_entry(mut message: RaftMessage, raft: &Raft) -> Option<RaftMessage>
     (message.kind != RaftKind::Append || !is_futile).then_some(message)
 }
 
-/// Divides a forwarded entry by law 1. Its sender may have applied the switch before this leader.
+/// Splits a forwarded entry into entries of one command each (law 1). Its sender may have switched
+/// to Holdfast's own log before this leader.
 fn single_commands(entry: Entry) -> Vec<Entry> {
     match codec::decode_entry(&entry.data) {
         Ok(commands) if commands.len() > 1 => {

@@ -1,13 +1,13 @@
 //! Does the work of a turn.
 //!
 //! Laws:
-//!  1. Compaction comes before entries are applied. While an entry is applied in part, nothing is
+//!  1. Compaction comes before entries are applied. While an entry is partly applied, nothing is
 //!     compacted.
 //!  2. The new state is published before the answers that refer to it.
 //!
 //! Worked example, a leader: a put has arrived, and an entry was committed. The turn proposes the
-//! put, which gives a log write and messages. So it leaves the committed entry to the next turn,
-//! which applies it, publishes, and answers.
+//! put, which causes a log write and messages. So the turn leaves the committed entry to the next
+//! turn, which applies it, publishes, and answers.
 //!
 //! Leaves out whether a turn compacts, proposes or applies: `turn/plan.rs` decides that.
 
@@ -36,14 +36,14 @@ use crate::store::{Fault, Store};
 use crate::time::Instant;
 use plan::Applies;
 
-/// What the turn before has done, for the next plan.
+/// What the previous turn has done, for the next plan.
 #[derive(Default)]
 pub(super) struct LastTurn {
-    /// It did a slice of a physical compaction.
+    /// The previous turn did a step of a physical compaction.
     pub has_compacted: bool,
-    /// It has left its committed entries to this turn.
+    /// The previous turn has left its committed entries to this turn.
     pub has_postponed: bool,
-    /// It has reached an entry whose consequences are left to the next turn (`plan.rs`).
+    /// The previous turn has reached an entry whose follow-up work it left to this turn (`plan.rs`).
     pub has_follow_up: bool,
 }
 
@@ -67,7 +67,6 @@ impl NextPublication {
         self.tokens.append(&mut results.tokens);
     }
 
-    /// Publishes the changes, if there are any.
     fn publish(&mut self, out: &mut Output) {
         if std::mem::take(&mut self.is_due) {
             let tokens = std::mem::take(&mut self.tokens);
@@ -93,7 +92,7 @@ impl Node {
     ) -> Result<(), Fault> {
         self.last_turn.has_follow_up = false;
         self.applier.awaits_value &= store.is_prefetching();
-        // A member that must stop neither votes nor proposes first.
+        // A member that must halt does so before it votes or proposes.
         self.obey_disputes(now)?;
         if std::mem::take(&mut self.fencing.findings.is_due) {
             self.review_findings(now, out);
@@ -133,7 +132,8 @@ impl Node {
         if let Some(fault) = store.fault() {
             return Err(fault);
         }
-        // An old copy may have begun to lead in this turn. It must publish and answer nothing.
+        // A member whose disk is an old copy may have become the leader in this turn. It must halt
+        // before it publishes or answers.
         self.obey_disputes(now)?;
         self.finish(now, store, out);
         Ok(())
@@ -182,10 +182,10 @@ impl Node {
         self.members.propose_changes(&mut context, out);
     }
 
-    /// Does one slice of the physical compaction. This must come before the turn applies entries:
+    /// Does one step of the physical compaction. This must come before the turn applies entries:
     /// the answers of a turn refer to records in the snapshot that the turn publishes, and
-    /// compaction could remove these records. It must not come within an entry, because nothing may
-    /// be published then.
+    /// compaction could remove these records. It must not run while an entry is partly applied,
+    /// because nothing may be published then.
     fn compact(&mut self, store: &mut impl Store, out: &mut Output) {
         self.last_turn.has_compacted = self.plan(None).compacts && self.may(Duty::SaveState);
         if !self.last_turn.has_compacted {
@@ -197,7 +197,7 @@ impl Node {
         }
     }
 
-    /// Handles the `Ready`s of the crate `raft`, and applies a slice of the committed entries, now
+    /// Handles the `Ready`s of the crate `raft`, and applies a part of the committed entries, now
     /// or in the next turn. An applied membership change can commit more entries, so this asks for
     /// `Ready`s again after each entry.
     fn handle_readies(
@@ -237,7 +237,7 @@ impl Node {
 
     /// Does what is due once per heartbeat: raft's clock, deadlines of requests, alarms, leases, a
     /// slow leader's offer to hand over, replacements of members, and the publication of this
-    /// member's birth and version.
+    /// member's version and birth (data directory id).
     ///
     /// # Errors
     /// See [`Members::publish_start`](super::members::Members::publish_start).
@@ -270,7 +270,8 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.space.clear_alarms(&node, &self.machine, store, self.quota(), &mut self.proposer);
         self.auditor.clear_alarm(&node, self.machine.alarms(), store, &mut self.proposer);
-        // A renewal may wait for longer than the TTL that it has added when it arrived.
+        // Keeps the leases of waiting renewals alive: a renewal may wait for longer than the TTL
+        // that it has added.
         for reader in self.reads.awaiting_apply() {
             if let IndexWaiter::Lease(work) = reader {
                 self.leases.hold(now, work);

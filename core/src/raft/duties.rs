@@ -1,7 +1,7 @@
 //! The one table of what a member may do.
 //!
-//! A member is in any number of [`Condition`]s. It may do a [`Duty`] unless one of them forbids that.
-//! Each part of the node keeps the state from which its conditions follow.
+//! A member is in any number of [`Condition`]s. It may do a [`Duty`] unless one of its conditions
+//! forbids that. Each part of the node keeps the state from which its conditions follow.
 //!
 //! Leaves out that a member which lacks entries votes only for candidates that have them
 //! (`raft/older_copy.rs`), and the refusals of a learner (`server/member/src/services/learner.rs`).
@@ -24,12 +24,11 @@ pub enum Duty {
     NameLeader,
     /// It tells its clients its role in Raft. Otherwise it calls itself a follower.
     NameRole,
-    /// It publishes its birth, and replaces other members.
+    /// The member publishes its birth (data directory id), and replaces other members.
     ManageMembers,
-    /// It answers clients.
     Serve,
     Archive,
-    /// It writes times to the log: that of each entry, and those that leases have left.
+    /// The member writes times to the log: the timestamp of each entry, and the remaining TTLs of leases.
     RecordTimes,
     /// It raises the NOSPACE alarm even while it has no vote.
     AlarmAsLearner,
@@ -43,7 +42,7 @@ pub enum Condition {
     /// Its store is empty, or has no values, because the files are damaged or discarded
     /// (`node/repair/state.rs`).
     LacksState,
-    /// A snapshot takes the place of its damaged state.
+    /// A snapshot is replacing the member's damaged state.
     ReplacesState,
     /// Its log ends before an entry that it may have acknowledged (`raft/older_copy.rs`).
     LacksEntries,
@@ -51,7 +50,7 @@ pub enum Condition {
     Defers,
     /// It installs a snapshot in place of its log.
     Installs,
-    /// Its log has its own removal, and a voter refuses it (`raft/membership.rs`).
+    /// The member's log has its own removal, and a voter refuses it as removed (`raft/membership.rs`).
     StandsAside,
     /// It was removed, and halts soon (`node/members.rs`).
     Leaves,
@@ -74,7 +73,7 @@ pub enum Condition {
 const FORBIDDEN: [(Condition, &[Duty]); 13] = {
     use Duty::*;
     [
-        // An empty store must not reach the archive. It does not show whether the cluster is mixed.
+        // An empty store must not reach the archive. It also does not show whether the cluster has etcds.
         (Condition::LacksState, &[Lead, Apply, SaveState, ManageMembers, Archive, AlarmAsLearner]),
         (Condition::ReplacesState, &[Lead, Apply, SaveState]),
         (Condition::LacksEntries, &[Lead]),
@@ -83,7 +82,7 @@ const FORBIDDEN: [(Condition, &[Duty]); 13] = {
         (Condition::StandsAside, &[Lead]),
         // Raft counts a removed member as a learner, and the errors of a learner do not apply to it.
         (Condition::Leaves, &[NameRole]),
-        // Its clients must move to another member.
+        // The member's clients must move to another member.
         (Condition::OnlyVotes, &[NameLeader]),
         (Condition::Withdrawn, &[Serve]),
         (Condition::MissesChange, &[Lead]),
@@ -98,7 +97,7 @@ const FORBIDDEN: [(Condition, &[Duty]); 13] = {
     ]
 };
 
-/// For each duty, the conditions that forbid it. Every turn asks, so the table is not searched.
+/// For each duty, the conditions that forbid it. Precomputed, because every turn looks them up.
 const FORBIDDING: [u16; 16] = {
     let (mut sets, mut row) = ([0; 16], 0);
     while row < FORBIDDEN.len() {

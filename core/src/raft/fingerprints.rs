@@ -8,8 +8,8 @@ use crate::id::{Index, Position};
 use crate::message::{RaftKind, RaftMessage};
 
 impl Raft {
-    /// Takes the lineage up to an applied entry, and adds the later entries of the log. A member of a mixed
-    /// cluster has none, because etcd passes entries on in its own encoding.
+    /// Sets the lineage (the log's fingerprints) up to an applied entry, and adds the later entries of the
+    /// log. A cluster with etcds has no lineage, because etcd passes entries on in its own encoding.
     pub(crate) fn set_lineage(&mut self, mut lineage: Option<Lineage>, applied: Index) {
         if let Some(lineage) = &mut lineage {
             for entry in self.raw.entries_after(applied) {
@@ -24,7 +24,7 @@ impl Raft {
         self.lineage.as_ref()
     }
 
-    /// Adds the entries that the crate has appended to the lineage.
+    /// Adds the fingerprints of the entries that the crate has appended.
     pub(super) fn follow_log(&mut self) {
         let (Some(lineage), entries) = (&mut self.lineage, self.raw.new_entries()) else {
             return;
@@ -39,14 +39,14 @@ impl Raft {
         }
     }
 
-    /// The point of an entry, if the log has the entry or has had it.
+    /// The position and the fingerprint of an entry, if the log has the entry or has had it.
     pub(crate) fn point(&self, index: Index) -> Option<Point> {
         let is_known = index <= self.raw.last_index() && !self.is_installing();
         self.lineage.as_ref().filter(|_| is_known)?.point(index)
     }
 
-    /// Adds the proof to a message. Returns false if the message must be dropped: a later leader may have
-    /// replaced the entry that it names.
+    /// Adds this log's fingerprints to a message. Returns false if the message must be dropped: a
+    /// later leader may have replaced the entry that it names.
     pub(crate) fn prove(&self, message: &mut RaftMessage) -> bool {
         let names_entry = message.kind == RaftKind::Append || message.is_acknowledgement();
         let index = if names_entry { message.log.index } else { self.last().index };

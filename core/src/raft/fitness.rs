@@ -1,22 +1,22 @@
 //! Decides which members *work*, which means that they can acknowledge a put. Also pauses the entries
 //! for a member that would drop them.
 //!
-//! A connection shows nothing, because a member with a full disk or a fence stays connected. The checks
-//! of membership changes, replacements, handovers and alarms all ask [`Raft::works`].
+//! A connection proves nothing, because a fenced member or one with a full disk stays connected.
+//! The checks of membership changes, replacements, handovers and alarms all ask [`Raft::works`].
 //!
 //! Leaves out the quorums of elections, commits and reads. The crate `raft` counts every voter that
 //! answers, so a full voter still acknowledges deletes.
 //!
 //! Laws:
-//!  1. A peer works if it has no trouble except that it catches up, and *keeps up*: within the last
-//!     election timeout it has acknowledged new entries, or has answered with all committed ones. Only the
-//!     leader knows that.
-//!  2. A report counts for an election timeout, and not after its connection has ended.
+//!  1. A peer works if it reports no trouble other than catching up, and if it *keeps up*: within
+//!     the last election timeout it has acknowledged new entries, or has answered that it has all
+//!     committed entries. Only the leader knows that.
+//!  2. A peer's report is valid for an election timeout, or until its connection ends.
 //!  3. A leader sends a peer no entries while the peer reports that it drops them. The crate would
 //!     send them again for each answer to a heartbeat, and each linearizable read causes a heartbeat.
 //!
-//! Worked example: n3 is fenced, and answers nothing. Its next report ends its count at once. A fenced
-//! member of an older release sends no report, and counts for one more election timeout.
+//! Worked example: n3 is fenced, and answers nothing. After its next report it no longer counts as
+//! working. A fenced member of an older release sends no report, and counts for one more election timeout.
 
 use std::collections::BTreeMap;
 
@@ -56,26 +56,25 @@ impl Raft {
         self.fitness.troubles.get(&member).map(|(trouble, _)| *trouble)
     }
 
-    /// Whether the voters that work are a majority.
     pub(crate) fn has_working_majority(&self) -> bool {
         let voters = self.voters();
         voters.iter().filter(|voter| self.works(**voter)).count() > voters.len() / 2
     }
 
-    /// Whether this member has led for less than an election timeout. A peer that does not keep up may
-    /// then only lack the time.
+    /// Whether this member has led for less than an election timeout. Peers may then not have had
+    /// time to catch up.
     pub(crate) fn is_new_leader(&self) -> bool {
         let (term, since) = self.fitness.led_since;
         term != self.term() || self.fitness.ticks - since < self.election_ticks
     }
 
-    /// Says for the log why a member does not work.
+    /// The reason why a member does not work, for a log message.
     pub(crate) fn why_idle(&self, member: MemberId) -> String {
         let why = self.trouble(member).map_or("acknowledges no entries", Trouble::words);
         format!("{member} {why}")
     }
 
-    /// Takes the trouble of a member, or its end.
+    /// Records a member's trouble. `None` clears it.
     pub(crate) fn set_trouble(&mut self, member: MemberId, trouble: Option<Trouble>) {
         let Fitness { troubles, ticks, .. } = &mut self.fitness;
         match trouble.filter(|_| self.raw.progress(member).is_some()) {

@@ -61,7 +61,7 @@ struct Fetches {
 #[derive(Debug)]
 pub struct Log {
     first: u64,
-    /// First index and number of each term, from the entry before `first` on.
+    /// Each term's first index, and the term itself, from the entry before `first` on.
     terms: Vec<(u64, u64)>,
     cached: u64,
     entries: VecDeque<Entry>,
@@ -75,8 +75,9 @@ pub struct Log {
     fetches: RefCell<Fetches>,
     /// A member needs a later checkpoint than the present one.
     stale: Cell<bool>,
-    /// The entry of the switch from etcd, or 0. A member that has joined later does not begin with
-    /// etcd's first state. So it needs a snapshot with this entry, even if the log still has entry 1.
+    /// The entry of the switch from etcd's log to Holdfast's, or 0. A member that has joined later
+    /// does not begin with etcd's first state. So it needs a snapshot that includes this entry,
+    /// even if the log still has entry 1.
     pub(crate) switched: Index,
     /// No peer gets a snapshot, because this member's state may be wrong.
     pub(crate) withholds_snapshots: bool,
@@ -108,8 +109,8 @@ impl Log {
         log
     }
 
-    /// Lets a new log begin before its checkpoint. `terms` has the entry before the first one on the
-    /// disk, and then the first entry of each later term.
+    /// Extends a new log back before its checkpoint. `terms` has the entry before the first one on
+    /// the disk, and then the first entry of each later term.
     pub(crate) fn extend_back(&mut self, terms: &[Position]) {
         let older = terms.iter().filter(|at| at.index < self.checkpoint.at.index);
         self.terms.splice(..0, older.map(|at| (at.index.0, at.term.0)));
@@ -176,7 +177,6 @@ impl Log {
         self.stale.take()
     }
 
-    /// The description of the latest durable checkpoint.
     pub fn checkpoint(&self) -> &SnapshotMeta {
         &self.checkpoint
     }
@@ -232,7 +232,7 @@ impl Log {
         if entries.first().is_some_and(|entry| entry.index == from) && from >= first {
             fetches.arrived = entries;
         } else if entries.is_empty() {
-            // The driver has dropped them to make room. The crate would ask for them for ever.
+            // The driver has dropped these entries to make room. The crate would ask for them forever.
             self.unreadable = self.unreadable.max(from);
         }
         fetch.contexts
@@ -281,7 +281,7 @@ impl Log {
         let ordered = fetches.wanted.iter_mut().chain(fetches.under_way.values_mut());
         let known = ordered.into_iter().find(|fetch| fetch.request.from.0 == low);
         if let Some(fetch) = known {
-            // Only its debug text shows what a context is for.
+            // A context reveals its purpose only through its `Debug` output.
             let asked = format!("{context:?}");
             if fetch.contexts.iter().all(|known| format!("{known:?}") != asked) {
                 fetch.contexts.push(context);
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leaders_entries_replace_the_old_tail() {
+    fn a_new_leaders_entries_replace_the_old_tail_of_the_log() {
         let mut log = log_of(&[(1, 1), (2, 1), (3, 1)]);
         log.append(&[entry(2, 2)]);
         assert_eq!(log.last(), Position::new(2, 2));
@@ -401,9 +401,9 @@ mod tests {
         assert!(log.term(3).is_err());
     }
 
-    /// A connecting peer reports its last index, and that number is not checked.
+    /// A connecting peer can report any last index, because that number is not validated.
     #[test]
-    fn the_highest_index_has_no_term() {
+    fn the_highest_possible_index_has_no_term() {
         assert_eq!(log_of(&[(1, 1)]).term_at(Index(u64::MAX)), None);
     }
 

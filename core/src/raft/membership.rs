@@ -3,8 +3,8 @@
 //!
 //! Laws:
 //!  1. While a change that leaves two voters is unapplied, the leader appends no command. The former
-//!     voters could commit that command without one of the two. If the other then lost its log, it
-//!     would conclude that no majority has had the command (`node/repair/log.rs`).
+//!     voters could commit that command without one of the two remaining voters. If the second one then
+//!     lost its log, it would conclude that the command never had a majority (`node/repair/log.rs`).
 //!  2. A member with its own removal in its log *stands aside* when a voter refuses it as removed: it
 //!     neither leads nor campaigns. Otherwise the refusing voter would have no leader, and would get no
 //!     votes from the member's followers. The member stands aside for three election timeouts at most,
@@ -36,7 +36,8 @@ impl Boot {
     /// Handles `--force-new-cluster`: appends the entry that makes this member the only one, and
     /// counts the whole log as committed. Returns the entries that are not on disk yet.
     ///
-    /// An entry before it has the [`Marker`] of the new history, if the member publishes a birth.
+    /// If the member publishes a birth (data directory id), an earlier entry has the [`Marker`]
+    /// that identifies the new history.
     ///
     /// Uncommitted entries stay, because the other members may have committed them and answered
     /// their clients. Only an uncommitted removal of this member is replaced by an empty entry,
@@ -111,7 +112,7 @@ pub(super) struct StandAside {
 const STAND_ASIDE_TIMEOUTS: usize = 3;
 
 impl Raft {
-    /// Law 1: whether commands must wait.
+    /// Whether commands must wait for an unapplied change that leaves two voters (law 1).
     pub(crate) fn awaits_change(&self) -> bool {
         self.change_to_pair.index > Some(self.raw.applied()) && self.role() == Role::Leader
     }
@@ -167,7 +168,8 @@ impl Raft {
         self.call(Raw::become_follower);
     }
 
-    /// Follows law 2, once per tick. `is_refused` says whether a voter refuses this member as removed.
+    /// Keeps this member from leading and campaigning while a voter refuses it as removed, which
+    /// `is_refused` tells (law 2). Called once per tick.
     pub(crate) fn stand_aside_if_refused(&mut self, is_refused: bool) {
         let own = self.raw.id();
         let stands_aside = is_refused
@@ -182,7 +184,7 @@ impl Raft {
     }
 
     /// The last entry up to which a member's log is known to equal the leader's. `None` if this
-    /// member does not lead, or does not know the other.
+    /// member does not lead, or does not know `member`.
     pub fn matched(&self, member: MemberId) -> Option<Index> {
         if self.role() != Role::Leader {
             return None;
@@ -190,20 +192,20 @@ impl Raft {
         self.raw.progress(member).map(|progress| progress.matched)
     }
 
-    /// Whether this leader can send a member no entries before a snapshot.
+    /// Whether `member` needs a snapshot before this leader can send it entries.
     pub(crate) fn needs_snapshot(&self, member: MemberId) -> bool {
         let progress = self.raw.progress(member);
         progress.is_some_and(|progress| progress.state == ProgressState::Snapshot)
     }
 
-    /// Whether this member leads, and the other has not answered its first append yet.
+    /// Whether this member leads, and `member` has not answered the first append yet.
     pub fn awaits_first_answer(&self, member: MemberId) -> bool {
         let progress = self.raw.progress(member);
         let is_asked = |it: Progress| it.matched == Index(0) && it.state == ProgressState::Probe;
         self.role() == Role::Leader && progress.is_some_and(is_asked)
     }
 
-    /// Puts a change into effect that the state machine has accepted.
+    /// Applies to Raft a membership change that the state machine has accepted.
     pub fn apply_change(&mut self, change: &MemberChange) {
         let id = change.id();
         match change {
@@ -230,7 +232,7 @@ impl Raft {
         let applied = self.call(|raw| raw.reconfigure(kind, id));
         self.read_requests.retain(|member| self.raw.progress(member).is_some());
         applied.expect("the state machine has accepted the change: a voter is left");
-        // It depends on the number of voters (rule 1).
+        // The election timeout depends on the number of voters (rule 1).
         self.draw_timeout();
     }
 }

@@ -6,8 +6,8 @@
 //! message is valid, and has no effect. The crate learns of the change when the node applies the
 //! entry.
 //!
-//! The crate has no field for the term of a proposal. It forwards `commit_term` unread, so the term
-//! passes through the crate there.
+//! The crate has no field for the term of a proposal. So that term travels in `commit_term`, which
+//! the crate forwards unread.
 
 use bytes::Bytes;
 use raft::eraftpb;

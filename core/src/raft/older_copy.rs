@@ -1,9 +1,9 @@
 //! Keeps committed entries safe when a member lacks entries that it has acknowledged.
 //!
-//! The last of these entries is the member's *virtual tail*. Recovery finds it if the log is damaged.
-//! But an older copy of a disk shows no damage. It comes about when somebody restores a snapshot of
-//! the volume, or when the disk loses writes that it has confirmed. In the places of the missing
-//! entries, such a copy may have entries that were never committed.
+//! The last of these entries is the member's *virtual tail*. Recovery finds it if the log is
+//! damaged. But an older copy of a disk shows no damage. Such a copy arises when somebody restores
+//! a snapshot of the volume, or when the disk loses writes that it has confirmed. At the indexes of
+//! the missing entries, the copy may have entries that were never committed.
 //!
 //! When a member connects, the leader compares the end of the member's log with the entries that
 //! the member has acknowledged. With its heartbeats it tells the member which committed entry is
@@ -30,9 +30,9 @@
 //!    is the first to talk to the member.
 //!
 //! Nothing is promised if a majority of the members have older copies, if the copy is from before a
-//! membership change, or if the member votes before it has heard from that leader. The driver saves
-//! what a leader has told the member, and the leader tells it again after a restart. A copy from the
-//! time when the member had the only vote stops at its first contact (`fencing/disputes.rs`).
+//! membership change, or if the member votes before it has heard from that leader. The driver saves the
+//! lost entry that a leader has named, and the leader names it again after a restart. A copy from the time
+//! when the member was the only voter stops at its first contact with a peer (`fencing/disputes.rs`).
 //!
 //! Worked example: n3 has acknowledged all entries up to 9@4, and comes back with a log that ends
 //! at 5@2. The leader n1 names 9@4 in each heartbeat to n3. n1 dies. The log of n2 ends at 8@4, so
@@ -46,19 +46,19 @@ use crate::id::{Incarnation, Index, MemberId, Position, Term};
 use crate::message::{Extension, PeerHello, RaftKind, RaftMessage};
 use crate::raft::duties::Duty;
 
-/// State for the laws above.
 #[derive(Debug, Default)]
 pub(super) struct OlderCopies {
-    /// The last run of each peer that has connected. Within a run, no log loses entries.
+    /// The latest incarnation of each peer that has connected. A log loses no entries within one
+    /// incarnation.
     runs: BTreeMap<MemberId, Incarnation>,
-    /// For each member that came back without entries: the last committed one that it had
-    /// acknowledged to this leader, and the leader's term.
+    /// For each member that came back with lost entries: the leader's term, and the last committed
+    /// entry that the member had acknowledged to this leader.
     lost: BTreeMap<MemberId, (Term, Position)>,
-    /// The virtual tail (law 4).
+    /// The virtual tail: the last lost entry that this member may have acknowledged (law 4).
     tail: Option<Position>,
     /// The last lost entry that a leader has named in this run.
     named: Position,
-    /// The same entry, until it is reported to the operator.
+    /// The entry in `named`, until it is reported to the operator.
     untold: Option<Position>,
 }
 
@@ -79,8 +79,8 @@ impl Raft {
             return false;
         }
         if self.older_copies.lost.contains_key(&peer) {
-            // Sends a heartbeat at once: until the new run of the peer knows its missing entry, it
-            // may vote for any candidate.
+            // Sends a heartbeat at once: until the restarted peer knows its missing entry, it may
+            // vote for any candidate.
             self.call(|raw| raw.ping());
         }
         let (last, own) = (hello.last, self.log().last().index);
@@ -92,16 +92,16 @@ impl Raft {
         last.index < acknowledged
     }
 
-    /// Remembers the committed entry that a peer must have again before it may vote for any
-    /// candidate. That is not necessary if this log has already dropped the entry: the others have
-    /// committed later ones without the peer.
+    /// Remembers the committed entry that a peer must regain before it may vote freely. That is not
+    /// necessary if this log has already dropped the entry: the other members have committed later
+    /// entries without the peer.
     fn remember_lost_entry(&mut self, peer: MemberId, last: Position, acknowledged: Index) {
         let index = acknowledged.min(self.commit());
         let Some(term) = self.log().term_at(index) else { return };
         let (counted, now) = (Position { term, index }, self.term());
         if last < counted {
-            // The peer may have lost entries before, in the same term, and may still lack a later
-            // one of them.
+            // The peer may have lost entries earlier in this term, and may still lack an entry
+            // beyond this one.
             let before = self.older_copies.lost.get(&peer).filter(|(term, _)| *term == now);
             let counted = before.map_or(counted, |(_, before)| counted.max(*before));
             self.older_copies.lost.insert(peer, (now, counted));
@@ -155,7 +155,8 @@ impl Raft {
         }
     }
 
-    /// Whether law 3 allows this member to act on a message.
+    /// Whether this member may act on a message. While it lacks acknowledged entries, it does not
+    /// campaign, and votes only for candidates that have them (law 3).
     pub(super) fn may_heed(&self, received: &RaftMessage) -> bool {
         match received.kind {
             RaftKind::RequestVote | RaftKind::RequestPreVote => {
@@ -166,9 +167,9 @@ impl Raft {
         }
     }
 
-    /// Whether the next tick would make this member a candidate although law 3 forbids that. The
-    /// member then forgets its leader, as a candidate does: it must not name a dead leader to its
-    /// clients.
+    /// Whether the next tick would make this member a candidate although it lacks acknowledged
+    /// entries (law 3). The member then forgets its leader, as a candidate does: it must not name a
+    /// dead leader to its clients.
     pub(super) fn must_not_campaign(&mut self) -> bool {
         let due = self.raw.elapsed() + 1 >= self.timeout;
         let must_not = due && self.role() != Role::Leader && !self.may(Duty::Lead);
@@ -185,12 +186,12 @@ impl Raft {
         self.older_copies.untold.take()
     }
 
-    /// The entry that this member must have again before it may vote for any candidate.
+    /// The lost entry that this member must regain before it may vote freely.
     pub(crate) fn missing(&self) -> Option<Position> {
         self.older_copies.tail.filter(|tail| *tail > self.last())
     }
 
-    /// The same entry, until the durable log has it.
+    /// The last lost entry that this member may have acknowledged, until the durable log has it.
     pub(crate) fn virtual_tail(&self) -> Option<Position> {
         self.older_copies.tail
     }
@@ -200,7 +201,8 @@ impl Raft {
         self.older_copies.named
     }
 
-    /// No entry after this position was committed with this member's acknowledgement, or can be.
+    /// Lowers the virtual tail to `to`. No later entry was or can be committed with this member's
+    /// acknowledgement.
     pub(crate) fn lower_tail(&mut self, to: Position) {
         self.older_copies.tail = self.older_copies.tail.map(|tail| tail.min(to));
         self.forget_durable_tail();

@@ -41,8 +41,8 @@ use crate::id::{Index, MemberId, Position, Term};
 mod commit_notices;
 mod resending;
 
-/// The pending snapshot of a paused peer. No acknowledgement reaches it, so only [`Raw::resume`] ends
-/// the pause.
+/// A dummy `pending_snapshot` index that pauses a peer. No acknowledgement reaches this index, so
+/// only [`Raw::resume`] ends the pause.
 const PAUSED: u64 = u64::MAX;
 
 pub(super) struct Raw(RawNode<Log>);
@@ -54,7 +54,7 @@ pub(super) struct Progress {
     pub state: ProgressState,
 }
 
-/// The documented interface.
+/// Calls of the crate's documented interface.
 impl Raw {
     pub fn new(config: &Config, log: Log) -> raft::Result<Raw> {
         RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!())).map(Raw)
@@ -140,13 +140,13 @@ impl Raw {
     }
 }
 
-/// The writes of the first table.
+/// Writes to the crate's inner fields (first table at the top of this file).
 impl Raw {
     pub fn set_timeout(&mut self, ticks: usize) {
         self.0.raft.set_randomized_election_timeout(ticks);
     }
 
-    /// Stays in the term, without a leader.
+    /// Becomes a follower in the same term, without a leader.
     pub fn become_follower(&mut self) {
         self.0.raft.become_follower(self.0.raft.term, INVALID_ID);
     }
@@ -182,7 +182,8 @@ impl Raw {
         Some(Index(acknowledged))
     }
 
-    /// Sends a peer only heartbeats. A peer that gets a snapshot is paused until its end anyway.
+    /// Pauses a peer, so that it gets only heartbeats. During a snapshot transfer the peer is
+    /// paused anyway.
     pub fn pause(&mut self, peer: MemberId) {
         let Some(progress) = self.0.raft.mut_prs().get_mut(peer.0) else { return };
         if progress.state == ProgressState::Replicate {
@@ -193,7 +194,7 @@ impl Raw {
         }
     }
 
-    /// Probes the log of a paused peer where the pause has begun.
+    /// Ends a peer's pause, and probes its log at the index where the pause began.
     pub fn resume(&mut self, peer: MemberId) {
         let progress = self.0.raft.mut_prs().get_mut(peer.0);
         if let Some(progress) = progress.filter(|it| it.pending_snapshot == PAUSED) {
@@ -213,7 +214,7 @@ impl Raw {
     }
 }
 
-/// The reads of the second table.
+/// Reads of the crate's inner fields (second table at the top of this file).
 impl Raw {
     pub fn id(&self) -> MemberId {
         MemberId(self.0.raft.id)
@@ -295,7 +296,7 @@ impl Raw {
         entries.expect("the entries above the applied index are in memory")
     }
 
-    /// The term is 0 if the log has no entry at this index.
+    /// The position of the entry at `index`. Its term is 0 if the log has no such entry.
     pub fn position(&self, index: Index) -> Position {
         Position::new(index.0, self.0.raft.raft_log.term(index.0).unwrap_or(0))
     }

@@ -1,4 +1,4 @@
-//! Lets a leader take each read request of another member only once.
+//! Lets a leader drop duplicates of other members' requests for a read index.
 //!
 //! The crate `raft` queues reads until a round of heartbeats has confirmed that the leader still
 //! leads. It identifies a round by the context of the read that began it. A confirmed read also
@@ -7,13 +7,13 @@
 //! reads as well, although no member was asked after they arrived. A leader that was deposed in
 //! between would answer them from old data.
 //!
-//! Leaves out the reads of this member itself ([`super::reads`]): it asks for each once.
+//! Leaves out this member's own reads ([`super::reads`]), which never repeat a context.
 //!
 //! Laws:
 //!  1. While a member's process runs, each of its contexts is taken at most once, even if terms and
 //!     roles change in between.
-//!  2. A context that is [`REMEMBERED`] or more behind its sender's newest is not taken. The sender
-//!     asks again with a new one.
+//!  2. A context that is [`REMEMBERED`] or more behind its sender's newest context is dropped. The
+//!     sender retries with a new context.
 //!  3. The memory for each member has a fixed size.
 //!
 //! Worked example: n2 asks with contexts 7 and 8, and 7 arrives once more. The second 7 is dropped.
@@ -23,10 +23,9 @@ use std::collections::BTreeMap;
 use super::reads::ReadContext;
 use crate::id::{Incarnation, MemberId};
 
-/// Contexts that are remembered for each member: far more than it has under way at a time.
+/// The number of contexts remembered for each member: far more than a member has in flight.
 const REMEMBERED: u64 = 64;
 
-/// The contexts that were taken, by member.
 #[derive(Debug, Default)]
 pub(super) struct ReadRequests(BTreeMap<MemberId, Taken>);
 
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn each_context_is_taken_once_in_whatever_order_they_come() {
+    fn each_read_context_is_accepted_once_in_any_order_of_arrival() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let (mut requests, mut taken, mut newest) =
@@ -113,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_run_begins_anew_and_nobody_asks_for_another() {
+    fn read_contexts_start_anew_after_a_restart_and_count_only_for_their_sender() {
         let mut requests = ReadRequests::default();
         assert!(requests.take(FROM, &context(1, u64::MAX)));
         assert!(!requests.take(FROM, &context(1, 1)));

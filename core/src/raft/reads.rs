@@ -13,8 +13,8 @@ use std::time::Duration;
 use crate::id::{Incarnation, Index, MemberId};
 use crate::time::Instant;
 
-/// Batches that may wait for the leader at the same time. With more of them, readers that can share
-/// a batch would be split up.
+/// The most batches that may wait for the leader at a time. A higher limit would split up readers
+/// that can share a batch.
 const BATCHES_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -53,14 +53,13 @@ impl<T> Reads<T> {
         }
     }
 
-    /// Joins the next batch.
     pub fn join(&mut self, reader: T) {
         self.gathering.push(reader);
     }
 
     /// Starts the next batch, and returns the context to ask the leader with. Returns `None` if no
-    /// reader waits, or if too many batches are under way. If no batch has got an answer in time, the
-    /// next one starts even without new readers, because its answer serves the earlier ones too.
+    /// reader waits, or if too many batches are in flight. After a timeout, the next batch starts
+    /// even without new readers, because its answer also serves the earlier batches.
     pub fn ask(&mut self, now: Instant) -> Option<Vec<u8>> {
         let is_recent = |batch: &Batch<T>| now.since(batch.asked) < self.retry_after;
         self.asked.retain(|_, batch| is_recent(batch) || !batch.readers.is_empty());
@@ -75,8 +74,8 @@ impl<T> Reads<T> {
         Some(self.context(self.next))
     }
 
-    /// A new leader can answer from now on. All batches without an answer are asked again, because
-    /// the requests to the leader before may be lost.
+    /// Retries all unanswered batches once a new leader can answer, because the requests to the
+    /// previous leader may be lost.
     pub fn ask_again(&mut self) {
         let asked = std::mem::take(&mut self.asked);
         self.gathering.extend(asked.into_values().flat_map(|batch| batch.readers));
@@ -87,7 +86,7 @@ impl<T> Reads<T> {
     pub fn answered(&mut self, context: &[u8], index: Index) {
         let Some(number) = self.number(context) else { return };
         if number > self.next || self.asked.range(..=number).next().is_none() {
-            return; // never asked, or its readers have an answer or have joined a later batch
+            return; // the batch was never sent, is answered, or has joined a later batch
         }
         let later = self.asked.split_off(&(number + 1));
         let done = std::mem::replace(&mut self.asked, later);
@@ -123,8 +122,8 @@ impl<T> Reads<T> {
         self.confirmed_count = 0;
     }
 
-    /// Shows `take` each reader that [`Reads::confirmed`] would return, with its read index. Removes
-    /// the readers for which `take` has a result, and returns these results.
+    /// Calls `take` for each reader that [`Reads::confirmed`] would return, with its read index.
+    /// Removes the readers for which `take` has a result, and returns these results.
     pub(crate) fn take_early<U>(&mut self, mut take: impl FnMut(Index, &T) -> Option<U>) -> Vec<U> {
         let mut taken = Vec::new();
         let emptied = self.indexed.extract_if(self.confirmed_count.., |(index, readers)| {
@@ -167,7 +166,7 @@ impl<T> Reads<T> {
 pub(super) struct ReadContext {
     pub member: MemberId,
     pub incarnation: Incarnation,
-    /// Counts the batches of a run, from 1.
+    /// The batch's number within this incarnation, from 1.
     pub number: u64,
 }
 

@@ -23,12 +23,12 @@ impl Raft {
         self.conditions.has(Condition::LacksState)
     }
 
-    /// Adds entries that follow the end of the log.
     pub(crate) fn continue_log(&mut self, entries: Vec<Entry>) {
         self.raw.append(entries);
         self.follow_log();
-        // A leader proposes a change of the members only when the one before is committed. A member
-        // that had forgotten this could be elected by voters that are two changes behind.
+        // A leader proposes a membership change only when the previous one is committed, so all but
+        // the last are committed. A member that ignored this could be elected by voters that are
+        // two changes behind.
         if let [.., committed, _] = &self.unapplied_changes()[..] {
             self.raw.commit_to(committed.at.index);
         }
@@ -38,7 +38,7 @@ impl Raft {
         self.raw.persisted() == self.raw.last_index()
     }
 
-    /// A peer knows that this entry is committed.
+    /// Commits up to `at`, which a peer knows to be committed.
     pub(crate) fn advance_commit_to(&mut self, at: Position) {
         if self.has_entry(at) {
             self.raw.commit_to(at.index);

@@ -10,14 +10,13 @@
 //! Laws: a message that passes
 //!  1. has a term, except Propose and ReadIndex, which have none;
 //!  2. has all indexes and terms below 2^62;
-//!  3. as a heartbeat commits nothing, and as an acknowledgement confirms nothing, beyond the end
-//!     of this log;
+//!  3. names no index beyond the end of this log as committed (a heartbeat) or as confirmed (an
+//!     acknowledgement);
 //!  4. has exactly one entry if it is about a read index, at least one if it is a proposal;
-//!  5. as an Append has only entries with terms from 1 up to the leader's. The same holds for the
-//!     entry before them, if there is one: the crate uses term 0 for every entry that a log does
-//!     not have;
+//!  5. if it is an Append, has only entries with terms from 1 up to the leader's. The same holds for the
+//!     entry before them, if there is one: the crate uses term 0 for every entry that a log does not have;
 //!  6. asks for no snapshot, which is the leader's decision, and has no priority in elections;
-//!  7. as a heartbeat names no entry of a later term than its own.
+//!  7. if it is a heartbeat, names no entry of a later term than its own.
 //!
 //! Worked example: two heartbeats are dropped. One has term 0. The other one commits entry 9, but
 //! this log ends at 8.
@@ -28,7 +27,7 @@ use crate::message::{Extension, RaftKind, RaftMessage};
 /// No term or index gets this large: a million entries a second would take 146,000 years.
 const NUMBERS_END: u64 = 1 << 62;
 
-/// Whether the crate may see a message; `last` is the end of this member's log.
+/// Whether a message is safe to pass to the crate. `last` is the end of this member's log.
 pub(super) fn is_sound(message: &RaftMessage, last: Index) -> bool {
     let is_within = match message.kind {
         RaftKind::Heartbeat => message.commit <= last,
@@ -38,8 +37,9 @@ pub(super) fn is_sound(message: &RaftMessage, last: Index) -> bool {
     is_within && is_possible(message)
 }
 
-/// All laws but law 3, which a delay or a loss of entries can break. A message that breaks one of these is
-/// evidence about its sender (`fencing/proofs.rs`).
+/// Whether a correct member could have sent a message. If not, the message is evidence against its
+/// sender (`fencing/proofs.rs`). Skips law 3 (indexes within this log), which a delay or a loss of
+/// entries can break.
 pub(crate) fn is_possible(message: &RaftMessage) -> bool {
     let forwarded = matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex);
     let said = match message.kind {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_member_would_say_is_dropped() {
+    fn validation_drops_messages_that_no_correct_member_sends() {
         let last = Index(8);
         let append = RaftMessage {
             log: Position::new(8, 2),

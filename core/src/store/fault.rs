@@ -39,8 +39,8 @@ pub enum FaultKind {
     LostBirth,
     /// A copy of a running member lacks a file of its state.
     IncompleteCopy,
-    /// A value cannot be read now, and the same read may succeed later. The error of the system is there
-    /// if it shows no damage.
+    /// A value cannot be read now, and the same read may succeed later. Has the system's error if
+    /// that error does not indicate damage.
     Unreadable(Option<SystemError>),
     /// The system has refused an operation on the member's files.
     Disk(SystemError),
@@ -48,7 +48,7 @@ pub enum FaultKind {
     System(SystemError),
     /// The flags are wrong, or do not fit the files or the peers. The cause names the flags.
     Setting,
-    /// The case selects the remedy.
+    /// An assumption is broken. The case selects the remedy.
     Finding(Finding, Case),
     /// This process has no data, and the peers know it as a started member with this id.
     AlreadyStarted(Finding, MemberId),
@@ -72,7 +72,7 @@ pub struct SystemError {
 }
 
 impl SystemError {
-    /// Finds the number also in the sources of the error.
+    /// Converts `error`. Searches its chain of sources for the `errno`, too.
     pub fn of(error: &io::Error) -> SystemError {
         let chain = std::iter::successors(Some(error as &dyn Error), |&error| error.source());
         let mut errors = chain.filter_map(|error| error.downcast_ref::<io::Error>());
@@ -143,7 +143,7 @@ impl Fault {
         Fault::of(FaultKind::System(SystemError::of(&error)), what, place, error)
     }
 
-    /// The end of a member by a finding, with the usual remedy.
+    /// The fault with which a member halts because of a broken assumption, with the usual remedy.
     #[doc(hidden)]
     pub fn found(finding: Finding, place: impl Into<String>, cause: impl fmt::Display) -> Fault {
         let kind = FaultKind::Finding(finding, finding.usual_remedy().0);

@@ -25,7 +25,7 @@ impl<T> Ageing<T> {
         self.deadline
     }
 
-    /// Takes the present end of the sequence. Once in a period it returns the end of a period ago.
+    /// Records the current end of the sequence. Once per period, returns the end as it was a period ago.
     pub(crate) fn old(&mut self, now: Instant, end: T) -> Option<T> {
         if now < self.deadline {
             return None;
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_old_after_a_whole_period() {
+    fn the_end_of_a_sequence_counts_as_old_after_a_whole_period() {
         let mut ageing = Ageing::new(Duration::from_nanos(10));
         let old = [0, 10, 19, 20, 35].map(|time| ageing.old(Instant(time), time));
         assert_eq!(old, [None, None, None, Some(10), Some(20)]);

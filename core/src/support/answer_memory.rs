@@ -5,31 +5,32 @@
 //! Leaves out which answers wait for memory, and for how long (the edge).
 //!
 //! Laws, with `max` the budget:
-//!  1. A hold is open while its answer grows. Open holds are ordered by a ticket, which each draws
-//!     when it first asks for memory. Any open hold may grow while all holds, open and complete,
-//!     stay within max/2.
+//!  1. A *hold* is the memory reserved for one answer. It is open while its answer grows. Open
+//!     holds are ordered by a ticket, which each draws when it first asks for memory. Any open hold
+//!     may grow while all holds, open and complete, stay within max/2.
 //!  2. The oldest open hold may also grow while it and the complete answers stay within max/2, or
 //!     if there is no complete answer. So answers that wait for memory cannot block each other: the
 //!     oldest waits only for clients.
-//!  3. So all holds together have at most max, or max/2 and one larger answer. Such an answer is
+//!  3. So all holds together have at most max, or max/2 plus one larger answer. Such an answer is
 //!     served while no other is in progress. Most long answers need no large hold, because they are
 //!     sent in pieces (`api/unread.rs`).
 //!  4. Dropping a hold or a part of it returns its memory.
 //!  5. No answer grows beyond [`ANSWER_BYTES_MAX`], since no client could receive it. No hold grows beyond
 //!     the limit of [`AnswerMemory::with_hold_limit`].
-//!  6. Answers that are [expected](Hold::expect) to exceed [`LARGE_BYTES`] have a *lane* of their own.
-//!     Laws 1 to 3 hold for each lane, in this one with max/4 in the place of max/2. So a page of a
-//!     list never waits for a huge answer. The other lane stays near max/2, because its answers are small.
+//!  6. Answers that are [expected](Hold::expect) to exceed [`LARGE_BYTES`] have a *lane* (a
+//!     separate account) of their own. Laws 1 to 3 hold for each lane, with max/4 instead of max/2
+//!     in the lane for large answers. So a page of a list never waits for a huge answer. The other
+//!     lane stays near max/2, because its answers are small.
 //!  7. A large answer takes its expected size at once, and holds nothing while it waits. Large answers
 //!     begin in the order of their tickets. The oldest may also grow while its lane stays within max/2.
 //!
-//! Buffers of sent answers are kept for other answers, up to max/64 or 32 MiB beside the budget. A
-//! large list takes thousands of buffers. The sending thread would free them while the reading
+//! Buffers of sent answers are kept for reuse, up to max/64 or 32 MiB in addition to the budget. A large
+//! list takes thousands of buffers. Without reuse, the sending thread would free them while the reading
 //! thread allocates, and both would wait for the allocator's locks. Puts would wait, too.
 //!
-//! This budget does not count an answer's allowance of 64 KiB, its parts below 4 KiB, or what watches
-//! hold. The connections' ceiling counts these once they wait for their client, and ends the calls of a
-//! client that does not read (`net/src/grpc/ceiling.rs`).
+//! This budget does not count an answer's allowance of 64 KiB, its parts below 4 KiB, or what
+//! watches hold. The memory limit of the connections counts these once they wait for their client,
+//! and ends the calls of a client that does not read (`net/src/grpc/ceiling.rs`).
 //!
 //! Worked example with max = 8 MiB: A and B take 2 MiB each, and by law 1 neither may grow. A is
 //! older and grows to 4 MiB by law 2. It is complete, and half of it is sent. Now B may have 2 MiB,
@@ -48,7 +49,7 @@ pub struct AnswerMemory(Arc<Account>);
 struct Account {
     max: usize,
     hold_bytes_max: usize,
-    /// The books of the lane for small answers, and of that for large ones.
+    /// Separate accounts for small answers and for large answers.
     books: [Mutex<Books>; 2],
     /// Empty buffers for reuse, each of [`BUFFER_BYTES`].
     buffers: Mutex<Vec<Vec<u8>>>,
@@ -61,7 +62,7 @@ pub const BUFFER_BYTES: usize = 64 << 10;
 /// The longest message that gRPC clients accept.
 pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The size of an answer from which on it uses the lane for large ones.
+/// The size from which an answer counts as large, and uses a separate account.
 pub(crate) const LARGE_BYTES: usize = 4 << 20;
 
 /// This bit is set in the tickets of large answers.
@@ -70,9 +71,8 @@ pub const LARGE_TICKETS: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
 struct Books {
-    /// The last ticket that was drawn.
     ticket: u64,
-    /// Bytes of open holds by ticket.
+    /// The bytes reserved for each growing answer, by its ticket (order of arrival).
     open: BTreeMap<u64, usize>,
     /// The sum of `open`.
     growing: usize,
@@ -87,7 +87,7 @@ impl AnswerMemory {
         AnswerMemory::with_hold_limit(max, ANSWER_BYTES_MAX)
     }
 
-    /// The same, but an answer is refused if it needs more than `hold_bytes_max` at a time.
+    /// Like `new`, but an answer is refused if it needs more than `hold_bytes_max` at a time.
     #[doc(hidden)]
     pub fn with_hold_limit(max: usize, hold_bytes_max: usize) -> AnswerMemory {
         AnswerMemory(Arc::new(Account {
@@ -104,7 +104,7 @@ impl AnswerMemory {
         AnswerMemory::new(usize::MAX)
     }
 
-    /// A hold for one answer. It has taken nothing yet.
+    /// An empty memory reservation for one answer.
     pub fn hold(&self) -> Hold {
         let memory = self.clone();
         Hold {
@@ -133,7 +133,6 @@ impl AnswerMemory {
         self.buffers().pop()
     }
 
-    /// Frees the buffers that are kept for reuse.
     #[doc(hidden)]
     pub fn free_buffers(&self) {
         let buffers = std::mem::take(&mut *self.buffers());
@@ -162,7 +161,7 @@ impl AnswerMemory {
         (self.0.max / 32).min(ALLOWANCE_BYTES)
     }
 
-    /// The books stay correct if another thread panics, since additions to them cannot fail.
+    /// Locks the accounts. Ignores poisoning, because their updates cannot fail halfway.
     fn books(&self, is_large: bool) -> MutexGuard<'_, Books> {
         self.0.books[usize::from(is_large)].lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -171,14 +170,14 @@ impl AnswerMemory {
 /// Most bytes that an answer may use without taking any from the budget.
 pub const ALLOWANCE_BYTES: usize = 64 << 10;
 
-/// Bytes that a hold takes at once if it can, so that a long answer needs few steps.
+/// Bytes that a reservation takes at once if it can, so that a long answer needs few steps.
 const STEP_BYTES: usize = 1 << 20;
 
 /// The memory of an answer that is being read.
 #[derive(Debug)]
 pub struct Hold {
     memory: AnswerMemory,
-    /// Drawn when the hold first asks for memory.
+    /// The place in the queue for memory, drawn at the first request for memory.
     ticket: Option<u64>,
     /// The size that the answer is expected to have, if that was estimated.
     expected: Option<usize>,
@@ -194,7 +193,7 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// The hold of an answer that can be sent in pieces, if it has more than `whole_bytes_max`.
+    /// Lets the answer be sent in pieces if it has more than `whole_bytes_max`.
     #[doc(hidden)]
     pub fn in_pieces_above(mut self, whole_bytes_max: usize) -> Hold {
         self.whole_bytes_max = whole_bytes_max;
@@ -233,8 +232,8 @@ impl Hold {
         !self.starved
     }
 
-    /// Chooses the lane by an estimate of the answer's size (law 6). Call it before [`Hold::cover`].
-    /// `estimate` is called once, and only if the answer needs memory from the budget.
+    /// Classifies the answer as small or large by an estimate of its size (law 6). Call it before
+    /// [`Hold::cover`]. `estimate` is called once, and only if the answer needs memory from the budget.
     pub(crate) fn expect(&mut self, used: usize, estimate: impl FnOnce() -> usize) {
         let is_new = self.ticket.is_none() && self.expected.is_none();
         if is_new && self.kept.saturating_add(used) > self.memory.allowance() {
@@ -261,7 +260,7 @@ impl Hold {
         &self.memory
     }
 
-    /// The ticket, if the hold could not grow at its last attempt.
+    /// The place in the queue for memory, if the last attempt to grow has failed.
     pub fn starved(&self) -> Option<u64> {
         self.ticket.filter(|_| self.starved)
     }
@@ -278,7 +277,7 @@ impl Hold {
         Sealed { memory: self.memory.clone(), bytes, is_large: self.is_large() }
     }
 
-    /// Takes more memory, if law 1 or law 2 allows it.
+    /// Takes more memory if the budget has room (law 1). The oldest growing answer may take more (law 2).
     fn grow(&mut self, bytes: usize) -> bool {
         let is_large = self.is_large();
         let half = self.memory.0.max / if is_large { 4 } else { 2 };
@@ -329,12 +328,11 @@ impl Sealed {
         self.bytes
     }
 
-    /// Keeps the buffer of a sent part for reuse.
     pub(crate) fn reuse(&self, bytes: Bytes) {
         self.memory.reuse(bytes);
     }
 
-    /// Splits off a part of `bytes`, or of all that is left. It returns its memory by itself.
+    /// Splits off `bytes`, or all that is left. The new part returns its memory when it is dropped.
     pub fn split(&mut self, bytes: usize) -> Sealed {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
@@ -367,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_goes_on_and_one_larger_than_all_is_served_alone() {
+    fn the_oldest_answer_may_grow_and_an_answer_above_the_budget_is_served_alone() {
         let memory = AnswerMemory::new(3200);
         let [mut a, mut b, mut c] = [memory.hold(), memory.hold(), memory.hold()];
         assert!(a.cover(100) && memory.used() == 0, "the allowance");
@@ -392,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_does_not_wait_for_large_answers_and_those_hold_nothing_while_they_wait() {
+    fn a_small_answer_never_waits_for_large_ones_which_hold_no_memory_while_they_wait() {
         let memory = AnswerMemory::new(128 << 20);
         let begin = |expected: usize| {
             let mut hold = memory.hold();
@@ -412,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_answer_is_not_passed_by_large_ones() {
+    fn a_huge_answer_is_not_overtaken_by_later_large_answers() {
         let memory = AnswerMemory::new(128 << 20);
         let [mut first, mut huge, mut later] = [5 << 20, 200 << 20, 5 << 20].map(|expected| {
             let mut hold = memory.hold();
@@ -440,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_is_used_again_once_nobody_reads_it() {
+    fn a_buffer_is_reused_once_nobody_reads_it() {
         let memory = AnswerMemory::new(64 * BUFFER_BYTES);
         let sent = || Bytes::from(vec![7; BUFFER_BYTES]);
         let read = sent();
@@ -501,7 +499,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(256))]
 
         #[test]
-        fn what_is_taken_is_bounded_and_given_back(max in 1..20_000usize, moves in moves()) {
+        fn the_memory_of_answers_is_bounded_and_is_returned_to_the_budget(max in 1..20_000usize, moves in moves()) {
             let memory = AnswerMemory::new(max);
             let (mut model, mut holds, mut sealed) = (Model::default(), Vec::new(), Vec::new());
             let mut largest = 0;

@@ -1,12 +1,12 @@
 //! Small buffers cut from larger ones: many short byte strings for one allocation.
 //!
-//! A piece keeps its whole chunk in memory. So an arena is for bytes that are dropped together,
-//! such as the messages of one read, or the records of neighbouring revisions. A piece that would
+//! A string keeps its whole chunk in memory. So an arena is for bytes that are dropped together,
+//! such as the messages of one read, or the records of neighbouring revisions. A string that would
 //! fill a good part of a chunk gets memory of its own.
 //!
-//! Law: a piece holds at most one chunk, and an arena at most one with free space.
+//! Law: a string keeps at most one chunk alive, and an arena keeps at most one chunk with free space.
 //!
-//! Price: a single forgotten piece can keep [`CHUNK_BYTES`] in memory.
+//! Price: a single forgotten string can keep [`CHUNK_BYTES`] in memory.
 //!
 //! Worked example: with chunks of 16 KiB, forty puts of 300 bytes share one allocation, and a value
 //! of 10 KiB has its own.
@@ -16,10 +16,9 @@ use bytes::{Bytes, BytesMut};
 /// Bytes that are allocated at once.
 pub const CHUNK_BYTES: usize = 16 << 10;
 
-/// From this length on a piece is allocated alone.
+/// A string of this length or more gets its own allocation.
 const ALONE_BYTES: usize = CHUNK_BYTES / 4;
 
-/// Cuts short byte strings from shared buffers, to save allocations.
 #[derive(Debug, Default)]
 pub struct Arena {
     chunk: BytesMut,
@@ -64,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_what_was_given_and_share_chunks() {
+    fn strings_in_an_arena_keep_their_bytes_and_share_chunks() {
         let mut arena = Arena::default();
         let lens = [0, 1, 300, ALONE_BYTES - 1, ALONE_BYTES, CHUNK_BYTES, 7];
         let pieces: Vec<(Bytes, Vec<u8>)> = (0..700)

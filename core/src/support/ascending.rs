@@ -6,16 +6,15 @@
 //!
 //! Laws:
 //!  1. Keys are added in strictly ascending order.
-//!  2. The first place is always in use. An entry that is removed from the middle leaves an empty
-//!     place until all entries before it are gone. So the ring is as long as the oldest entry is
-//!     behind the newest one, and the caller must limit how long an entry stays.
+//!  2. The first slot is always in use. An entry that is removed from the middle leaves an empty
+//!     slot until all entries before it are gone. So the ring spans from the oldest entry to the
+//!     newest, and the caller must limit how long an entry stays.
 //!
-//! Worked example: 5, 6 and 9 are added. Removing 6 leaves an empty place. Removing 5 removes that
-//! place, too, and 9 is the first.
+//! Worked example: 5, 6 and 9 are added. Removing 6 leaves an empty slot. Removing 5 removes that
+//! slot, too, and 9 is the first.
 
 use std::collections::VecDeque;
 
-/// A map whose keys are added in ascending order.
 #[derive(Clone, Debug)]
 pub struct Ascending<T> {
     places: VecDeque<(u64, Option<T>)>,
@@ -78,7 +77,7 @@ impl<T> Ascending<T> {
 
     fn place(&self, key: u64) -> Option<usize> {
         let (first, _) = self.places.front()?;
-        // While keys are consecutive, a key's place is its distance from the first.
+        // While keys are consecutive, a key's index is its distance from the first key.
         let guess = usize::try_from(key.checked_sub(*first)?).ok()?;
         if self.places.get(guess).is_some_and(|(there, _)| *there == key) {
             return Some(guess);
@@ -98,12 +97,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map(steps in vec((any::<bool>(), 1..4u64, any::<u16>()), 0..300)) {
+        fn an_ascending_map_behaves_like_an_ordinary_map(steps in vec((any::<bool>(), 1..4u64, any::<u16>()), 0..300)) {
             let (mut ring, mut model) = (Ascending::default(), BTreeMap::new());
             let mut next = 0;
             for (add, gap, pick) in steps {
                 if add {
-                    // Mostly consecutive, sometimes not.
+                    // The keys are mostly consecutive, with an occasional gap.
                     next += if gap == 3 { 1 + u64::from(pick) } else { 1 };
                     ring.push(next, pick);
                     model.insert(next, pick);

@@ -88,7 +88,8 @@ impl<G: Ord + Clone, F: Ord + Clone, T> FairQueue<G, F, T> {
         self.take(ticket, None)
     }
 
-    /// Takes an item out. If it was served, the next item of its flow begins at that time.
+    /// Removes an item. If it was served, the next item of its flow begins at the virtual time
+    /// `served_at`.
     fn take(&mut self, ticket: Ticket, served_at: Option<u128>) -> Option<T> {
         let Item { group, flow, value, .. } = self.items.remove(&ticket)?;
         let flows = self.groups.get_mut(&group).expect("a group exists while it has items");
@@ -109,7 +110,6 @@ impl<G: Ord + Clone, F: Ord + Clone, T> FairQueue<G, F, T> {
         Some(value)
     }
 
-    /// The item that has waited longest.
     pub fn oldest(&self) -> Option<(Ticket, &T)> {
         self.items.first_key_value().map(|(ticket, item)| (*ticket, &item.value))
     }

@@ -4,8 +4,8 @@
 //! connection keeps the order, so the message is lost if the answer to that probe says that it has not
 //! arrived. Such an answer is a *denial*.
 //!
-//! Answers do not name their probes. The rules below therefore discard answers to probes that were sent
-//! before the message. They rely on the sender to probe only after a silence.
+//! Answers do not name their probes. The rules below therefore discard answers to probes that were
+//! sent before the message. The rules assume that the sender probes only after a silence.
 //!
 //! Laws:
 //!  1. A denial counts only if a probe was sent during the wait for the message, and since the last denial.
@@ -28,12 +28,11 @@ impl LossProbe {
         self.expects_old_answer |= std::mem::take(&mut self.has_probed);
     }
 
-    /// A probe leaves.
     pub fn probed(&mut self) {
         self.has_probed = true;
     }
 
-    /// Takes a denial. Returns whether the message is lost.
+    /// Records a probe's answer that the message has not arrived. Returns whether the message is lost.
     pub fn denied(&mut self) -> bool {
         std::mem::take(&mut self.has_probed) && !std::mem::take(&mut self.expects_old_answer)
     }
@@ -43,7 +42,8 @@ impl LossProbe {
 mod tests {
     use super::*;
 
-    /// `s` begins a message, and `p` probes. `d` is a denial that does not count, and `L` one that does.
+    /// In each script, `s` sends a message and `p` a probe. `d` is an answer "not arrived" that is
+    /// ignored, and `L` is one that shows a loss.
     #[test]
     fn only_the_answer_to_a_later_probe_shows_a_loss() {
         for steps in ["sd", "spL", "sppLsd", "spppsddd", "sppspddpL", "sppsddpdpL", "spLspL"] {

@@ -1,7 +1,7 @@
 //! Switches on deliberate bugs, which prove that the simulator finds bugs.
 //!
-//! The bugs stand in the patches of the crate `holdfast-planted`, which makes a copy of the source
-//! with them. `sim/MUTANTS.md` lists the bugs, and the checker that must find each.
+//! The bugs are patches in the crate `holdfast-planted`, which applies them to a copy of the
+//! source. `sim/MUTANTS.md` lists the bugs, and the checker that must find each.
 
 use std::cell::Cell;
 

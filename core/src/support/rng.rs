@@ -14,8 +14,8 @@ impl Rng {
         Rng(std::array::from_fn(|_| split_mix(&mut x)))
     }
 
-    /// A separate generator for `purpose`. It depends on the present state of this one, and does
-    /// not change it.
+    /// A separate generator for `purpose`. It is derived from the current state of `self`, which
+    /// stays unchanged.
     pub fn fork(&self, purpose: u64) -> Rng {
         let mut x =
             self.0[0] ^ self.0[2].rotate_left(17) ^ purpose.wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -1,8 +1,8 @@
 //! Adds a permission to a role as etcd does.
 //!
-//! etcd sorts a role by key alone, and a grant replaces only the first permission with its key. So the
-//! order of equal keys decides what a user may do later. That order comes from Go's unstable sort, a
-//! pattern-defeating quicksort.
+//! etcd sorts a role's permissions by key alone, and a grant replaces only the first permission
+//! with its key. So the order of equal keys decides what a user may do later. That order comes from
+//! Go's unstable sort, a pattern-defeating quicksort.
 //!
 //! Law: a grant to a sorted role gives the same order as in etcd. Go keeps the order of equal keys then,
 //! unless the number of permissions is in [`PARTITIONED`].
@@ -16,7 +16,7 @@ use crate::api::auth::{Permission, Role};
 
 const PARTITIONED: Range<usize> = 13..50;
 
-/// The shifts of the random numbers in Go's sort.
+/// The shift amounts of the random number generator in Go's sort.
 #[derive(Clone, Copy)]
 pub(super) struct Shifts([u32; 3]);
 
@@ -135,9 +135,10 @@ mod tests {
     use super::*;
     use crate::api::auth::PermissionType;
 
-    /// The sums are from the same loops with `sort.Sort` of Go 1.23.11, and of Go 1.24.7 and 1.26.8.
+    /// The expected checksums come from the same loops with Go's `sort.Sort`: first of Go 1.23.11,
+    /// then of Go 1.24.7 and 1.26.8.
     #[test]
-    fn equal_keys_get_the_order_of_go() {
+    fn permissions_with_equal_keys_get_the_same_order_as_in_go() {
         for (shifts, wanted) in [(GO_1_23, 3_665_374_124), (LATER_GO, 626_895_890)] {
             let (mut random, mut sum) = (1_u32, 0_u32);
             for round in 0..3000 {

@@ -49,7 +49,8 @@ impl<'a> Inverted<'a> {
         }
     }
 
-    /// The flags tell whether the outermost ranges count, and whether nested transactions do.
+    /// Adds the inverted ranges of a transaction. `with_ranges` includes its top-level range reads,
+    /// and `with_nested` its nested transactions.
     fn add_txn(&mut self, txn: &'a Txn, with_ranges: bool, with_nested: bool) {
         txn.compares.iter().for_each(|compare| self.add(Access::Read, &compare.keys));
         for op in txn.success.iter().chain(&txn.failure) {

@@ -1,4 +1,4 @@
-//! etcd's rules for the members of a mixed state.
+//! etcd's membership rules, for a cluster that may have members of etcd.
 //!
 //! ```text
 //! Table::Meta  "etcd/" member id (8 bytes big-endian)  → nothing: a mislabelled learner
@@ -7,8 +7,8 @@
 //! Laws:
 //!  1. Before 3.6.12, an update of a learner's URLs *mislabels* it: etcd's list calls it a voter, and Raft
 //!     does not. Such a learner cannot be promoted, and does not count for `--max-learners`.
-//!  2. A member proposes only peer URLs of a plain form. A URL that Go cannot parse ends every etcd, also
-//!     at each later start.
+//!  2. A member proposes only peer URLs of a plain form. A URL that Go cannot parse crashes every
+//!     etcd, also at each later start.
 //!
 //! Worked example: an operator updates the learner n4 in etcd 3.6.7, and then promotes it. All members
 //! refuse the promotion, so all count the same voters.
@@ -22,7 +22,7 @@ use crate::api::rejection::Rejection;
 use crate::id::MemberId;
 use crate::store::{Change, Table, View};
 
-/// Whether law 1 applies to a learner.
+/// Whether etcd lists a learner as a voter, because its URLs were updated (law 1).
 pub fn is_mislabelled(view: &dyn View, id: MemberId) -> bool {
     view.table(Table::Meta, &label_key(id)).is_some()
 }
@@ -71,7 +71,7 @@ mod tests {
     use crate::takeover::Release;
 
     #[test]
-    fn a_url_that_go_cannot_parse_is_not_plain() {
+    fn a_peer_url_that_go_cannot_parse_is_refused() {
         assert!(["https://a-1.example:2380", "http://[::1]:1"].into_iter().all(is_plain));
         assert!(
             !["http://${HOST}:2380", "http://a|b:1", "unix://%zz", "http://a:+1"]
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn an_updated_learner_of_an_early_release_gets_no_vote() {
+    fn a_learner_updated_by_etcd_before_3_6_12_cannot_be_promoted() {
         for (release, is_promoted) in [(Release(3, 6, 11), false), (Release(3, 6, 12), true)] {
             let (mut store, mut applied) = (MemoryStore::default(), Applied::default());
             store.absorb(&mut takeover::genesis());

@@ -5,17 +5,17 @@
 //! | compaction, lease grant, alarm, change of members | The user is not checked. | all |
 //! | lease revocation | A lease without keys needs no user. | all |
 //! | update of a learner | It cannot be promoted afterwards (`takeover/members.rs`). | before 3.6.12 |
-//! | login | The token names the entry before its own. | all |
-//! | permission | It replaces only the first one with its key (`takeover/grants.rs`). | all |
+//! | login | The token names the entry before the login's entry. | all |
+//! | permission | A grant replaces only the first permission with its key (`takeover/grants.rs`). | all |
 //! | deletion, transaction | The permission for an inverted range can be missed (`takeover/inverted.rs`). | all |
 //! | cluster version | It may fall. | all |
 //! | transaction | Nested transactions need no permission. | before 3.6.9 |
 //! | transaction | A put needs no permission for its lease or its previous value. | before 3.6.11 |
 //! | transaction | The NOSPACE alarm lets nested puts pass. | before 3.6.14, and 3.7.0 |
-//! | transaction | Its outermost ranges cannot refuse it. | 3.6 |
+//! | transaction | An error in a top-level range read does not refuse it. | 3.6 |
 //!
-//! The last rule is that of the members that no client has asked. The asked member of etcd 3.6 refuses
-//! such a transaction, and has other data than its cluster from then on.
+//! The last rule describes the members that did not get the client's request. The etcd 3.6 that got
+//! the request refuses such a transaction, and its data differ from the cluster's from then on.
 
 use std::fmt;
 

@@ -1,16 +1,16 @@
-//! Reads history for the watchers of one stream that are behind, a bounded page at a time.
+//! Reads past events for the watchers of one stream that are behind, a bounded batch at a time.
 //!
-//! One pass serves all of them. It starts at the smallest revision that one of them needs, and asks
-//! of every change which of them want it. Recent history comes from the shared log, older history
-//! from the records of the store. If the watchers' own changes are known, it reads only these.
+//! One pass serves all these watchers. It starts at the smallest revision that one of them needs, and
+//! finds the interested watchers for each change. Recent events come from the shared event log, older ones
+//! from the records of the store. If the changes of the watched keys are known, the pass reads only these.
 //!
 //! Laws:
-//!  1. A page ends between two revisions. If its first revision alone is too large, it ends
-//!     within that one, and says where the next page continues. No watcher gets a part of a
+//!  1. A batch ends between two revisions. If its first revision alone is too large, the batch ends
+//!     within that revision, and says where the next batch continues. No watcher gets a part of a
 //!     revision before all of it was read.
-//!  2. A page is bounded in revisions, in changes examined and handed out, in their bytes, and
-//!     in watchers served. Only from the log, which has no large revisions, the first one is always
-//!     taken whole.
+//!  2. A batch has limits on revisions, on changes examined and handed out, on their bytes, and on
+//!     watchers served. The exception: a batch from the event log, which has no large revisions,
+//!     always takes its first revision whole.
 //!
 //! Worked example: at r90 watchers 1 and 2 need r10 and r40. With a bound of 50 revisions the first
 //! pass reads r10 to r59, and both then need r60. The second pass brings both up to date.
@@ -34,14 +34,14 @@ pub(super) struct Bounds {
     pub changes: usize,
     /// Bytes read, and counted again for each watcher that gets them.
     pub bytes: usize,
-    /// The same for the first revision. A stream must keep the parts of a revision that it has not read
-    /// completely, so a small budget should not divide one.
+    /// The limit on bytes for the first revision. A stream must buffer a partly read revision, so a
+    /// small budget should not split a revision.
     pub first_bytes: usize,
     /// Watchers that get events.
     pub watchers: usize,
 }
 
-/// The part of history that one pass has read.
+/// The past events that one pass has read.
 #[derive(Debug)]
 pub(super) struct EventBatch {
     /// Everything up to here was read.
@@ -60,8 +60,8 @@ pub(super) struct EventBatch {
 /// and appends their ids. Returns how many watchers were asked.
 pub(super) type Wanted<'a> = dyn Fn(&[u8], Revision, bool, &mut Vec<i64>) -> usize + 'a;
 
-/// Reads history from `from` up to `to`: the hub's revision, the last loaded one, or the large one
-/// that `from` is within.
+/// Reads past events from `from` up to `to`. `to` is the newest revision for watchers, the last
+/// loaded revision, or the large revision that contains `from`.
 pub(super) fn read(
     from: RevSub,
     to: Revision,
@@ -111,8 +111,8 @@ pub(super) struct OwnSource<'a> {
     pub wants_previous: &'a dyn Fn(i64) -> bool,
 }
 
-/// Like [`read`], but reads only the changes that the watchers may want. `to` must lie within
-/// the revisions of the search. Returns `None` if the page needs the disk, and must not wait for it.
+/// Like [`read`], but reads only the changes that the watchers may want. `to` must lie within the
+/// revisions of the search. Returns `None` if the batch needs the disk, and must not wait for it.
 pub(super) fn read_own(
     from: RevSub,
     to: Revision,
@@ -143,7 +143,7 @@ pub(super) fn read_own(
 }
 
 struct Pass {
-    page: EventBatch,
+    batch: EventBatch,
     bounds: Bounds,
     /// The revision being read.
     current: Option<Revision>,
@@ -157,31 +157,31 @@ struct Pass {
 impl Pass {
     fn new(from: RevSub, to: Revision, bounds: Bounds) -> Pass {
         let upto = Revision(from.main.0 - 1);
-        let page =
+        let batch =
             EventBatch { upto, resume_at: None, found: BTreeMap::new(), changes: 0, bytes: 0 };
         let is_resumed = from.sub > 0;
         let current = is_resumed.then_some(from.main);
         let revisions = usize::from(is_resumed);
-        Pass { page, bounds, current, to, stopped: false, revisions, ids: Vec::new() }
+        Pass { batch, bounds, current, to, stopped: false, revisions, ids: Vec::new() }
     }
 
-    /// Whether a change still belongs to this page (laws 1 and 2).
+    /// Whether a change still fits into this batch of events (laws 1 and 2).
     fn admits(&mut self, at: RevSub) -> bool {
-        let (page, bounds) = (&self.page, &self.bounds);
-        let spent = page.changes >= bounds.changes || page.bytes >= bounds.bytes;
+        let (batch, bounds) = (&self.batch, &self.bounds);
+        let spent = batch.changes >= bounds.changes || batch.bytes >= bounds.bytes;
         if self.current == Some(at.main) {
             if spent && self.revisions > 1 {
                 self.drop_revision(at.main);
                 return false;
             }
-            self.stopped = page.changes >= bounds.changes || page.bytes >= bounds.first_bytes;
-            self.page.resume_at = self.stopped.then_some(at);
+            self.stopped = batch.changes >= bounds.changes || batch.bytes >= bounds.first_bytes;
+            self.batch.resume_at = self.stopped.then_some(at);
             return !self.stopped;
         }
         let main = at.main;
         let over =
-            spent || self.revisions >= bounds.revisions || page.found.len() >= bounds.watchers;
-        self.page.upto = self.current.unwrap_or(self.page.upto);
+            spent || self.revisions >= bounds.revisions || batch.found.len() >= bounds.watchers;
+        self.batch.upto = self.current.unwrap_or(self.batch.upto);
         self.stopped = self.revisions > 0 && over;
         if !self.stopped {
             self.current = Some(main);
@@ -190,10 +190,10 @@ impl Pass {
         !self.stopped
     }
 
-    /// Drops the events of a revision that turns out to be long. The next page begins with it,
-    /// and may read it in parts.
+    /// Drops the events of a revision that turns out to be long. The next batch begins with that
+    /// revision, and may read it in parts.
     fn drop_revision(&mut self, main: Revision) {
-        self.page.found.retain(|_, events| {
+        self.batch.found.retain(|_, events| {
             events.truncate(events.partition_point(|event| event.at.main < main));
             !events.is_empty()
         });
@@ -202,28 +202,28 @@ impl Pass {
 
     fn take(&mut self, key: &[u8], main: Revision, delete: bool, wanted: &Wanted<'_>) {
         self.ids.clear();
-        self.page.changes += 1 + wanted(key, main, delete, &mut self.ids);
+        self.batch.changes += 1 + wanted(key, main, delete, &mut self.ids);
     }
 
     /// Gives the present change to the watchers that want it. The event is made only if there are
     /// any.
     fn hand_out(&mut self, len: usize, make: impl FnOnce() -> Event) {
         let bytes = len.saturating_mul(1 + self.ids.len());
-        self.page.bytes = self.page.bytes.saturating_add(bytes);
+        self.batch.bytes = self.batch.bytes.saturating_add(bytes);
         if self.ids.is_empty() {
             return;
         }
         let event = make();
         for id in &self.ids {
-            self.page.found.entry(*id).or_default().push(event.clone());
+            self.batch.found.entry(*id).or_default().push(event.clone());
         }
     }
 
     fn finish(mut self) -> EventBatch {
         if !self.stopped {
-            self.page.upto = self.to;
+            self.batch.upto = self.to;
         }
-        self.page
+        self.batch
     }
 }
 

@@ -1,14 +1,14 @@
-//! All watch streams of one edge. The hub takes each publication once, and finds the streams that
-//! it concerns.
+//! The *hub* holds all watch streams of one edge. It takes each published state once, and finds the
+//! affected streams.
 //!
 //! Leaves out sockets and waiting. `next_ready` names the streams that have something to send, and
-//! the owner of a connection polls them when it can take more. A stream that is never polled costs
-//! the others nothing. Once the list of recent events (`log.rs`, not Raft's log) has dropped events
-//! that a stream still needs, the stream reads them from the store at its own pace.
+//! the owner of a connection polls them when the connection has room. A stream that is never polled
+//! costs the other streams nothing. Once the list of recent events (`log.rs`, not Raft's log) has
+//! dropped events that a stream still needs, the stream reads them from the store at its own pace.
 //!
 //! Laws (W1 to W9 are those of `sim/src/laws.rs`; for each watcher unless said otherwise):
 //!  1. Events come in strictly increasing revisions, each change once, without a gap (W1, W2, W3).
-//!  2. All wanted changes of a revision come in one response, or in pieces marked as such (W4).
+//!  2. All wanted changes of a revision come in one response, or in fragments marked as such (W4).
 //!  3. A response with header revision p, without events, and without the flags `created` and
 //!     `canceled`, says that the watcher has all its events up to p. With id -1 it says so for all
 //!     watchers of the stream (W6).
@@ -19,7 +19,7 @@
 //!  6. A watcher gets no event from before its start, and no progress before the store has reached
 //!     its start (W9).
 //!  7. A watcher that is behind only because events were left out of a publication is not cancelled
-//!     by a compaction, within the bounds of `fencing/standing.rs`.
+//!     by a compaction, within the bounds of `kept_states.rs`.
 //!
 //! Worked example: streams 1 and 2 watch `a` and `[b, c)`. After `published` with a put of `a` at
 //! r7, `next_ready` names only stream 1, and polling it gives one response with header r7. Nothing
@@ -52,10 +52,10 @@ use crate::time::Instant;
 /// The most publications whose previous pairs are loaded at the same time.
 const PRELOADS_MAX: usize = 256;
 
-/// The most streams whose history is loaded at the same time.
+/// The most streams whose past events are loaded at the same time.
 const EVENT_LOADS_MAX: usize = 16;
 
-/// Bounds and periods of a hub; a bound of 0 counts as 1.
+/// Limits and periods for the watch streams of one edge; a limit of 0 counts as 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HubOptions {
     /// How often progress is reported to watchers that want it
@@ -63,14 +63,14 @@ pub struct HubOptions {
     pub progress_interval: Duration,
     /// Size from which responses are split, for watchers that allow it.
     pub fragment_bytes: usize,
-    /// Most revisions in one response, and in one poll of a stream that reads history.
+    /// Most revisions in one response, and in one poll of a stream that reads past events.
     pub catchup_revisions: usize,
-    /// Bytes after which a response, or a poll that reads history, takes no further revision.
+    /// Bytes after which a response, or a poll that reads past events, takes no further revision.
     pub catchup_bytes: usize,
-    /// Most watchers of a stream that read history together.
+    /// Most watchers of a stream that read past events together.
     pub catchup_watchers: usize,
-    /// A search for the watchers' own changes may examine this many rows of the key index for each
-    /// revision that they are behind. With 0 they read all history.
+    /// A search for the changes of watched keys may examine this many rows of the key index for
+    /// each revision that the watchers are behind. With 0 they read all past events.
     #[doc(hidden)]
     pub search_rows: usize,
     /// Bytes of recent events kept in memory for all watchers. The positions of the changes that
@@ -79,7 +79,7 @@ pub struct HubOptions {
     /// Most responses made in one poll. A stream with as many unsent answers is congested.
     pub stream_responses_max: usize,
     /// Most separate runs of events in the log that an up-to-date watcher can have queued. With
-    /// more it reads history instead.
+    /// more, it falls behind and reads past events instead.
     pub queue_runs_max: usize,
     /// Events leave the log within half of this period, unless a watcher has queued them.
     #[doc(hidden)]
@@ -110,14 +110,13 @@ impl Default for HubOptions {
 pub struct HubCounts {
     pub streams: usize,
     pub watchers: usize,
-    /// Watchers that read history.
+    /// Watchers that read past events.
     pub behind: usize,
     /// The oldest revision that a watcher must still get, if there is one.
     pub oldest: Option<Revision>,
 }
 
 impl HubCounts {
-    /// The sum of two hubs.
     pub fn with(self, other: HubCounts) -> HubCounts {
         HubCounts {
             streams: self.streams + other.streams,
@@ -128,7 +127,7 @@ impl HubCounts {
     }
 }
 
-/// A watcher, anywhere in the hub.
+/// Identifies a watcher among all streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
     pub stream: WatchStreamId,
@@ -141,10 +140,10 @@ pub struct Hub {
     options: HubOptions,
     /// The state up to which watchers get events.
     announced: Mark,
-    /// The last published state. It is ahead of `announced` only while [`Hub::announce`] looks for
-    /// the watchers of changes that were published without their events.
+    /// The last published state. It is ahead of `announced` only while [`Hub::announce`] matches
+    /// watchers to changes that were published without their events.
     published: Mark,
-    /// The first published change whose watchers were not looked for yet.
+    /// The first published change that has not been matched to its watchers yet.
     announcing: Option<RevSub>,
     /// Changes published since the last call of [`Hub::announce`].
     arrived: usize,
@@ -166,12 +165,12 @@ pub struct Hub {
     loading: BTreeSet<Revision>,
     /// Streams with watchers that wait for these pairs.
     held: BTreeSet<WatchStreamId>,
-    /// Whether the owner performs loads of history, those that wait, and the number under way.
+    /// Whether the owner loads past events from the disk. The next fields: waiting and running loads.
     loads_events: bool,
     event_loads: VecDeque<EventLoad>,
     event_loads_running: usize,
     rng: Rng,
-    /// Reused for each event.
+    /// A scratch buffer, reused for each event.
     targets: Vec<Target>,
 }
 
@@ -212,7 +211,7 @@ impl Hub {
         }
     }
 
-    /// A client has opened a stream. The name must be new.
+    /// Adds a stream that a client has opened. The id must be new.
     pub fn open(&mut self, stream: WatchStreamId, now: Instant) {
         self.close(stream);
         let interval = self.options.progress_interval;
@@ -240,7 +239,6 @@ impl Hub {
         self.kept_states.share(revision).filter(|_| revision < self.announced.compacted)
     }
 
-    /// The most bytes that the events of one fragment may have together.
     #[doc(hidden)]
     pub fn fragment_events_bytes(&self) -> usize {
         self.options.fragment_bytes.saturating_sub(send::HEADER_BYTES + 1)
@@ -271,7 +269,7 @@ impl Hub {
         state.enqueue(&mut self.ready);
     }
 
-    /// Ends a watcher whose events cannot be read. `None` stands for the one at which the last
+    /// Ends a watcher whose events cannot be read. `None` selects the watcher at which the last
     /// [`Hub::poll`] of the stream has failed. The client gets the reason.
     #[doc(hidden)]
     pub fn cancel_stuck(&mut self, stream: WatchStreamId, watcher: Option<i64>, reason: &str) {
@@ -287,19 +285,19 @@ impl Hub {
         waiting >= self.options.stream_responses_max
     }
 
-    /// About the memory of a stream's watchers, and of its unsent answers.
+    /// The approximate memory use of a stream's watchers and unsent answers.
     #[doc(hidden)]
     pub fn held_bytes(&self, stream: WatchStreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::held_bytes)
     }
 
-    /// The store has published a state. `events` are all events since the state before, in order
-    /// and of whole revisions. After a compaction the mark may change alone. Call this before any
-    /// client can see the state.
+    /// Takes a state that the store has published. `events` are all events since the previous
+    /// state, in order and in whole revisions. After a compaction, `mark` may change without any
+    /// events. Call this before any client can see the state.
     ///
-    /// Events that the hub knows already are skipped. If events are missing, since there were too
-    /// many, [`Hub::announce`] finds their watchers in the store. Without any stream this is not
-    /// needed.
+    /// Events that the hub knows already are skipped. If events were left out because there were
+    /// too many, [`Hub::announce`] finds their watchers in the store. That search is skipped if
+    /// there are no streams.
     pub fn published(&mut self, mut events: Vec<Event>, mark: Mark) {
         let known = self.published.revision;
         self.previous.clear();
@@ -309,7 +307,7 @@ impl Hub {
         }
         self.published = Mark { compacted: mark.compacted.max(self.published.compacted), ..mark };
         if self.streams.is_empty() {
-            return self.resynchronise(self.published); // later watchers read the store
+            return self.resynchronise(self.published); // watchers that are created later read from the store
         }
         if self.announcing.is_some() || !continues(&events, known, mark.revision) {
             let revisions = usize::try_from(mark.revision.0 - known.0).unwrap_or(0);
@@ -326,8 +324,9 @@ impl Hub {
         self.announced = self.published;
     }
 
-    /// Call this after [`Hub::published`] if the compacted revision has risen. `view` must have the
-    /// records of all changes from revision `first` on. The hub keeps it while it is needed (law 7).
+    /// Keeps `view` while watchers still need its compacted changes (law 7). Call this after
+    /// [`Hub::published`] if the compacted revision has risen. `view` must have the records of all
+    /// changes from revision `first` on.
     pub fn keep(&mut self, view: impl View + Send + Sync + 'static, first: Revision, now: Instant) {
         if self.is_open() {
             self.release_kept_states(now);
@@ -358,8 +357,8 @@ impl Hub {
         }
     }
 
-    /// A hub whose polls do not wait for history on the disk. Its owner must perform the loads of
-    /// [`Hub::next_event_load`] after each poll, and after each load.
+    /// Makes polls never wait for the disk to read past events. The owner must then perform the
+    /// loads of [`Hub::next_event_load`] after each poll, and after each load.
     #[doc(hidden)]
     pub fn with_event_loads(self) -> Hub {
         Hub { loads_events: true, ..self }
@@ -378,7 +377,6 @@ impl Hub {
         None
     }
 
-    /// Takes a load that has ended.
     #[doc(hidden)]
     pub fn events_loaded(&mut self, load: EventLoad) {
         self.event_loads_running -= 1;
@@ -393,8 +391,8 @@ impl Hub {
     /// later changes. Without streams there is nothing to do: later watchers begin behind these
     /// changes, or read the store.
     ///
-    /// A call spends half of the budget. If many changes were published since the last call, it
-    /// examines twice as many as those, but at most eight times the half budget.
+    /// A call spends half of the budget. If many changes were published since the last call, it examines
+    /// twice that number of changes, but at most eight times what half of the budget allows.
     ///
     /// `view` may be older than the last publication. If a compaction hid changes that were not
     /// examined yet, they are read from a state of [`Hub::keep`]. Without such a state, all watchers
@@ -455,8 +453,8 @@ impl Hub {
         self.announcing.is_none_or(|from| from.main > revision)
     }
 
-    /// A snapshot from another member has replaced the store. Every watcher reads history from the
-    /// next revision that it needs, which may be compacted.
+    /// Handles a snapshot from another member that has replaced the store. Every watcher reads past
+    /// events from the next revision that it needs, which may be compacted.
     pub fn restored(&mut self, view: &impl View) {
         let mark = view.mark();
         assert!(
@@ -500,7 +498,7 @@ impl Hub {
             whole_bytes_max: state.whole_bytes_max,
         };
         let polled = state.poll(&mut turn);
-        // A failed poll may have read a whole page.
+        // A failed poll may have read a whole batch of past events.
         turn.budget.spend(1, if polled.is_ok() { 0 } else { self.options.catchup_bytes });
         self.event_loads.extend(state.take_wanted_load());
         if state.is_held() {
@@ -513,10 +511,10 @@ impl Hub {
         Ok(())
     }
 
-    /// The next stream that has something to send, since an event or a request has come, or since
-    /// its last poll has left something. Each stream is named once. If its transport can take
-    /// nothing now, call [`Hub::resume`] later. A stream that still has more after a poll comes
-    /// again behind others (`ready.rs`). So with a limited number of polls every stream gets its turn.
+    /// The next stream that has something to send, because an event or a request has come, or
+    /// because its last poll did not finish. Each stream is named once. If its transport is full,
+    /// call [`Hub::resume`] later. A stream that still has more after a poll goes to the back of
+    /// the queue (`ready.rs`). So no stream starves, even if the number of polls is limited.
     pub fn next_ready(&mut self) -> Option<WatchStreamId> {
         loop {
             let next = self.ready.pop()?;
@@ -535,7 +533,7 @@ impl Hub {
         }
     }
 
-    /// The client is gone.
+    /// Removes a stream whose client is gone.
     pub fn close(&mut self, stream: WatchStreamId) {
         if let Some(state) = self.streams.remove(&stream) {
             self.ticks.remove(&(state.tick, stream));
@@ -543,9 +541,9 @@ impl Hub {
         }
     }
 
-    /// When the hub has something to do. That is at once while [`Hub::next_ready`] would name a
-    /// stream, since no other event follows a poll that has left something. It is also at once
-    /// while changes are announced. Otherwise it is when [`Hub::tick`] is due.
+    /// When the watch streams next need work. That is at once while [`Hub::next_ready`] would name
+    /// a stream, because nothing else would wake an unfinished poll. It is also at once while
+    /// changes are being matched to watchers. Otherwise it is when [`Hub::tick`] is due.
     pub fn deadline(&self) -> Instant {
         if !self.ready.is_empty() || self.announcing.is_some() {
             return Instant(0);
@@ -580,7 +578,6 @@ impl Hub {
         }
     }
 
-    /// Whether there are streams.
     pub fn is_open(&self) -> bool {
         !self.streams.is_empty()
     }
@@ -604,7 +601,6 @@ impl Hub {
         self.published.revision
     }
 
-    /// Whether [`Hub::announce`] has something to do.
     pub fn is_announcing(&self) -> bool {
         self.announcing.is_some()
     }
@@ -628,7 +624,7 @@ impl Hub {
     fn release_kept_states(&mut self, now: Instant) {
         let at = self.announced.revision;
         let spared = self.streams.values().filter_map(|stream| stream.oldest_spared(at));
-        // Any synced watcher may turn out to need the changes that are not announced yet.
+        // Any synced watcher may turn out to need the changes that are not matched to watchers yet.
         let needed = spared.chain(self.announcing.map(|_| at.next())).min();
         self.kept_states.release(needed.filter(|needed| *needed < self.published.compacted), now);
     }
@@ -643,7 +639,8 @@ impl Hub {
         self.enqueue_all_with_work();
     }
 
-    /// Watchers that were behind may continue, and watchers with events in the old log must do so.
+    /// Queues all streams that have work. Watchers that were behind may continue, and watchers
+    /// whose queued events have left the event log must read them from the store.
     fn enqueue_all_with_work(&mut self) {
         for stream in self.streams.values_mut() {
             if stream.has_more(self.announced.revision) {
@@ -652,8 +649,7 @@ impl Hub {
         }
     }
 
-    /// Takes over the compacted revision of a view. It may be newer than that of the last
-    /// publication.
+    /// Adopts the compacted revision of a view. It may be newer than that of the last publication.
     fn observe_compaction(&mut self, seen: Mark) {
         assert!(
             seen.revision >= self.announced.revision,
@@ -684,7 +680,7 @@ mod tests {
     use crate::watch::load::Loads;
 
     #[test]
-    fn a_history_load_frees_its_place_even_if_its_stream_has_closed() {
+    fn a_load_of_past_events_frees_its_slot_even_if_its_stream_has_closed() {
         let mut hub = Hub::new(HubOptions::default(), Mark::EMPTY);
         for stream in (0..=3 * EVENT_LOADS_MAX as u64).map(WatchStreamId) {
             let mut loads = Loads::default();

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worked_example() {
+    fn a_key_finds_the_watchers_of_that_key_and_of_ranges_that_contain_it() {
         let mut index = KeyIndex::new(Rng::new(1));
         let range = KeyRange::from_wire(Bytes::from("a"), Bytes::from("b"));
         index.insert(&KeyRange::single("a"), 1);

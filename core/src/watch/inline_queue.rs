@@ -1,13 +1,12 @@
-//! A queue for one element or none most of the time. It has room for the first element in itself.
+//! A queue that stores its first element inline, for uses with at most one element most of the time.
 //!
 //! A stream has such queues for what it must still send. One change may concern a thousand streams,
-//! and if the elements of each were elsewhere in memory, that would be a thousand cache misses.
-//! Leaves out all operations that streams do not need.
+//! and elements on the heap would cause a thousand cache misses. Leaves out all operations that
+//! streams do not need.
 //!
 //! Law: without a first element the queue is empty.
 //!
-//! Worked example: 1 and 2 are pushed. 1 is in the queue itself, 2 elsewhere in memory. 1 is taken,
-//! and 2 moves into the queue itself.
+//! Worked example: 1 and 2 are pushed. 1 is inline, and 2 is on the heap. 1 is taken, and 2 moves inline.
 
 use std::collections::VecDeque;
 
@@ -76,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_queue(pushes in vec(any::<Option<u8>>(), 0..60)) {
+        fn an_inline_queue_behaves_like_an_ordinary_queue(pushes in vec(any::<Option<u8>>(), 0..60)) {
             let (mut few, mut queue) = (InlineQueue::default(), VecDeque::new());
             for push in pushes {
                 match push {

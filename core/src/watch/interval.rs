@@ -19,12 +19,11 @@ use bytes::Bytes;
 
 use crate::support::rng::Rng;
 
-/// The end of a range. `Open` is behind every key.
+/// The end of a range. `Open` sorts after every key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stop {
     /// The range has the keys below this one.
     Before(Bytes),
-    /// The range has no end.
     Open,
 }
 
@@ -144,7 +143,7 @@ impl<T: Ord + Copy> IntervalMap<T> {
         }
     }
 
-    /// The nodes below `link` as two trees: those before (start, stop) and the others.
+    /// Splits the subtree at `link` into the nodes before (start, stop) and the rest.
     fn split(&mut self, link: Link, start: &Bytes, stop: &Stop) -> (Link, Link) {
         let Some(at) = link else { return (None, None) };
         let node = &self.nodes[at as usize];
@@ -161,7 +160,7 @@ impl<T: Ord + Copy> IntervalMap<T> {
         }
     }
 
-    /// One tree of two, where everything in `left` is before everything in `right`.
+    /// Merges two trees. Everything in `left` must be before everything in `right`.
     fn merge(&mut self, left: Link, right: Link) -> Link {
         let (Some(l), Some(r)) = (left, right) else { return left.or(right) };
         if self.nodes[l as usize].priority >= self.nodes[r as usize].priority {
@@ -197,7 +196,7 @@ impl<T: Ord + Copy> IntervalMap<T> {
         link
     }
 
-    /// Restores law 2 at a node whose children are right.
+    /// Recomputes a node's `reach` (the largest end in its subtree) from its children (law 2).
     fn refresh(&mut self, at: u32) {
         let node = &self.nodes[at as usize];
         let mut reach = &node.stop;
@@ -234,7 +233,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_key_finds_the_ranges_a_list_would(
+        fn a_key_finds_the_same_ranges_as_a_linear_search(
             steps in prop::collection::vec((0..3u8, 0..9u8, prop::option::of(0..12u8), 0..4u8), 1..80)
         ) {
             let mut map = IntervalMap::new(crate::support::rng::Rng::new(7));

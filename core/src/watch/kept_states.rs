@@ -4,13 +4,13 @@
 //! compaction can follow before they have done so. These watchers were not slow, so they are
 //! *spared*: they read from a kept state, and are not cancelled.
 //!
-//! An entry is large if it changes more than 4,096 keys. The edges find its watchers in slices.
+//! An entry is large if it changes more than 4,096 keys. The edges find its watchers over several turns.
 //!
 //! Leaves out which watchers are spared (`stream/unsynced.rs`).
 //!
 //! Laws:
 //!  1. A kept state keeps its files on the disk. So it is dropped soon after the last spared
-//!     watcher has passed it, and also if nobody has read it or an earlier one for [`IDLE_MAX`].
+//!     watcher has passed it, and also if nobody has read it or an earlier state for [`IDLE_MAX`].
 //!  2. At most [`STATES_MAX`] states are kept. A watcher that needs another one is cancelled.
 //!
 //! Worked example: r8 deletes a million keys, r9 is a put, and a compaction to r9 follows. The hub
@@ -28,10 +28,9 @@ use crate::time::Instant;
 /// The longest time for which a state is kept for watchers that do not read.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// The period in which the hub looks for states that it can drop. Each check visits all streams.
+/// The period of the check for states that can be dropped. Each check visits all streams.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
-/// Most kept states.
 const STATES_MAX: usize = 8;
 
 /// A state that several readers keep.
@@ -102,7 +101,8 @@ impl KeptStates {
         self.next_check
     }
 
-    /// Drops states by law 1. `needed` is the oldest compacted revision that somebody must read.
+    /// Drops the states that are no longer needed, or were idle for too long (law 1). `needed` is
+    /// the oldest compacted revision that a watcher must read.
     pub fn release(&mut self, needed: Option<Revision>, now: Instant) {
         let mut is_approached = false;
         self.states.retain_mut(|kept| {

@@ -1,4 +1,4 @@
-//! Reads history ahead of the watchers of one stream, on a thread that may wait for the disk.
+//! Prefetches past events for the watchers of one stream, on a thread that may wait for the disk.
 //!
 //! Watchers are served on a thread that may also run consensus. So a [`EventLoad`] reads their next
 //! revisions first, and the previous pairs that they want. The stream then finds the records in the
@@ -6,10 +6,10 @@
 //! when it reads the same records. A long search for the watchers' own changes is a load, too.
 //!
 //! Laws:
-//!  1. A stream has at most one load, and reads no history until that load has ended.
+//!  1. A stream has at most one load, and reads no past events until that load has ended.
 //!  2. A load ends between two revisions, and covers at least one.
-//!  3. A stream's loads of all history grow from an eighth of a page to four pages. So a client that
-//!     never reads causes little work.
+//!  3. A stream's loads of all past events grow from an eighth of one poll's batch to four batches.
+//!     So a client that never reads causes little work.
 //!
 //! The price: each record is read twice.
 //!
@@ -27,7 +27,7 @@ use crate::mvcc::Budget;
 use crate::mvcc::preload::Preload;
 use crate::store::{Record, View};
 
-/// History that is being loaded for a stream.
+/// Past events that are being loaded for a stream.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct EventLoad {
@@ -95,7 +95,7 @@ impl RecordsLoad {
             ControlFlow::Continue(())
         });
         self.last = match self.next {
-            // The stream must reach the fault, to report it.
+            // Counts the unreadable record as loaded, so that the stream reads it and reports the fault.
             _ if read.is_err() => Some(reached.next()),
             Some(next) => is_full.then_some(Revision(next.main.0 - 1)),
             None => Some(view.mark().revision.max(self.first)),
@@ -132,8 +132,8 @@ impl Loads {
         self.is_waiting
     }
 
-    /// The last revision that a page may read, if `from` is loaded. Revisions that are newer than the
-    /// load need none, or a stream would never catch up with steady writes.
+    /// The last revision that a poll may read, if `from` is loaded. Revisions written after the
+    /// load need no load, or a stream would never catch up with steady writes.
     pub fn end_from(&self, from: Revision, newest: Revision) -> Option<Revision> {
         let loaded = self.loaded.as_ref().filter(|loaded| loaded.contains(&from))?;
         Some(if self.is_cut { newest.min(*loaded.end()) } else { newest })
@@ -145,15 +145,16 @@ impl Loads {
         self.loaded = None;
     }
 
-    /// Asks for the history from `first` on, with the previous pairs of `keys` (law 3).
+    /// Asks for a load of the past events from `first` on, with the previous pairs of `keys`.
+    /// Successive loads grow in size (law 3).
     pub fn want(
         &mut self,
         stream: WatchStreamId,
         first: Revision,
         keys: Vec<KeyRange>,
-        page: usize,
+        batch: usize,
     ) {
-        self.bytes = self.bytes.saturating_mul(2).clamp(page.div_ceil(8), page.saturating_mul(4));
+        self.bytes = self.bytes.saturating_mul(2).clamp(batch.div_ceil(8), batch.saturating_mul(4));
         let load = RecordsLoad {
             first,
             next: Some(RevSub { main: first, sub: 0 }),
@@ -167,7 +168,7 @@ impl Loads {
             (Some(EventLoad { stream, work: Work::Records(load) }), true);
     }
 
-    /// Asks for the rest of a search.
+    /// Asks for a load that continues a search.
     pub fn want_search(&mut self, stream: WatchStreamId, search: ChangeSearch) {
         (self.wanted, self.is_waiting) =
             (Some(EventLoad { stream, work: Work::Search(search) }), true);
@@ -178,7 +179,7 @@ impl Loads {
         self.wanted.take()
     }
 
-    /// Returns the search, if the load was one.
+    /// Records the end of a load. Returns its search, if the load was a search.
     pub fn ended(&mut self, load: EventLoad) -> Option<ChangeSearch> {
         self.is_waiting = false;
         match load.work {

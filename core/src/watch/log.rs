@@ -1,15 +1,16 @@
 //! The recent events of the store, kept once for all watchers of an edge.
 //!
-//! Events have sequence numbers, counted from the hub's start. Watchers keep ranges of these
+//! Events have sequence numbers, counted from the edge's start. Watchers keep ranges of these
 //! numbers instead of events. When the log is too large, its oldest revisions are dropped, and
-//! watchers that still need them read the store. The hub also drops old revisions that no watcher has
-//! queued. After the first watcher has asked for the pair
-//! that an event has replaced, the log keeps that pair for the others.
+//! watchers that still need them read the store. Old revisions that no watcher has queued are
+//! dropped, too. After the first watcher has asked for the pair that an event has replaced, the log
+//! keeps that pair for the other watchers.
 //!
 //! Laws:
-//!  1. The log has whole revisions, without a gap, from `floor()` to the hub's revision.
+//!  1. The log has whole revisions, without a gap, from `floor()` to the newest revision that
+//!     watchers get.
 //!  2. Its events have at most `bytes_max` together, each counted with its overhead. The replaced
-//!     pairs have at most as many.
+//!     pairs have a separate limit of the same size.
 //!
 //! Worked example: r5 and r6 have one event of 1 KiB each, in a log of 2 KiB. When r7 comes, r5 is
 //! dropped. `floor()` is r6, and a watcher that still needs r5 reads the store.
@@ -24,7 +25,6 @@ use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
 use crate::store::Fault;
 
-/// Recent events in order.
 #[derive(Debug)]
 pub(super) struct EventLog {
     events: VecDeque<Logged>,
@@ -58,7 +58,8 @@ impl EventLog {
         self.first + self.events.len() as u64 - 1
     }
 
-    /// Drops the oldest revisions until law 2 holds. Call this only between two revisions.
+    /// Drops the oldest revisions until the log fits into `bytes_max` (law 2). Call this only
+    /// between two revisions.
     pub fn trim(&mut self) {
         self.drop_while(|log| {
             log.bytes > log.bytes_max || log.previous_bytes.get() > log.bytes_max
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_whole_revisions_go() {
+    fn a_full_event_log_drops_its_oldest_whole_revisions() {
         let mut log = EventLog::new(Revision(5), 3000);
         for (main, sub) in [(5, 0), (5, 1), (6, 0)] {
             log.push(event(main, sub));

@@ -1,7 +1,7 @@
-//! Reads the events that one watcher wants of a revision that is too long to be kept in memory.
+//! Reads one watcher's events from a revision that is too long to be kept in memory.
 //!
-//! The hub only notes the first and the last of these changes. [`crate::pieces`] calls this module for
-//! each piece of the watcher's message, on a thread that may wait for the disk.
+//! The stream records only the first and the last of these changes. [`crate::pieces`] calls this
+//! module for each piece of the watcher's message, on a thread that may wait for the disk.
 //!
 //! Worked example: r8 deletes 60,000 values of 10 KB, and a watcher wants previous pairs. A piece of
 //! 2 MiB has the events of r8.0 to r8.199. The next piece begins at r8.200.
@@ -22,8 +22,8 @@ const EVENTS_FIELD: u8 = 11;
 /// The most events whose previous pairs are read from the disk at the same time.
 const TOGETHER: usize = 128;
 
-/// Adds the next events to `out`, and moves `wanted` behind them. Returns true if none is left, or if the
-/// next one would take `out` beyond `bytes_max`.
+/// Adds the next events to `out`, and advances `wanted` past them. Returns true if no event is
+/// left, or if the next one would take `out` beyond `bytes_max`.
 pub(crate) fn read(
     view: &dyn View,
     wanted: &mut WantedEvents,
@@ -66,7 +66,7 @@ fn next_events(
 ) -> Result<(Vec<Event>, RevSub), Fault> {
     let behind = |at: RevSub| RevSub { sub: at.sub + 1, ..at };
     let (mut events, mut end, mut fault) = (Vec::new(), behind(wanted.last), None);
-    // The other half is left for the previous pairs.
+    // Uses half of the budget. The other half is left for the previous pairs.
     let (mut share, mut examined) = (budget.divided(2), 0);
     view.records(wanted.next, &mut |record| {
         if record.at > wanted.last {

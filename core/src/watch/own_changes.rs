@@ -1,4 +1,4 @@
-//! Finds the changes of some watchers' keys from the key index, without reading other history.
+//! Finds the changes of some watchers' keys from the key index, without reading the changes of other keys.
 //!
 //! A row names the newest change of its key, and each record names the change before it. A
 //! [`ChangeSearch`] follows these links from the rows that have changed since a watcher's revision. So
@@ -6,12 +6,12 @@
 //!
 //! Laws:
 //!  1. A search finds all changes of its keys up to its last revision, or gives up.
-//!  2. It gives up when reading all history would cost less, when it meets a fault or a missing link,
-//!     and when a compaction reaches its first revision. A compaction removes the rows of deleted keys.
-//!     It also gives up after the bytes of [`PAGES_MAX`] pages of history, because it reads ahead of its
-//!     client.
-//!  3. The searches of a hub share one limit on the changes that they keep, and give up at that limit. A
-//!     stream whose client does not read keeps its changes.
+//!  2. A search gives up when reading all past events would cost less, when it meets a fault or a
+//!     missing link, and when a compaction reaches its first revision. A compaction removes the
+//!     rows of deleted keys. A search also gives up after the bytes of [`BATCHES_MAX`] batches of
+//!     past events, because it reads ahead of its client.
+//!  3. The searches of an edge share one limit on the changes that they keep, and give up at that
+//!     limit. A stream whose client does not read keeps its changes.
 //!
 //! Worked example: at r9000 a watcher of `a` needs r10. The row of `a` names r70.0, that record names
 //! r12.0, and that one names r3.0. The watcher's changes are r12.0 and r70.0.
@@ -31,10 +31,11 @@ use crate::store::View;
 /// Following a link costs about as much as examining this many rows.
 const ROWS_PER_LINK: usize = 32;
 
-/// A stream that reads all history is at most so many pages ahead of its client, too.
-const PAGES_MAX: usize = 4;
+/// The most batches of past events that a search reads ahead of its client. A stream that reads all
+/// past events has the same limit.
+const BATCHES_MAX: usize = 4;
 
-/// The number of changes that the searches of a hub may still keep (law 3). Clones share it.
+/// The number of changes that the searches of an edge may still keep (law 3). Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct ChangeRoom(Arc<AtomicUsize>);
 
@@ -61,7 +62,7 @@ pub(super) struct OwnChanges {
     /// In order once the search is complete.
     changes: Vec<RevSub>,
     room: ChangeRoom,
-    /// The room that was taken for them.
+    /// The number of changes reserved from the shared limit.
     taken: usize,
 }
 
@@ -90,7 +91,8 @@ impl Drop for OwnChanges {
 /// A search in progress. Each step may get a newer view.
 #[derive(Debug)]
 pub(super) struct ChangeSearch {
-    /// The last of them is being searched. Its keys are those whose rows were not examined yet.
+    /// The last element is being searched. Its keys are narrowed to those whose rows were not
+    /// examined yet.
     watched: Vec<WatchedKeys>,
     /// Whether all rows of that watcher were examined.
     is_scanned: bool,
@@ -117,7 +119,7 @@ impl ChangeSearch {
             found: OwnChanges { revisions, changes: Vec::new(), room: room.clone(), taken: 0 },
             followed: 0,
             rows_left: count.saturating_mul(options.search_rows),
-            bytes_left: options.catchup_bytes.saturating_mul(PAGES_MAX),
+            bytes_left: options.catchup_bytes.saturating_mul(BATCHES_MAX),
             has_given_up: false,
         }
     }
@@ -153,7 +155,7 @@ impl ChangeSearch {
         if self.has_given_up { Err(*self.found.revisions.end()) } else { Ok(self.found) }
     }
 
-    /// Examines rows of the present watcher. `None` gives up.
+    /// Examines rows of the current watcher. Returns `None` if the search gives up.
     fn scan(&mut self, view: &dyn View, budget: &mut Budget) -> Option<()> {
         let WatchedKeys { keys, next, .. } = self.watched.last_mut()?;
         // The range has at least as many rows as live keys.
@@ -178,8 +180,8 @@ impl ChangeSearch {
         (links.saturating_mul(ROWS_PER_LINK) <= self.rows_left).then_some(())
     }
 
-    /// Reads the next found change, and adds the one before it if the watcher needs that. `None`
-    /// gives up.
+    /// Reads the next found change, and adds its predecessor if the watcher needs that. Returns
+    /// `None` if the search gives up.
     fn follow(&mut self, view: &dyn View, budget: &mut Budget) -> Option<()> {
         let (watched, at) = (self.watched.last()?, self.found.changes[self.followed]);
         if !budget.reaches(view, at) {

@@ -1,15 +1,15 @@
-//! Makes responses of events: adds previous pairs, and splits large responses.
+//! Builds responses from events: adds previous pairs, and splits large responses.
 //!
 //! Laws:
 //!  1. The previous pair is read when the response is made. Once a compaction has reached the
 //!     event's revision, the pair is left out without notice.
 //!  2. A response is split only if it has at least two events, and if the watcher allows it. Each
-//!     piece but the last says that more follows.
+//!     fragment but the last says that more follows.
 //!  3. The previous pair is the one from before the event's revision, as in etcd. A transaction of etcd
 //!     can put a key and then delete it.
 //!
-//! Worked example: with a limit of 2 MiB three events of 900 KiB are sent as two pieces: two events
-//! with `fragment`, then one without.
+//! Worked example: with a limit of 2 MiB, three events of 900 KiB are sent as two messages: two
+//! events with the flag `fragment`, then one without.
 
 use std::iter::Peekable;
 
@@ -28,7 +28,7 @@ pub(super) fn control(revision: Revision, id: i64) -> WatchResponse {
     WatchResponse { revision, id, ..WatchResponse::default() }
 }
 
-/// The message that a watcher is not created.
+/// The message that refuses the creation of a watcher.
 pub(super) fn refusal(revision: Revision, reason: &str) -> WatchResponse {
     let mut response = control(revision, -1);
     (response.created, response.canceled) = (true, true);
@@ -36,16 +36,16 @@ pub(super) fn refusal(revision: Revision, reason: &str) -> WatchResponse {
     response
 }
 
-/// The last message of a watcher whose history was compacted: header revision 0 and no reason, as
-/// in etcd.
+/// The last message of a watcher whose revisions were compacted: header revision 0 and no reason,
+/// as in etcd.
 pub(super) fn compacted(compacted: Revision, id: i64) -> WatchResponse {
     let mut response = control(Revision(0), id);
     (response.canceled, response.compact_revision) = (true, compacted);
     response
 }
 
-/// Makes the event that a watcher gets, and spends what it costs to read. `logged` is the event's
-/// place in the log, if it has one.
+/// Makes the event that a watcher gets, and charges the cost of reading it to the budget. `logged`
+/// is the event's sequence number in the event log, if it has one.
 pub(super) fn event(
     wants_previous: bool,
     event: &Event,
@@ -100,8 +100,8 @@ pub(super) fn piece(
     (piece, bytes)
 }
 
-/// Appends a response to `out`, in pieces of at most [`EVENTS_MAX`] events that are smaller than
-/// `limit` bytes. Only a piece with a single event can be larger.
+/// Appends a response to `out`, in fragments that have at most [`EVENTS_MAX`] events and fewer than
+/// `limit` bytes. Only a fragment with a single event can be larger.
 pub(super) fn fragments(mut whole: WatchResponse, limit: usize, out: &mut Vec<WatchResponse>) {
     let size = |events: &[WatchEvent]| HEADER_BYTES + events.iter().map(event_len).sum::<usize>();
     let few = whole.events.len() <= EVENTS_MAX;
@@ -117,7 +117,7 @@ pub(super) fn fragments(mut whole: WatchResponse, limit: usize, out: &mut Vec<Wa
     }
 }
 
-/// Most events of a piece. Deletions are so small that some forty thousand would fit, and making
+/// Most events of a fragment. Deletions are so small that some forty thousand would fit, and making
 /// that many at once takes milliseconds.
 const EVENTS_MAX: usize = 8192;
 

@@ -5,20 +5,22 @@
 //! | part | sends |
 //! |---|---|
 //! | [`Synced`] | the queued events of watchers that are up to date |
-//! | [`Unsynced`] | history, to watchers that are behind |
+//! | [`Unsynced`] | past events, to watchers that are behind |
 //! | [`Progress`] | periodic progress, and answers to requests for progress |
 //!
 //! Laws:
 //!  1. Answers to the client's requests are sent in their order, and before any event. So a
 //!     watcher's first message is `created`, and nothing follows its cancellation.
-//!  2. A watcher is in the hub's routes exactly while it is synced, and in [`Unsynced`] exactly
-//!     while it reads history. Once it is compacted it is in neither.
+//!  2. A watcher is in the routes (the index of watchers by key) exactly while it is synced, and in
+//!     [`Unsynced`] exactly while it reads past events. Once it is compacted it is in neither.
 //!  3. A poll with a budget does some work of each kind. Once the budget is spent, it stops between
-//!     two watchers, or between two revisions of one. With a spent budget it sends only answers.
+//!     two watchers, or between two revisions of one watcher. With a spent budget it sends only
+//!     answers to requests.
 //!
 //! Worked example: the store is at r9. The client creates watcher 0 on `a` from r5, then asks for
-//! progress. It gets no answer to that, since 0 reads history. Polled, the stream sends `created`
-//! at r9, then the events from r5 to r9 with header r9. Asked again, it answers with id -1 at r9.
+//! progress. It gets no answer to that, because watcher 0 is behind. When polled, the stream sends
+//! `created` at r9, then the events from r5 to r9 with header r9. A second request for progress is
+//! answered with id -1 at r9.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -68,25 +70,26 @@ pub(super) struct Stream {
     pub period: Duration,
     /// The most bytes of a revision that a response keeps ([`Hub::send_in_pieces`](super::Hub)).
     pub whole_bytes_max: usize,
-    /// Whether the stream is in the hub's queue of streams that have something to send.
+    /// Whether the stream is in the queue of streams that have something to send.
     is_ready: bool,
 }
 
 pub(super) struct PollContext<'a> {
-    /// The announced state, with the newest known compacted revision.
+    /// The state up to which watchers get events, with the newest known compacted revision.
     pub mark: Mark,
-    /// Whether the hub is announcing later changes. Then a watcher at `mark` is not up to date yet.
+    /// Whether later changes are still being matched to watchers. A watcher at `mark` is then not
+    /// up to date yet.
     pub announcing: bool,
     /// The first revision whose previous pairs are being loaded from the disk.
     pub loading: Option<Revision>,
-    /// Whether history on the disk must be loaded before a poll reads it.
+    /// Whether past events on the disk must be loaded before a poll reads them.
     pub loads_events: bool,
     pub log: &'a EventLog,
-    /// States with compacted changes, for spared watchers.
+    /// States with compacted changes, for watchers that a compaction must not cancel.
     pub kept_states: &'a mut KeptStates,
     pub change_room: &'a ChangeRoom,
     pub options: &'a HubOptions,
-    /// The store, for history and previous pairs.
+    /// The store, for past events and previous pairs.
     pub view: &'a dyn View,
     /// The synced watchers of all streams, by their keys.
     pub routes: &'a mut KeyIndex<Target>,
@@ -94,7 +97,7 @@ pub(super) struct PollContext<'a> {
     pub out: &'a mut Vec<WatchResponse>,
     /// `out` is filled up to this length. The last revision or response may exceed it.
     pub full: usize,
-    /// As in the stream.
+    /// The most bytes of one revision that a response keeps.
     pub whole_bytes_max: usize,
 }
 
@@ -117,7 +120,7 @@ impl PollContext<'_> {
         result
     }
 
-    /// Sends a watcher a response that stands for its events between two changes of one revision.
+    /// Sends a watcher a placeholder response for its events between two changes of one revision.
     fn send_long(
         &mut self,
         id: i64,
@@ -148,20 +151,20 @@ impl Stream {
         }
     }
 
-    /// Adds the stream to the hub's queue of streams that have something to send, at most once.
+    /// Adds the stream to the queue of streams that have something to send, at most once.
     pub fn enqueue(&mut self, ready: &mut ReadyStreams) {
         if !std::mem::replace(&mut self.is_ready, true) {
             ready.push(self.id, !self.unsynced.is_empty());
         }
     }
 
-    /// Notes that the hub has taken the stream from its queue. Returns false for a stale entry.
+    /// Records that the stream was taken from the queue of ready streams. Returns false for a stale entry.
     pub fn dequeue(&mut self) -> bool {
         std::mem::take(&mut self.is_ready)
     }
 
-    /// Starts a watcher, or refuses to. `announcing` says that the hub has not announced `mark`
-    /// yet.
+    /// Starts a watcher, or refuses to. `announcing` says that the changes up to `mark` are still
+    /// being matched to watchers.
     pub fn create(
         &mut self,
         create: WatchCreate,
@@ -209,7 +212,8 @@ impl Stream {
         self.control.push_back(canceled);
     }
 
-    /// Ends a watcher, or else the one whose history the last poll could not read. The client gets the reason.
+    /// Ends the given watcher, or with `None` the one whose past events the last poll could not
+    /// read. The client gets the reason.
     pub fn cancel_stuck(
         &mut self,
         id: Option<i64>,
@@ -255,8 +259,8 @@ impl Stream {
         true
     }
 
-    /// A change concerns a synced watcher, but is not in the log. So the watcher reads it from the
-    /// store. Returns whether the watcher wants it.
+    /// Handles a change of a synced watcher's keys that is not in the event log: the watcher reads
+    /// it from the store. Returns whether the watcher wants the change.
     pub fn miss(
         &mut self,
         id: i64,
@@ -285,12 +289,14 @@ impl Stream {
         }
     }
 
-    /// Spares the watchers that have queued events, because the hub is about to empty its log.
+    /// Protects the watchers that have queued events from compactions, because the event log is
+    /// about to be emptied.
     pub fn spare_queued(&mut self) {
         self.synced.with_events(&self.watchers).for_each(|id| self.unsynced.spare(id));
     }
 
-    /// The oldest revision that a spared watcher needs, if the hub is at `at`.
+    /// The oldest revision that a watcher with protection from compactions needs. `at` is the
+    /// current revision.
     pub fn oldest_spared(&self, at: Revision) -> Option<Revision> {
         self.unsynced.spared().map(|id| self.watchers[id].next(at)).min()
     }
@@ -307,7 +313,7 @@ impl Stream {
         }
     }
 
-    /// Whether a poll would do something while the hub is at `at`.
+    /// Whether a poll would do something. `at` is the current revision.
     pub fn has_more(&self, at: Revision) -> bool {
         !self.control.is_empty()
             || self.synced.has_listed()
@@ -317,7 +323,6 @@ impl Stream {
             || (self.progress.is_requested() && self.unsynced.is_empty())
     }
 
-    /// The load that the last poll has asked for.
     pub fn take_wanted_load(&mut self) -> Option<EventLoad> {
         self.unsynced.loads.take_wanted()
     }
@@ -346,24 +351,24 @@ impl Stream {
         self.control.len()
     }
 
-    /// About the memory of the watchers, and of the unsent answers to their requests.
+    /// The approximate memory use of the watchers, and of the unsent answers to their requests.
     pub fn held_bytes(&self) -> usize {
         self.watchers.bytes() + self.control.len() * size_of::<WatchResponse>()
     }
 
-    /// Number of watchers, and how many of them read history.
+    /// Number of watchers, and how many of them are behind.
     pub fn counts(&self) -> (usize, usize) {
         (self.watchers.len(), self.unsynced.len())
     }
 
-    /// The oldest revision that a watcher must still get, if the hub is at `at`.
+    /// The oldest revision that a watcher must still get. `at` is the current revision.
     pub fn oldest_owed(&self, at: Revision) -> Option<Revision> {
         let synced = self.synced.first().and_then(|id| self.watchers.get(id));
         let synced = synced.map(|watcher| watcher.next(at));
         self.unsynced.oldest_needed().into_iter().chain(synced).min().filter(|next| *next <= at)
     }
 
-    /// The oldest revision from `floor` on that a synced watcher has queued, if the hub is at `at`.
+    /// The oldest revision from `floor` on that a synced watcher has queued. `at` is the current revision.
     pub fn oldest_queued(&self, floor: Revision, at: Revision) -> Option<Revision> {
         let queued = self.synced.with_events(&self.watchers).map(|id| self.watchers[id].next(at));
         queued.filter(|next| *next >= floor).min()
@@ -371,7 +376,8 @@ impl Stream {
 
     /// Sends what there is to send, up to the turn's bounds (law 3).
     pub fn poll(&mut self, turn: &mut PollContext<'_>) -> Result<(), Fault> {
-        // Under steady writes some load is always under way, and progress would never be reported.
+        // A request for progress does not wait for loads of previous pairs. Under steady writes
+        // some load is always running, and progress would never be reported.
         turn.loading.take_if(|_| self.progress.is_requested());
         self.unsynced.large.send(&mut self.watchers, turn);
         if self.unsynced.large.has_unsent() {
@@ -382,10 +388,10 @@ impl Stream {
         if !self.control.is_empty() || turn.budget.is_spent() {
             return Ok(());
         }
-        // History that cannot be read does not delay the watchers that are up to date.
-        let kept_states = self.unsynced.poll(&mut self.watchers, turn);
+        // An error in reading past events must not delay the watchers that are up to date.
+        let caught_up = self.unsynced.poll(&mut self.watchers, turn);
         let queued = self.synced.poll(&mut self.watchers, &mut self.unsynced, turn);
-        kept_states.and(queued)?;
+        caught_up.and(queued)?;
         let has_events = self.synced.has_listed() || self.unsynced.large.has_unsent();
         if !has_events && self.unsynced.is_empty() {
             self.progress.answer(&self.watchers, turn);
@@ -403,7 +409,7 @@ impl Stream {
         id
     }
 
-    /// Removes a watcher that is no longer in `watchers` from the lists of law 2.
+    /// Removes an ended watcher from the routes or from the unsynced watchers (law 2).
     fn unregister(&mut self, id: i64, watcher: &Watcher, routes: &mut KeyIndex<Target>) {
         self.unsynced.remove(id, watcher);
         if let Phase::Synced(_) = watcher.phase {

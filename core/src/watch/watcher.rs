@@ -1,16 +1,16 @@
-//! One watcher: the events that it wants, and how far it is.
+//! One watcher: the events that it wants, and its progress.
 //!
-//! A synced watcher has all its events up to the hub's revision, except those in its queue. So a
+//! A synced watcher has all its events up to the current revision, except those in its queue. So a
 //! revision that does not concern it costs nothing. A watcher that is too slow, or starts in the
-//! past, knows the next revision that it needs, and reads history from there.
+//! past, knows the next revision that it needs, and reads past events from there.
 //!
 //! Laws:
 //!  1. The watcher has got all its events below [`Watcher::next`], and none from there on.
 //!  2. A queue has whole revisions in order, and only events that the watcher accepts.
 //!
 //! Worked example: a watcher is synced at r9 with an empty queue. r10 concerns it, so its queue is
-//! `[10..11)`, and it is owed r10. If the log drops r10 before the stream is polled, the watcher
-//! reads history from r10.
+//! `[10..11)`, and it needs r10 next. If the event log drops r10 before the stream is polled, the
+//! watcher reads past events from r10.
 
 use std::ops::Range;
 
@@ -23,10 +23,10 @@ use crate::id::{RevSub, Revision};
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub keys: KeyRange,
-    /// It gets no earlier events. 0 if it began at the hub's revision, after all changes were
-    /// announced.
+    /// The watcher gets no events before this revision. 0 if it began at the current revision,
+    /// while no changes waited to be matched to watchers.
     pub start: Revision,
-    /// It gets no progress before the hub has reached this revision.
+    /// The watcher gets no progress report before this revision is reached.
     begun: Revision,
     pub progress_notify: bool,
     /// Whether no event was sent since the last progress tick.
@@ -45,7 +45,7 @@ pub(super) struct Watcher {
 pub(super) enum Phase {
     /// It is up to date, except for the queue.
     Synced(Queue),
-    /// It reads history.
+    /// The watcher reads past events.
     Behind {
         /// The first revision that it has not got.
         next: Revision,
@@ -64,8 +64,8 @@ pub(super) struct Queue {
 }
 
 impl Watcher {
-    /// A watcher with the client's options. `revision` is the published one. `announcing` says that
-    /// the hub has not announced it yet.
+    /// A watcher with the client's options. `revision` is the published revision. `announcing` says
+    /// that its changes are still being matched to watchers.
     pub fn new(create: WatchCreate, revision: Revision, announcing: bool) -> Watcher {
         let (start, begun) = match create.start {
             0 if announcing => (revision.next(), revision),
@@ -106,7 +106,7 @@ impl Watcher {
         Unread { bytes: 0, content: Content::Events(wanted) }
     }
 
-    /// The first revision that it has not got, if the hub is at `revision`.
+    /// The first revision that the watcher has not got. `revision` is the current revision.
     pub fn next(&self, revision: Revision) -> Revision {
         match &self.phase {
             Phase::Synced(queue) if !queue.is_empty() => queue.owed,
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_joins_neighbours_and_is_bounded() {
+    fn a_watchers_queue_merges_adjacent_events_and_limits_its_runs() {
         let mut queue = Queue::default();
         for seq in [3, 4, 5, 9] {
             assert!(queue.push(seq, Revision(seq as i64), 2));

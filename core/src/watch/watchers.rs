@@ -5,8 +5,8 @@
 //!
 //! Law: an id names at most one watcher.
 //!
-//! Worked example: 0 and 1 are created, and 0 is cancelled. 1 stays in the map of the others, and
-//! the next new watcher is stored in the stream.
+//! Worked example: the watchers 0 and 1 are created, and 0 is cancelled. 1 stays in the overflow
+//! map, and the next new watcher is stored in the stream itself.
 
 use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
@@ -14,7 +14,7 @@ use std::ops::{Index, IndexMut};
 use super::watcher::Watcher;
 use crate::api::key_range::RangeEnd;
 
-/// The watchers. An index must be the id of a watcher.
+/// The watchers of a stream. Indexing requires the id of an existing watcher.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     one: Option<(i64, Watcher)>,
@@ -22,7 +22,7 @@ pub(super) struct Watchers {
     bytes: usize,
 }
 
-/// About the memory of a watcher, with its places in this table and in the hub's routes.
+/// The approximate memory use of a watcher, with its entries in this table and in the index by key.
 fn bytes_of(watcher: &Watcher) -> usize {
     let end = if let RangeEnd::Before(end) = &watcher.keys.end { end.len() } else { 0 };
     3 * size_of::<Watcher>() + watcher.keys.start.len() + end
@@ -59,7 +59,6 @@ impl Watchers {
         removed.inspect(|watcher| self.bytes -= bytes_of(watcher))
     }
 
-    /// Takes any watcher out.
     pub fn pop(&mut self) -> Option<(i64, Watcher)> {
         let removed = self.one.take().or_else(|| self.others.pop_first());
         removed.inspect(|(_, watcher)| self.bytes -= bytes_of(watcher))
@@ -76,7 +75,7 @@ impl Watchers {
         one.chain(self.others.iter_mut().map(|(id, watcher)| (*id, watcher)))
     }
 
-    /// About the memory of all watchers.
+    /// The approximate memory use of all watchers.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -66,7 +66,7 @@ pub fn op(words: &mut Words<'_>) -> Parsed<AuthOp> {
     })
 }
 
-/// `bob`, `bob@7`, `-`.
+/// Parses an identity: `bob`, `bob@7` (with an auth revision), or `-` (no user).
 pub fn identity(view: &dyn View, word: &str) -> Parsed<Identity> {
     let (user, revision) = word.split_once('@').unwrap_or((word, ""));
     if user == "-" {

@@ -89,7 +89,6 @@ fn alarm_kind(name: &str) -> Parsed<AlarmKind> {
     }
 }
 
-/// Operations that concern members.
 fn member(word: &str, words: &mut Words<'_>) -> Parsed<Option<Op>> {
     if word == "version" {
         let (major, minor) = (words.number()? as u8, words.number()? as u8);

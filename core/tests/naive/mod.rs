@@ -1,4 +1,4 @@
-//! A store that keeps its whole history in a list, for testing watches without an engine.
+//! A store that keeps all its changes in a list, for testing watches without an engine.
 //!
 //! Reading a record that compaction removed is a fault here, so a watch that does it fails its
 //! test.
@@ -13,7 +13,6 @@ use holdfast_core::api::response::Event;
 use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitTable};
 
-/// One change of a key.
 #[derive(Clone, Debug)]
 pub enum Write {
     /// Key and value.
@@ -121,7 +120,7 @@ impl View for NaiveStore {
         Mark { applied, revision, compacted: self.compacted }
     }
 
-    /// Half of the revisions, so that tests cover both ways of reading.
+    /// Half of the revisions count as in memory, so that tests cover both ways of reading.
     fn resident(&self) -> RevSub {
         RevSub::new(self.mark().revision.0 / 2, 0)
     }

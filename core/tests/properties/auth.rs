@@ -1,7 +1,7 @@
 //! Compares users and permissions with the model of etcd.
 //!
-//! It tries every call with every kind of permission and identity, and random histories of Auth
-//! calls.
+//! The tests try every call with every kind of permission and identity, and random sequences of
+//! Auth calls.
 
 use std::ops::ControlFlow;
 
@@ -50,7 +50,7 @@ impl Pair {
         Pair { member: Member::new(Limits::default()), model: Model::default() }
     }
 
-    /// Makes an Auth call on both, and asserts that they agree.
+    /// Makes an Auth call on the state machine and on the model, and asserts that they agree.
     fn call(&mut self, who: &Identity, op: AuthOp) {
         let op = Op::Auth(op);
         let ours = self.member.apply_as(who, &op).result.map(|body| match body {
@@ -67,7 +67,7 @@ impl Pair {
         assert_eq!((state.enabled, state.revision), (users.enabled(), users.revision()));
     }
 
-    /// Applies an operation of the cluster itself to both.
+    /// Applies an operation of the cluster itself to the state machine and to the model.
     fn system(&mut self, op: Op) {
         let applied = self.member.apply_as(&Identity::SYSTEM, &op);
         applied.result.expect("the cluster may do everything");
@@ -79,8 +79,8 @@ impl Pair {
         Identity { user, auth_revision: self.model.users().revision() - back }
     }
 
-    /// Asserts that the machine refuses an operation with the same error as the model, and that it
-    /// refuses no other one for lack of permission. Returns whether the operation is allowed.
+    /// Asserts that the state machine refuses an operation exactly if the model does for lack of
+    /// permission, and with the same error. Returns whether the operation is allowed.
     fn agree_on(&self, who: &Identity, op: &Op) -> bool {
         let decided = self.model.permit(who, op);
         let store = &self.member.store;
@@ -347,7 +347,8 @@ fn looks() -> Vec<Look> {
     looks
 }
 
-/// Root, bob with these permissions in two roles, a user without a role, and a deleted user.
+/// A cluster with four users: root, bob with these permissions in two roles, a user without a role,
+/// and a deleted user.
 fn world(permissions: &[Permission], leases: bool) -> Pair {
     let mut pair = Pair::new();
     let nobody = Identity::default();
@@ -381,7 +382,7 @@ fn world(permissions: &[Permission], leases: bool) -> Pair {
 }
 
 #[test]
-fn every_call_is_decided_as_the_specification_says() {
+fn every_call_is_allowed_or_refused_as_in_the_model() {
     let (ops, looks) = (ops(), looks());
     let (mut allowed, mut refused) = (0, 0);
     for (shape, permissions) in shapes() {
@@ -413,7 +414,7 @@ fn every_call_is_decided_as_the_specification_says() {
 }
 
 #[test]
-fn nothing_is_asked_while_authentication_is_off() {
+fn no_permission_is_needed_while_authentication_is_off() {
     let mut pair = world(&[], true);
     let root = pair.user("root", 0);
     pair.call(&root, AuthOp::Disable);
@@ -489,7 +490,7 @@ proptest! {
     /// Random calls of random users get the same answers as from the model. So do reads and writes
     /// of every user after them.
     #[test]
-    fn histories_of_calls_end_where_the_models_do(
+    fn random_auth_calls_lead_to_the_same_answers_as_in_the_model(
         calls in proptest::collection::vec((name(), 0..3u64, any::<bool>(), call()), 1..60),
         asked in permission(),
     ) {
@@ -508,7 +509,7 @@ proptest! {
             pair.agree_on_look(&who, &Look::Range(keys.clone()));
             pair.agree_on(&who, &Op::DeleteRange(DeleteRange { keys: keys.clone(), prev_kv: true }));
         }
-        // The permissions that the guard remembers are those that it would load again.
+        // The cached permissions must equal those that are loaded afresh.
         let mut again = pair.member.clone();
         again.restart();
         let who = pair.user("bob", 0);

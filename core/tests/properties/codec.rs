@@ -16,16 +16,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1500))]
 
     #[test]
-    fn entries_come_back_as_they_went(commands in vec(strategy::command(), 0..6)) {
+    fn entries_survive_an_encoding_round_trip(commands in vec(strategy::command(), 0..6)) {
         let data = encode_entry(&commands);
         let len: usize = commands.iter().map(encoded_len).sum();
         prop_assert_eq!(data.len(), len + 2);
         prop_assert_eq!(decode_entry(&data), Ok(commands));
     }
 
-    /// A membership change is decoded as it was encoded, and is not taken for an ordinary entry.
     #[test]
-    fn a_change_comes_back_alone(change in strategy::change(), other in strategy::command()) {
+    fn a_membership_change_round_trips_and_is_never_decoded_as_an_ordinary_entry(change in strategy::change(), other in strategy::command()) {
         let command = Command { op: Op::Member(change), ..other.clone() };
         let data = encode_entry(std::slice::from_ref(&command));
         prop_assert_eq!(data.len(), encoded_len(&command) + 2);
@@ -52,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_to_something_or_an_error(mut data in vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(mut data in vec(any::<u8>(), 0..200)) {
         let _ = KeyValue::decode(&data);
         if let Some(first) = data.first_mut() {
             *first = 1;
@@ -61,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn pairs_come_back_as_they_went(
+    fn key_value_pairs_survive_an_encoding_round_trip(
         key in vec(any::<u8>(), 0..200),
         value in vec(any::<u8>(), 0..200),
         numbers in any::<[i64; 4]>(),

@@ -73,7 +73,6 @@ impl World {
         self.apply(Op::Compact { revision: Revision(revision) });
     }
 
-    /// Carries out the physical compaction.
     fn carry_out(&mut self) {
         while self.machine.compaction_pending() {
             self.machine.compact_slice(&mut self.store);
@@ -121,7 +120,7 @@ fn run(last: bool) -> Vec<(u32, i64, i64)> {
 
 /// etcd v3.7.1, server/storage/mvcc/hash_test.go, TestHashByRevValue.
 #[test]
-fn hashes_of_past_revisions_are_etcds() {
+fn hashes_of_past_revisions_equal_those_of_etcd() {
     let expected = [
         (4082599214, -1, 35),
         (2279933401, 35, 106),
@@ -146,9 +145,9 @@ fn hashes_of_past_revisions_are_etcds() {
     assert_eq!(run(false), expected);
 }
 
-/// The same, TestHashByRevValueLastRevision.
+/// etcd v3.7.1, server/storage/mvcc/hash_test.go, TestHashByRevValueLastRevision.
 #[test]
-fn hashes_of_the_newest_revision_are_etcds() {
+fn hashes_of_the_newest_revision_equal_those_of_etcd() {
     let expected = [
         (1913897190, -1, 73),
         (224860069, 73, 145),
@@ -173,7 +172,7 @@ fn hashes_of_the_newest_revision_are_etcds() {
     assert_eq!(run(true), expected);
 }
 
-/// The same, TestHashByRevAcrossPhysicalCompaction.
+/// etcd v3.7.1, server/storage/mvcc/hash_test.go, TestHashByRevAcrossPhysicalCompaction.
 #[test]
 fn a_hash_does_not_depend_on_the_physical_compaction() {
     type Setup = fn(&mut World);
@@ -213,7 +212,7 @@ fn a_hash_does_not_depend_on_the_physical_compaction() {
 /// For each old record, the hash must know which version of its key was the newest. If the key has
 /// changed since, its versions are searched only once, and no step exceeds its budget.
 #[test]
-fn a_key_of_many_versions_is_looked_through_once_and_in_steps() {
+fn a_hash_searches_the_versions_of_a_key_once_and_within_each_steps_budget() {
     const STEP: usize = 100;
     let mut world = World::new();
     (0..3000).for_each(|i| world.put("k".into(), i.to_string()));
@@ -235,7 +234,7 @@ fn a_key_of_many_versions_is_looked_through_once_and_in_steps() {
 }
 
 #[test]
-fn revisions_that_cannot_be_read_are_refused_and_hash_covers_the_tables() {
+fn hash_kv_refuses_unreadable_revisions_and_the_full_hash_covers_the_tables() {
     let mut world = World::new();
     world.put_twenty();
     world.compact(9);
@@ -257,7 +256,7 @@ fn revisions_that_cannot_be_read_are_refused_and_hash_covers_the_tables() {
 
 /// Commands that members write into the log by themselves do not change the hash.
 #[test]
-fn hash_depends_on_what_clients_have_stored_alone() {
+fn the_hash_depends_only_on_what_clients_have_stored() {
     let hash = |world: &World| {
         let mut hash = HashAll::new(&world.store).expect("can be read");
         while !hash.step(&world.store, &mut Budget::unbounded()).expect("can be read") {}
@@ -301,7 +300,7 @@ fn hash_depends_on_what_clients_have_stored_alone() {
 /// The hash of a compaction is the hash at its revision just before it. Later writes and
 /// compactions do not change that, as long as no physical compaction is carried out.
 #[test]
-fn a_compactions_hash_is_that_of_its_revision_before_it() {
+fn a_compactions_hash_equals_the_hash_at_its_revision_just_before_the_compaction() {
     for (last, deleted) in [(0, false), (20, false), (20, true)] {
         let mut world = World::new();
         world.put_twenty();

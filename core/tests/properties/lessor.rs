@@ -81,7 +81,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Does one step on both and compares every answer.
+/// Does one step on the lessor and on the model, and compares every answer.
 fn both(
     lessor: &mut Lessor,
     model: &mut Model,
@@ -139,7 +139,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_lessor_answers_as_its_twin(steps in prop::collection::vec(step(), 1..120)) {
+    fn the_lessor_answers_like_its_model(steps in prop::collection::vec(step(), 1..120)) {
         live(steps)?;
     }
 }
@@ -162,7 +162,7 @@ fn live(steps: Vec<Step>) -> Result<(), TestCaseError> {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn the_twin_notices_every_lessor_mutant() {
+fn the_model_notices_every_lessor_mutant() {
     use holdfast_core::support::mutant;
     use proptest::test_runner::TestRunner;
 

@@ -25,7 +25,7 @@ use proptest::prelude::*;
 use crate::member::Member;
 use crate::strategy::{self, Turn};
 
-/// A member that needs several slices for most physical compactions.
+/// A member that needs several steps for most physical compactions.
 fn new_member() -> Member {
     Member::new(Limits { compaction_batch: 2, ..Limits::default() })
 }
@@ -42,8 +42,8 @@ fn founded_member() -> Member {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1500))]
 
-    /// All answers, events, readable revisions and leases equal the model's, whenever slices of the
-    /// physical compaction come. A member that never carries it out has the same hash.
+    /// All answers, events, readable revisions and leases equal the model's, whenever the steps of
+    /// the physical compaction run. A member that never compacts physically has the same hash.
     #[test]
     fn the_machine_does_what_the_model_does(turns in vec(strategy::turn(), 1..10)) {
         let mut model = Model::default();
@@ -60,10 +60,10 @@ proptest! {
         }
     }
 
-    /// A state that is imported from the records, leases and users of another one behaves like that
-    /// one.
+    /// A state that is imported from the records, leases and users of another state behaves like
+    /// that state.
     #[test]
-    fn an_imported_state_goes_on_like_its_source(
+    fn an_imported_state_behaves_like_its_source(
         before in vec(strategy::turn(), 1..8),
         after in vec(strategy::turn(), 1..4),
     ) {
@@ -84,10 +84,10 @@ proptest! {
         check_reads(last, &model, &Reader { store: &member.store, lists: &lists })?;
     }
 
-    /// The size of the slices changes neither the answers and events, nor the state and its tables,
-    /// nor the digest (laws 1 and 2 of `machine/task.rs`).
+    /// The size of the steps in which a command is applied changes neither the answers and events,
+    /// nor the state and its tables, nor the digest (laws 1 and 2 of `machine/task.rs`).
     #[test]
-    fn slices_make_no_difference(
+    fn applying_commands_in_slices_of_any_size_gives_the_same_result(
         turns in vec(strategy::turn(), 1..10),
         keys in 1..12_usize,
         bytes in prop_oneof![1..40_usize, Just(usize::MAX)],
@@ -314,7 +314,7 @@ fn rejection(error: ReadError) -> Rejection {
 }
 
 #[test]
-fn a_compaction_deletes_its_samples_in_slices() {
+fn a_compaction_deletes_outdated_samples_of_the_garbage_counter_in_several_slices() {
     let (mut member, mut whole) = (founded_member(), founded_member());
     let (key, value, lease) = (Bytes::from("a"), vec![7; 5000].into(), LeaseId::NONE);
     let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };

@@ -14,7 +14,6 @@ use holdfast_core::store::View;
 pub struct Member {
     pub machine: Machine,
     pub store: MemoryStore,
-    /// The index of the last applied entry.
     pub index: u64,
     pub limits: Limits,
 }
@@ -46,7 +45,7 @@ impl Member {
         out
     }
 
-    /// Applies an operation in slices of this budget. Also returns the number of slices.
+    /// Applies an operation in steps that each have this budget. Also returns the number of steps.
     pub fn apply_in_slices(&mut self, op: &Op, budget: Budget) -> (Applied, usize) {
         self.index += 1;
         let (id, identity) = (RequestId::default(), Identity::default());

@@ -41,14 +41,14 @@ use step::Step;
 /// Where a search starts, and how far it goes.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
-    /// Each list of steps leads from a founded cluster to a first state.
+    /// Each list of steps leads from a newly formed cluster to an initial state of the search.
     openings: &'static [&'static [Step]],
     budget: Budget,
 }
 
 struct Scenario {
     rules: Rules,
-    /// Each list of steps founds the cluster in another way.
+    /// Each list of steps forms the cluster in a different way.
     foundings: Vec<Vec<Step>>,
     bounds: Bounds,
     properties: Vec<Property<Search>>,
@@ -84,11 +84,12 @@ impl Model for Search {
 
     fn next_state(&self, cluster: &Cluster, step: Step) -> Option<Cluster> {
         let (mut next, turns) = (cluster.clone(), &mut self.turns());
-        // The checker prints the steps only for a broken property, so a panic becomes one.
+        // The checker prints the steps only for a broken property, so a panic is turned into a
+        // broken property.
         if catch_unwind(AssertUnwindSafe(|| next.take(step, turns))).is_err() {
             next.ledger.breaches.insert(Breach::Panic);
         }
-        // A state that has only spent more of the budget than another one leads nowhere new.
+        // Prunes a state that equals another state but has spent more of the budget: it leads nowhere new.
         let lossless = step.lossless().and_then(|step| {
             let mut other = cluster.clone();
             catch_unwind(AssertUnwindSafe(|| other.take(step, turns))).ok().map(|()| other)
@@ -114,7 +115,7 @@ impl Model for Search {
 }
 
 impl Search {
-    /// All code of the product runs behind this call. Planted bugs are switched on per thread.
+    /// Locks the runner through which all product code executes. Planted bugs are switched on per thread.
     fn turns(&self) -> std::sync::MutexGuard<'_, Turns> {
         assert!(cfg!(feature = "mutants") || self.bug == 0, "this build has no planted bugs");
         #[cfg(feature = "mutants")]
@@ -129,7 +130,8 @@ impl Scenario {
         search.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join()
     }
 
-    /// Asserts that each `always` holds in all states, and each `sometimes` in one.
+    /// Asserts that each `always` property holds in all states, and each `sometimes` property in at
+    /// least one.
     fn check(self) {
         let (rules, bounds) = (self.rules, self.bounds);
         let checker = self.search(0);

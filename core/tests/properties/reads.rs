@@ -30,7 +30,7 @@ use holdfast_core::store::{
 };
 use holdfast_core::support::answer_memory::AnswerMemory;
 
-/// Counts the rows and records that go through it, and breaks its disk on request.
+/// A store that counts the rows and records read from it, and fails its disk on request.
 #[derive(Default)]
 struct Watched {
     inner: MemoryStore,
@@ -206,7 +206,7 @@ fn all() -> Range {
 }
 
 #[test]
-fn a_read_costs_what_it_returns() {
+fn the_cost_of_a_read_is_proportional_to_what_it_needs() {
     let world = World::with_keys(5000);
     assert_eq!(world.cost(&Range { limit: 10, ..all() }), (11, 10), "the limit, and one for more");
     assert_eq!(
@@ -228,7 +228,7 @@ fn a_read_costs_what_it_returns() {
 }
 
 #[test]
-fn the_first_and_the_last_key_cost_the_same_among_ten_times_the_deleted_ones() {
+fn reading_the_first_or_last_key_costs_the_same_with_ten_times_as_many_deleted_keys() {
     let costs = [1500, 15_000].map(|deleted| {
         let mut world = World::with_keys(2 * deleted + 3);
         world.delete(0..deleted);
@@ -247,7 +247,7 @@ fn the_first_and_the_last_key_cost_the_same_among_ten_times_the_deleted_ones() {
 }
 
 #[test]
-fn a_scan_that_goes_on_a_newer_view_finds_keys_that_were_deleted_meanwhile() {
+fn a_scan_that_continues_on_a_newer_view_finds_keys_that_were_deleted_meanwhile() {
     let mut world = World::with_keys(30);
     world.delete(0..10);
     let expected = range(&world.store, &all(), None);
@@ -257,7 +257,7 @@ fn a_scan_that_goes_on_a_newer_view_finds_keys_that_were_deleted_meanwhile() {
     assert_eq!(Ok(scan.into_answer()), expected);
 }
 
-/// The pages go to three members in turn, and keys are deleted and created meanwhile.
+/// The pages of the list are read from three members in turn, and keys are deleted and created meanwhile.
 #[test]
 fn a_paged_list_at_one_revision_costs_the_same_for_each_key_at_ten_times_the_size() {
     let costs = [600, 6000].map(|keys| {
@@ -288,7 +288,7 @@ fn a_paged_list_at_one_revision_costs_the_same_for_each_key_at_ten_times_the_siz
 }
 
 #[test]
-fn the_second_page_takes_its_count_from_a_first_one_at_the_newest_revision() {
+fn the_second_page_of_a_list_reuses_the_count_of_a_first_page_at_the_newest_revision() {
     let costs = [600, 6000].map(|keys| {
         let (mut world, lists) = (World::with_keys(keys), ListCache::new(0, 1));
         let newest = world.store.mark().revision.0;
@@ -308,7 +308,7 @@ fn the_second_page_takes_its_count_from_a_first_one_at_the_newest_revision() {
 }
 
 #[test]
-fn a_page_of_an_older_revision_reads_only_the_versions_of_its_own_keys() {
+fn a_page_of_a_list_at_an_older_revision_reads_only_the_versions_of_its_own_keys() {
     let records = [100, 1000].map(|keys| {
         let mut world = World::with_keys(keys);
         let revision = world.store.mark().revision.0;
@@ -321,7 +321,7 @@ fn a_page_of_an_older_revision_reads_only_the_versions_of_its_own_keys() {
 }
 
 #[test]
-fn an_old_version_of_a_key_costs_the_same_behind_ten_times_the_later_ones() {
+fn reading_an_old_version_of_a_key_costs_the_same_with_ten_times_as_many_later_ones() {
     let costs = [500, 5000].map(|later| {
         let mut world = World::with_keys(200);
         (0..later).for_each(|_| world.put(0));
@@ -331,7 +331,7 @@ fn an_old_version_of_a_key_costs_the_same_behind_ten_times_the_later_ones() {
 }
 
 #[test]
-fn every_revision_of_a_key_with_a_long_history_is_read_right() {
+fn every_revision_of_a_key_with_many_versions_is_read_correctly() {
     let mut world = World::with_keys(0);
     let one = Range::of(KeyRange::single(put(0).key));
     let mut expected = Vec::new();
@@ -353,7 +353,7 @@ fn every_revision_of_a_key_with_a_long_history_is_read_right() {
 }
 
 #[test]
-fn a_slice_stays_within_its_budget() {
+fn each_step_of_a_read_stays_within_its_budget() {
     let world = World::with_keys(100);
     let mut scan = RangeScan::new(&world.store, &all()).expect("a valid read");
     let mut slices = 0;
@@ -371,8 +371,8 @@ fn a_slice_stays_within_its_budget() {
     assert_eq!(scan.into_answer().kvs.len(), 100);
 }
 
-/// Writes the keys in another order than their own. There are more of them than a read fetches
-/// together in the order of their revisions.
+/// Writes the keys out of key order. There are more keys than a read fetches in one batch, which it
+/// sorts by revision.
 #[test]
 fn pairs_come_in_key_order_whatever_order_they_are_read_in() {
     const KEYS: usize = 20_011;
@@ -395,7 +395,7 @@ fn pairs_come_in_key_order_whatever_order_they_are_read_in() {
 }
 
 #[test]
-fn a_compaction_may_pass_a_scan_that_goes_on_newer_views() {
+fn a_scan_that_continues_on_newer_views_fails_once_a_compaction_passes_its_revision() {
     let mut world = World::with_keys(100);
     let mut scan =
         RangeScan::new(&world.store, &Range { revision: 50, ..all() }).expect("readable");
@@ -408,7 +408,7 @@ fn a_compaction_may_pass_a_scan_that_goes_on_newer_views() {
 }
 
 #[test]
-fn a_scan_that_goes_on_newer_views_keeps_its_revision() {
+fn a_scan_that_continues_on_newer_views_keeps_its_revision() {
     let mut world = World::with_keys(20);
     let expected = range(&world.store, &all(), None);
     let mut scan = RangeScan::new(&world.store, &all()).expect("a valid read");
@@ -451,7 +451,7 @@ fn apply_reads_values_only_to_compare_or_keep_them() {
 }
 
 #[test]
-fn a_fault_during_apply_is_told_and_absorbs_nothing() {
+fn a_fault_during_apply_is_reported_and_leaves_the_store_unchanged() {
     let mut world = World::with_keys(3);
     world.store.broken = true;
     let before = world.store.mark();
@@ -474,7 +474,7 @@ fn if_mod_then(op: TxnOp) -> Txn {
 /// Reads of all kinds take turns and share one memory budget. Every answer is the same as without a
 /// budget, and all memory is returned when the answers are gone.
 #[test]
-fn any_budget_gives_the_same_answers_as_none() {
+fn reads_give_the_same_answers_with_any_memory_budget_as_with_none() {
     let world = World::with_keys(3000);
     let reads = [
         all(),
@@ -511,9 +511,9 @@ fn any_budget_gives_the_same_answers_as_none() {
     }
 }
 
-/// Repeated lists share their pieces, whatever the budget is, and a change is visible at once.
+/// Repeated lists share their encoded bytes, whatever the budget is, and a change is visible at once.
 #[test]
-fn a_list_that_comes_again_is_shared_and_never_stale() {
+fn a_repeated_list_is_shared_and_never_stale() {
     let mut world = World::with_keys(3000);
     let lists = ListCache::new(1 << 20, 800);
     let read = |world: &World, keys| {
@@ -539,9 +539,9 @@ fn a_list_that_comes_again_is_shared_and_never_stale() {
     assert!((most - 2..most).contains(&after), "only the piece of the key that has changed is new");
 }
 
-/// The same for the answers of writes: previous pairs, and ranges between writes.
+/// The answers of writes are previous pairs, and ranges between the writes of a transaction.
 #[test]
-fn any_budget_gives_the_same_answers_to_writes_as_none() {
+fn writes_give_the_same_answers_with_any_memory_budget_as_with_none() {
     let mut world = World::with_keys(3000);
     let large = Put { value: vec![b'l'; 100 << 10].into(), prev_kv: true, ..put(7) };
     world.apply(Op::Put(large.clone())).expect("memory does not fail");

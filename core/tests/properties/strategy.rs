@@ -19,7 +19,7 @@ use proptest::prelude::*;
 #[derive(Clone, Debug)]
 pub struct Turn {
     pub ops: Vec<Op>,
-    /// Slices of physical compaction after the publication.
+    /// The number of physical compaction steps after the publication.
     pub slices: usize,
     /// Drop dead records, and start again from the store.
     pub reclaim: bool,
@@ -74,7 +74,7 @@ pub fn range() -> impl Strategy<Value = Range> {
     )
 }
 
-/// Operations about members that are in ordinary entries.
+/// Operations about members that ordinary entries carry: the cluster version, and a member's start.
 fn told() -> impl Strategy<Value = Op> {
     (any::<u64>(), any::<u64>(), any::<(u8, u8)>()).prop_map(|(id, birth, (major, minor))| {
         let version = Version { major, minor };

@@ -1,13 +1,14 @@
-//! Compares the watch hub with simple clients that know the whole history of the store.
+//! Compares the watch hub (all watch streams of an edge) with simple clients that know all changes
+//! of the store.
 //!
-//! The clients check every response against that history. A stream is polled only after the hub has
-//! called it ready, often late and with a small budget. Meanwhile the store is written, compacted
-//! and replaced by snapshots, and events fail to reach the hub. At the end all ready streams are
-//! polled. Then every watcher that was not cancelled must have all its events.
+//! The clients check every response against these changes. A stream is polled only after the hub
+//! has called it ready, often late and with a small budget. Meanwhile the store is written,
+//! compacted and replaced by snapshots, and events fail to reach the hub. At the end all ready
+//! streams are polled. Then every watcher that was not cancelled must have all its events.
 //!
-//! `sim/src/laws.rs` lists the rules W1 to W9. Two more are only here. W8: a compaction cancels
-//! a watcher only if it removes revisions that the watcher still needs. W12: a stream that is not
-//! ready has got all answers and events.
+//! `sim/src/laws.rs` lists the rules W1 to W9. Two more are checked only here. W8: a compaction
+//! cancels a watcher only if it removes revisions that the watcher still needs. W12: a stream that
+//! is not ready has got all answers and events.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -40,7 +41,7 @@ struct Client {
     pieces: Vec<WatchResponse>,
 }
 
-/// An answer that the hub still has to give. Answers come in the order of the requests.
+/// An answer that a stream still has to get. Answers come in the order of the requests.
 enum Owed {
     Created(i64, Revision),
     Refused(&'static str, Revision),
@@ -53,8 +54,8 @@ struct Model {
     owed: VecDeque<Owed>,
     next_id: i64,
     progress_asked: usize,
-    /// Progress must be answered: when it was requested, no answer was open and all watchers had
-    /// begun.
+    /// A request for progress must be answered, because at that time no answer was pending and all
+    /// watchers had begun.
     progress_due: bool,
 }
 
@@ -63,7 +64,7 @@ impl Client {
         Revision(self.create.start)
     }
 
-    /// The events of history that this watcher wants, up to a revision.
+    /// The store's events that this watcher wants, up to a revision.
     fn wanted<'a>(&'a self, store: &'a NaiveStore, upto: Revision) -> Vec<&'a Event> {
         let create = &self.create;
         let events = store.history.iter().map(|(_, event)| event);
@@ -197,7 +198,7 @@ impl Model {
             self.watchers.values().for_each(|client| client.check_progress(revision, store));
             (self.progress_asked, self.progress_due) = (self.progress_asked - 1, false);
         } else if response.events.is_empty() && self.is_dying(response.id) {
-            // Periodic progress from before the client has cancelled.
+            // Ignores a periodic progress report that was made before the client cancelled the watcher.
         } else {
             let client = self.watchers.get_mut(&response.id).expect("nothing after a cancellation");
             assert!(client.created && !client.compacted, "created first, nothing after compaction");
@@ -222,7 +223,7 @@ impl Model {
         match self.owed.pop_front().expect("an answer to a request") {
             Owed::Created(id, at) => {
                 assert_eq!((is, revision), ((true, false, id), at), "created");
-                // It may have been cancelled already.
+                // The watcher may have been cancelled already.
                 let Some(client) = self.watchers.get_mut(&id) else { return };
                 client.created = true;
                 if client.create.start == 0 {
@@ -239,7 +240,7 @@ impl Model {
         }
     }
 
-    /// Checks a stream that the hub does not call ready: nothing may be missing.
+    /// Checks that a stream which is not reported as ready misses nothing.
     fn check_idle(&mut self, hub: Revision, store: &NaiveStore) {
         assert!(self.owed.is_empty(), "a request was not answered");
         assert!(!self.progress_due, "W12: progress was not answered");
@@ -263,7 +264,7 @@ enum Step {
     Cancel(u64, i64),
     Progress(u64),
     Poll(u64),
-    /// Does a step of the oldest load of history.
+    /// Does a step of the oldest load of past events.
     Load,
     Wait(u64),
     Reopen(u64),
@@ -319,7 +320,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Options of the hub, the budget of each poll, and whether history is loaded outside of polls.
+/// The options for watches, the budget of each poll, and whether past events are loaded outside of polls.
 type Setting = (HubOptions, Budget, bool);
 
 fn options() -> impl Strategy<Value = Setting> {
@@ -352,17 +353,16 @@ fn hub_options(
 struct World {
     store: NaiveStore,
     hub: Hub,
-    /// Budget of each poll.
     budget: Budget,
     models: BTreeMap<u64, Model>,
     held: Vec<Event>,
     loads: VecDeque<EventLoad>,
-    /// Streams that the hub has called ready, and that were not polled since.
+    /// Streams that were reported as ready, and were not polled since.
     ready: BTreeSet<WatchStreamId>,
     now: Instant,
 }
 
-/// The streams that have something to say, each once, by id.
+/// The streams that have something to send, each once, by id.
 fn ready(hub: &mut Hub) -> BTreeSet<WatchStreamId> {
     std::iter::from_fn(|| hub.next_ready()).collect()
 }
@@ -381,7 +381,7 @@ impl World {
 
     fn reopen(&mut self, stream: u64) {
         self.hub.close(WatchStreamId(stream));
-        // A member never uses an id again, so no load outlives its stream's id.
+        // Ends all loads before the id is reused. A real member never reuses a stream's id.
         while !self.loads.is_empty() {
             self.load();
         }
@@ -449,7 +449,7 @@ impl World {
         self.ready_again();
     }
 
-    /// Returns the streams that the hub calls ready now, and remembers them.
+    /// Returns the streams that are reported as ready now, and remembers them.
     fn ready_again(&mut self) -> BTreeSet<WatchStreamId> {
         let named = ready(&mut self.hub);
         self.ready.extend(&named);
@@ -519,7 +519,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(3000) })]
 
     #[test]
-    fn clients_of_the_hub_see_what_they_may_and_miss_nothing(
+    fn watch_clients_get_only_correct_responses_and_miss_no_event(
         options in options(),
         steps in prop::collection::vec(step(), 1..150),
     ) {
@@ -539,7 +539,7 @@ fn live(options: Setting, steps: Vec<Step>) {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn the_twin_notices_every_watch_mutant() {
+fn the_model_notices_every_watch_mutant() {
     use holdfast_core::support::mutant;
     use proptest::test_runner::TestRunner;
 

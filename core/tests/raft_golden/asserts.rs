@@ -135,7 +135,7 @@ fn a_followers_put_is_applied_everywhere_and_read_anywhere() {
 }
 
 #[test]
-fn an_isolated_leader_confirms_nothing_and_its_successor_does() {
+fn an_isolated_leader_confirms_no_read_and_its_successor_takes_writes() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
     cluster.isolate(old);
@@ -170,7 +170,7 @@ fn a_lease_is_renewed_through_a_follower_and_expires_without_renewal() {
 }
 
 #[test]
-fn a_message_in_anothers_name_is_ignored() {
+fn a_message_with_a_forged_sender_is_ignored() {
     let mut cluster = Cluster::new(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let term = cluster.status(leader).term;
@@ -180,7 +180,7 @@ fn a_message_in_anothers_name_is_ignored() {
     assert_eq!(cluster.status(leader).term, term);
 }
 
-/// Streams that require a leader end then, so their clients move to the remaining member.
+/// Without a leader, the streams that require one end. So their clients move to the remaining member.
 #[test]
 fn a_removed_member_that_only_waits_to_vote_names_no_leader() {
     let mut cluster = Cluster::new(2);
@@ -199,7 +199,7 @@ fn tell(world: &mut World, message: RaftMessage) {
 }
 
 #[test]
-fn a_read_index_that_comes_twice_confirms_no_later_reads() {
+fn a_duplicate_read_index_request_confirms_no_later_reads() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
     let [asker, other] = cluster.others(old)[..] else { panic!("there are three members") };

@@ -37,7 +37,6 @@ pub struct Disk {
     pub held_install: Option<(SnapshotMeta, HardState)>,
     pub held_checkpoint: Option<Saved>,
     pub hold_checkpoint: bool,
-    /// Every checkpoint fails.
     pub fails_checkpoints: bool,
     pub hold_sync: bool,
     pub hold_ship: bool,
@@ -113,7 +112,7 @@ impl Disk {
         }
     }
 
-    /// The entries before the checkpoint. The first one only gives the term before the others.
+    /// The entries before the checkpoint. The first one only supplies the term that precedes the rest.
     pub fn kept(&self) -> KeptLog {
         KeptLog { terms: self.entries.iter().map(|entry| entry.at).collect(), batches: Vec::new() }
     }

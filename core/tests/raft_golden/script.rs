@@ -373,7 +373,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
     let mut limits = Limits {
         batches_in_flight_max: 2,
         batch_spacing: spacing,
-        // Reads of aged entries from the disk would fill the scripts that wait.
+        // Disables ageing, or scripts that wait would be cluttered with disk reads of aged entries.
         ageing_period: Duration::MAX,
         ..Limits::default()
     };

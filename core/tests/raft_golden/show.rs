@@ -11,7 +11,7 @@ use holdfast_core::message::{Message, RaftKind, RaftMessage};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::node::output::Effect;
 
-/// Whether scripts print a fact. The others are visible in the output of `show`.
+/// Whether scripts print a fact. The other facts are visible in the output of `show`.
 pub fn is_told(fact: &Fact) -> bool {
     match fact {
         Fact::BecameRole { .. }
@@ -99,7 +99,7 @@ pub fn answer(result: &Result<Response, Rejection>) -> String {
     }
 }
 
-/// `n1 n2 n4(learner)`
+/// Prints members as `n1 n2 n4(learner)`.
 pub fn membership(members: &[Member]) -> String {
     let show = |member: &Member| match member.is_learner {
         true => format!("{}(learner)", member.id),
@@ -113,7 +113,7 @@ pub fn status(status: &Status) -> String {
     format!("{role:?} {term} log {last} commit {commit} applied {}", applied.index)
 }
 
-/// `3@2 put a=1, put b=2; 4@2 nothing`
+/// Prints entries as `3@2 put a=1, put b=2; 4@2 nothing`.
 pub fn entries(entries: &[Entry]) -> String {
     let show = |entry: &Entry| format!("{} {}", entry.at, commands(entry));
     entries.iter().map(show).collect::<Vec<_>>().join("; ")

@@ -31,7 +31,6 @@ use holdfast_core::time::Instant;
 use super::disk::{Disk, Saved, Ship};
 use super::show;
 
-/// The step in which the clocks advance.
 const STEP: Duration = Duration::from_millis(10);
 /// Most turns of a member at one moment. If it needs more, the cluster never comes to rest.
 const ROUNDS_MAX: usize = 1000;
@@ -50,7 +49,7 @@ pub struct Slot {
     pub now: Instant,
     run: u64,
     inbox: VecDeque<Input>,
-    /// The birth of its data directory.
+    /// The random id of the member's data directory.
     birth: u64,
 }
 
@@ -67,7 +66,7 @@ pub struct World {
     leaders: BTreeMap<Term, MemberId>,
     sequence: u64,
     genesis: Saved,
-    /// Members publish their births and versions.
+    /// Whether members publish their births (data directory ids) and versions.
     pub tells: bool,
     /// The member whose next start has `--force-new-cluster`.
     pub force_new: Option<MemberId>,
@@ -77,7 +76,7 @@ pub struct World {
     pub old: Option<MemberId>,
     /// A script has made the data of the members differ.
     is_parted: bool,
-    /// The members that greet as etcds do. They run the same core as the others.
+    /// The members that identify as etcds in their handshake. They run the same core as the other members.
     etcds: Vec<MemberId>,
 }
 
@@ -156,7 +155,6 @@ impl World {
         panic!("the cluster does not come to rest: {:#?}", self.lines);
     }
 
-    /// Gives one member some turns.
     pub fn turns(&mut self, id: MemberId, count: u64) {
         for _ in 0..count {
             self.turn(id);
@@ -344,7 +342,7 @@ impl World {
         }
     }
 
-    /// The others notice that the process of a member has ended.
+    /// Tells the other members that the process of `gone` has ended.
     pub fn refused(&mut self, gone: MemberId) {
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.give(id, Input::Ended { peer: gone });
@@ -352,7 +350,7 @@ impl World {
         self.run_until_idle();
     }
 
-    /// One member believes that the process of another one has ended.
+    /// Makes the member `id` believe that the process of `gone` has ended.
     pub fn refused_to(&mut self, gone: MemberId, id: MemberId) {
         self.give(id, Input::Ended { peer: gone });
         self.run_until_idle();
@@ -389,7 +387,7 @@ impl World {
         }
     }
 
-    /// Tells a member that its driver would wait, so that it may apply entries ahead.
+    /// Tells a member that its driver is idle, so that it may apply entries before their commit.
     pub fn idle(&mut self, id: MemberId) {
         let mut out = Output::default();
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
@@ -524,7 +522,8 @@ impl World {
     }
 }
 
-/// An entry that only an etcd can apply, as an etcd has it or as a member of Holdfast has it.
+/// An entry that only an etcd can apply. `is_for_etcd` selects the form that an etcd sees, or else
+/// the form that Holdfast sees.
 pub fn odd_entry(is_for_etcd: bool) -> bytes::Bytes {
     let op = if is_for_etcd { TakeoverOp::Nothing } else { TakeoverOp::Unreadable };
     let command = Command::of_etcd(Release::OLDEST, 0, Identity::SYSTEM, Op::Takeover(op));

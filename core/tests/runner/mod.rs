@@ -74,7 +74,7 @@ fn run(script: &str, path: &Path, mut command: impl FnMut(&str) -> Printed) -> S
     out
 }
 
-/// The first line that differs, or that only one of the two has.
+/// The first line in which the expected and the printed text differ.
 fn difference(path: &Path, expected: &str, printed: &str) -> String {
     let (mut expected, mut printed) = (expected.lines(), printed.lines());
     let mut number = 0;

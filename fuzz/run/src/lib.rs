@@ -66,7 +66,8 @@ pub fn fuzz(options: &Options) -> Result<(), String> {
 fn cargo_fuzz(verb: &str) -> Command {
     let mut cargo = Command::new("rustup");
     cargo.args(["run", "nightly", "cargo", "fuzz", verb]).current_dir(workspace());
-    // `cargo run` sets these. They name the stable cargo, and would make build scripts run again.
+    // `cargo run` sets these variables. They name the stable cargo, and would make build scripts
+    // run again.
     let is_own = |name: &str| {
         name == "CARGO" || name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
     };
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_coverage_has_no_totals() {
+    fn a_fuzzer_log_line_without_coverage_gives_no_totals() {
         let log = "#9\tINITED exec/s: 0\n#9000\tDONE   cov: 812 ft: 2100 corp: 95/4Kb lim: 8";
         assert_eq!(
             (totals(log, "INITED"), totals(log, "DONE")),
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_runs_once_and_an_unknown_one_is_refused() {
+    fn a_repeated_target_runs_once_and_an_unknown_one_is_refused() {
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
         let chosen = |wanted: &[&str]| choose(names(&["a", "b", "c"]), &names(wanted));
         assert_eq!(chosen(&[]), Ok(names(&["a", "b", "c"])));

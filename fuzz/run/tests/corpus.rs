@@ -10,7 +10,7 @@ use holdfast_fuzz::{TARGETS, seeds};
 
 /// The number of mutations of each seed.
 const MUTATIONS: usize = 200;
-/// The same for targets that are cheap to run and hard to get right.
+/// The number of mutations for targets that are cheap to run and hard to get right.
 const MUTATIONS_MANY: usize = 5000;
 
 /// libFuzzer names its inputs by their SHA-1. Git and these tests leave them out.
@@ -38,69 +38,69 @@ fn the_committed_seeds_are_what_our_code_writes() {
 }
 
 #[test]
-fn good_bytes_are_accepted() {
+fn the_valid_seeds_have_several_segments_several_tree_levels_and_a_change_file() {
     assert!(seeds::log(1).len() >= 2, "several segments");
     assert!(seeds::pages(1).len() >= 5, "a tree of several levels");
     assert!(seeds::checkpoint(1).keys().any(|file| file.0.ends_with(".changes")));
 }
 
 #[test]
-fn wal_replay_takes_anything() {
+fn the_wal_replay_target_survives_mutated_inputs() {
     mutate("wal_replay", MUTATIONS);
 }
 
 #[test]
-fn checkpoint_takes_anything() {
+fn the_checkpoint_target_survives_mutated_inputs() {
     mutate("checkpoint", MUTATIONS);
 }
 
 #[test]
-fn transfer_takes_anything() {
+fn the_transfer_target_survives_mutated_inputs() {
     mutate("transfer", MUTATIONS);
 }
 
 #[test]
-fn node_inputs_takes_anything() {
+fn the_node_inputs_target_survives_mutated_inputs() {
     mutate("node_inputs", MUTATIONS_MANY);
 }
 
 #[test]
-fn the_machine_answers_like_the_oracle() {
+fn the_state_machine_answers_like_the_reference_model() {
     mutate("txn_vs_model", MUTATIONS_MANY);
 }
 
 #[test]
-fn page_takes_anything() {
+fn the_page_target_survives_mutated_inputs() {
     mutate("page", MUTATIONS);
 }
 
 #[test]
-fn bolt_takes_anything() {
+fn the_bolt_target_survives_mutated_inputs() {
     mutate("bolt", MUTATIONS_MANY);
 }
 
 #[test]
-fn archive_takes_anything() {
+fn the_archive_target_survives_mutated_inputs() {
     mutate("archive", MUTATIONS_MANY);
 }
 
 #[test]
-fn s3_takes_anything() {
+fn the_s3_target_survives_mutated_inputs() {
     mutate("s3", MUTATIONS_MANY);
 }
 
 #[test]
-fn etcd_log_takes_anything() {
+fn the_etcd_log_target_survives_mutated_inputs() {
     mutate("etcd_log", MUTATIONS_MANY);
 }
 
 #[test]
-fn etcd_peer_takes_anything() {
+fn the_etcd_peer_target_survives_mutated_inputs() {
     mutate("etcd_peer", MUTATIONS_MANY);
 }
 
 #[test]
-fn decoders_of_messages_take_anything() {
+fn the_decoders_of_messages_survive_mutated_inputs() {
     mutate("entry_codec", MUTATIONS);
     mutate("peer_frame", MUTATIONS);
     mutate("wire", MUTATIONS);
@@ -108,17 +108,17 @@ fn decoders_of_messages_take_anything() {
 }
 
 #[test]
-fn certificates_take_anything() {
+fn the_certificates_target_survives_mutated_inputs() {
     mutate("certificates", MUTATIONS);
 }
 
 #[test]
-fn kubernetes_takes_anything() {
+fn the_kubernetes_target_survives_mutated_inputs() {
     mutate("kubernetes", MUTATIONS);
 }
 
 #[test]
-fn connections_take_anything() {
+fn http2_connections_survive_mutated_inputs() {
     mutate("http2", MUTATIONS);
 }
 
@@ -142,8 +142,7 @@ fn mutate(name: &str, mutations: usize) {
     }
 }
 
-/// Makes a few random edits: changes, inserts or removes a byte, repeats a piece, or cuts off the
-/// end.
+/// Makes a few random edits: changes, inserts or removes a byte, repeats a range, or cuts off the end.
 fn mutated(bytes: &[u8], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..rng.between(1, 12) {

@@ -16,7 +16,6 @@ use holdfast_model::Model;
 
 use crate::choices::Choices;
 
-/// The deepest nesting of transactions.
 const DEPTH_MAX: u8 = 3;
 
 /// Makes a request. `kind` is a number from 0 to 25. The more interesting requests have several
@@ -36,8 +35,8 @@ pub(super) fn query(kind: u8, choices: &mut Choices<'_>, model: &Model) -> Query
     }
 }
 
-/// Chooses one of five keys of one byte, a key that begins with another one, or a key that is too
-/// long to lie completely in a page of the index.
+/// Chooses one of five one-byte keys, a key that has another key as its prefix, or a key that is
+/// too long to fit into a page of the key index.
 fn key(choices: &mut Choices<'_>) -> Bytes {
     match choices.byte() % 8 {
         7 => Bytes::from(vec![b'c'; 700]),

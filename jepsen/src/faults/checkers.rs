@@ -1,7 +1,7 @@
-//! The checkers. Each gets one history, and returns the anomalies in it.
+//! The checkers. Each gets one operation history, and returns the anomalies in it.
 //!
 //! Laws:
-//! 1. A checker knows only the history. It never asks a member.
+//! 1. A checker knows only the operation history. It never asks a member.
 //! 2. A checker counts what it has judged, so that a run without evidence can fail.
 //! 3. A checker that cannot decide reports that as an anomaly.
 
@@ -50,7 +50,7 @@ pub(crate) struct Verdict {
 #[derive(Debug)]
 pub(crate) struct Anomaly {
     pub text: String,
-    /// The positions in the history of the operations that show the anomaly.
+    /// The positions in the operation history of the operations that show the anomaly.
     pub operations: Vec<usize>,
 }
 

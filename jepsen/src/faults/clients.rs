@@ -1,8 +1,8 @@
-//! Runs the clients of one history on a thread of their own, so that injecting a fault never
+//! Runs the clients of one operation history on their own thread, so that injecting a fault never
 //! delays them.
 //!
-//! A history ends in four steps: the writers stop, all leases expire, every member is read, and
-//! the watchers catch up with that read.
+//! An operation history ends in four steps: the writers stop, all leases expire, every member is
+//! read, and the watchers catch up with that read.
 
 mod session;
 mod watchers;
@@ -23,23 +23,23 @@ use super::observer::{Endpoints, Observer};
 use crate::dice::Dice;
 use session::Session;
 
-/// The longest time for each step at the end of a history.
+/// The timeout for each step at the end of an operation history.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What all clients of a history know.
+/// The settings that all clients of an operation history share.
 #[derive(Clone)]
 pub(crate) struct Setting {
     pub endpoints: Endpoints,
     pub observer: Observer,
-    /// The number of the history in its round. Each history has keys and leases of its own.
+    /// The number of the operation history in its round. Each history has keys and leases of its own.
     pub history: usize,
     pub dice: Dice,
-    /// The time between two moments at which the clients wake.
+    /// The interval at which the clients wake.
     pub beat: Duration,
 }
 
 pub(crate) struct Clients {
-    /// Tells them to end, and whether the cluster serves.
+    /// Tells the clients to end. The value says whether the cluster serves.
     stop: oneshot::Sender<bool>,
     ended: oneshot::Receiver<(Vec<Operation>, Result<(), String>)>,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Clients {
 struct Shared {
     setting: Setting,
     operations: RefCell<Vec<Operation>>,
-    /// The first refusal for a compaction that nobody has asked for.
+    /// The first "compacted" error that no requested compaction explains.
     false_refusal: RefCell<Option<String>>,
     is_ending: Cell<bool>,
     /// The revision at which the watchers may stop.
@@ -67,10 +67,10 @@ impl Clients {
         Ok(Clients { stop, ended })
     }
 
-    /// Ends the history, with the final reads if the cluster serves. Returns the operations, and
-    /// a false refusal or the step that did not end in time.
+    /// Ends the operation history, with the final reads if the cluster serves. Returns the
+    /// operations. The error is an unexplained "compacted" refusal, or the step that timed out.
     pub async fn finish(self, is_serving: bool) -> (Vec<Operation>, Result<(), String>) {
-        // A failure to send shows in the answer.
+        // If sending fails, the next line notices it.
         let _ = self.stop.send(is_serving);
         self.ended.await.expect("the clients do not panic")
     }
@@ -118,7 +118,7 @@ async fn run(
     within("a watcher has not caught up", watchers.join_all()).await.map(drop)
 }
 
-/// Reads all keys of a history from every member at an earlier revision.
+/// Reads all keys of an operation history from every member at an earlier revision.
 pub(super) async fn read_at(
     setting: Setting,
     revision: i64,

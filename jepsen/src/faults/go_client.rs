@@ -1,5 +1,5 @@
-//! Runs etcd's Go client with all endpoints during an episode, and counts what the client notices.
-//! The program is `jepsen/clients/go/endpoints`.
+//! Runs etcd's Go client with all endpoints during an episode of faults, and counts what the client
+//! notices. The program is `jepsen/clients/go/endpoints`.
 //!
 //! Each episode gets a new process, so that its watches begin evenly spread over the members. The counts
 //! never fail a round: a killed member fails calls with any server.
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// How much longer faults last. The client needs two seconds to call a watch silent.
+/// How much longer faults last with the Go client, which needs two seconds to detect a silent watch.
 pub(super) const LONGER: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +62,8 @@ impl GoClient {
         Counts::parse(&line).ok_or_else(|| format!("the Go client has ended with {line:?}"))
     }
 
-    /// Empty if the client has ended. The client limits the time of each of its steps.
+    /// Reads a line from the client; empty if it has ended. The client has a timeout for each of
+    /// its steps.
     fn line(&mut self) -> String {
         let mut line = String::new();
         drop(self.lines.read_line(&mut line));
@@ -77,7 +78,7 @@ impl Drop for GoClient {
 }
 
 impl Counts {
-    /// `None` also if the client has measured nothing.
+    /// Parses the client's counts. Also `None` if the client has measured nothing.
     fn parse(line: &str) -> Option<Counts> {
         let numbers: Option<Vec<u64>> = line.split_whitespace().map(|it| it.parse().ok()).collect();
         let [calls, failed, watches, silent] = numbers?[..] else { return None };

@@ -90,7 +90,7 @@ pub(crate) struct Txn {
     pub lease: i64,
 }
 
-/// A condition on a key. A missing key has the revisions 0.
+/// A condition on a key. For a missing key, all revisions are 0.
 #[derive(Clone, Debug)]
 pub(crate) enum Guard {
     Value(String, String),
@@ -110,7 +110,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Answer {
     /// The revision of the store. For a watch: the last revision whose events have all arrived.
     pub revision: i64,
-    /// Whether a guard did not hold.
+    /// Whether a compare of the transaction has failed.
     pub has_missed: bool,
     /// The pairs that were read, or the events of a watch.
     pub seen: Vec<Version>,

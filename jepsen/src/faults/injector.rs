@@ -1,7 +1,7 @@
 //! Injects faults into a testbed, and heals them.
 //!
-//! An *episode* injects up to three faults, lets them last, heals them all, and waits until every
-//! member serves. So each episode begins with a healthy cluster.
+//! An *episode* injects up to three faults, keeps them for a while, heals them all, and waits until
+//! every member serves. So each episode begins with a healthy cluster.
 //!
 //! Laws:
 //! 1. Faults stay within what `docs/TROUBLESHOOTING.md` promises. Only one member at a time has damage, and
@@ -32,7 +32,6 @@ use folders::Mistake;
 pub(super) struct Injector<'a> {
     pub testbed: Testbed<'a>,
     dice: Dice,
-    /// The faults of the present episode.
     episode: Vec<Fault>,
     /// The leader at the beginning of the episode.
     leader: usize,
@@ -40,9 +39,9 @@ pub(super) struct Injector<'a> {
     leaving: Option<usize>,
     /// The member that has damage in this episode.
     damaged: Option<usize>,
-    /// The mistake with a folder in this episode.
+    /// The simulated operator's mistake with a folder in this episode.
     mistake: Option<Mistake>,
-    /// What was injected in the whole round, for its page.
+    /// The faults injected in the whole round, for its HTML page.
     pub injected: Vec<holdfast_report::Fault>,
 }
 
@@ -61,8 +60,8 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Injects faults one after the other, and lets them last. Each fault that has happened is
-    /// added to `happened`. The caller carries out a restore.
+    /// Injects faults one after the other, and keeps them for a while. Each fault that has happened
+    /// is added to `happened`. A restore is left to the caller.
     pub async fn inject(
         &mut self,
         faults: &[Fault],
@@ -193,7 +192,7 @@ impl<'a> Injector<'a> {
     fn shift_clocks(&mut self, victims: &[usize]) -> Result<String, String> {
         let mut shifts = Vec::new();
         for at in victims {
-            // From a second to about a year.
+            // The jump is between a second and about a year.
             let seconds = (1 << self.dice.below(26)) * if self.dice.once_in(2) { 1 } else { -1 };
             self.testbed.shift_clock(*at, seconds)?;
             shifts.push(format!("{} by {seconds:+} s", members(&[*at])));

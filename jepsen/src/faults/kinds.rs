@@ -1,4 +1,4 @@
-//! The kinds of faults, of workloads and of placements, with their names on the command line.
+//! The kinds of faults, of workloads and of log locations, with their names on the command line.
 
 use clap::ValueEnum;
 
@@ -94,9 +94,9 @@ impl Fault {
             Fault::Restore => other == Fault::ClockJump,
             // The leader must reach the older copy before the copy votes.
             _ if one.rolls_back() => other.is_calm(),
-            // The log of a member that is stopped must have room for the handover.
+            // A member that is stopped for the upgrade needs log space for the handover.
             Fault::Upgrade => other != Fault::FullDisk,
-            // A start needs room.
+            // Starting a member needs disk space.
             Fault::LateMount => other != Fault::FullDisk && !other.takes_data(),
             _ => !(one.takes_data() && other.takes_data()),
         };

@@ -1,6 +1,6 @@
 //! Observes a round from the outside: the roles of the members, and the moments at which the
-//! cluster takes writes. No checker uses these observations. It also notes the compactions that
-//! were sent, so that clients can tell a false refusal.
+//! cluster takes writes. No checker uses these observations. The observer also records the
+//! compactions that were sent, so that clients can detect a false "compacted" error.
 //!
 //! Worked example: the leader is cut off. The probes get no acknowledgement until another member
 //! leads. The longest gap between two acknowledgements is the time without service.
@@ -89,7 +89,7 @@ impl Observer {
         self.seen().members.clone()
     }
 
-    /// The longest time between two moments in which no probe was acknowledged.
+    /// The longest gap between acknowledged probes within `from..to`.
     pub fn longest_gap(&self, from: Duration, to: Duration) -> Duration {
         let served = self.seen().served.clone().into_iter().filter(|at| (from..to).contains(at));
         let moments = Vec::from_iter([from].into_iter().chain(served).chain([to]));

@@ -1,4 +1,4 @@
-//! Describes a round for the crate `holdfast-report`, which writes the page, and as plain text.
+//! Describes a round for the crate `holdfast-report`, which writes the HTML page, and as plain text.
 
 use holdfast_report::{self as report, Finding, Page};
 
@@ -23,7 +23,7 @@ pub(super) fn page(plan: &Plan, program: &Program, record: &Record, repeat: Stri
         at: Some(*at),
         operations: Vec::new(),
     });
-    // Events and caches are no requests, so they have no latency.
+    // Events and caches are not requests, so they have no latency.
     let all = record.histories.iter().flatten();
     let requests = all.filter(|is| !matches!(is.call, Call::Watch { .. } | Call::Cache { .. }));
     Page {
@@ -49,7 +49,7 @@ pub(super) fn finding(checker: &Checker, anomaly: &Anomaly, history: &[Operation
     }
 }
 
-/// The first anomaly of each checker, with its operations, and the breakdown.
+/// The first anomaly of each checker with its operations, and the cluster's own failure, if any.
 pub(crate) fn findings_as_text(record: &Record) -> Vec<String> {
     const OPERATIONS_MAX: usize = 12;
     let mut firsts = Vec::from_iter(&record.anomalies);

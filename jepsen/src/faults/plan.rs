@@ -2,7 +2,7 @@
 //!
 //! Laws:
 //! 1. The same seed and options give the same plan. The run differs, because the processes are real.
-//! 2. Consecutive seeds take each kind of fault in turn as their first one.
+//! 2. Consecutive seeds cycle through all kinds of fault as the round's first fault.
 //! 3. A round with an upgrade has only faults that an earlier release survives.
 
 use std::fmt;

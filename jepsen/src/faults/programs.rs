@@ -18,7 +18,6 @@ const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// How long `--help` of the tested server may take.
 const HELP_PATIENCE: Duration = Duration::from_secs(20);
 
-/// A server: Holdfast or etcd.
 pub(super) struct Program {
     pub path: PathBuf,
     pub side: Side,
@@ -147,7 +146,7 @@ fn build(workspace: &Path) -> Result<PathBuf, String> {
     cargo.args(["build", "--release", "--locked", "-p", "holdfast-server", "--bin", "holdfast"]);
     // Two workspaces in one target folder would overwrite each other's program.
     cargo.args(["--target-dir", "target"]).current_dir(workspace).stderr(Stdio::inherit());
-    // `cargo run` sets these. Build scripts would take them for a change, and run again.
+    // `cargo run` sets these variables. Build scripts would see them as a change, and run again.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -186,7 +185,7 @@ pub(super) fn output(command: &mut Command) -> Result<String, String> {
     }
 }
 
-/// Puts a path before an error.
+/// Prefixes an error with a path.
 pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
     move |cause| format!("{}: {cause}", path.display())
 }

@@ -1,9 +1,9 @@
 //! One round: a new cluster, episodes of faults while the clients work, the final reads, and then
 //! the checkers.
 //!
-//! A restore takes acknowledged writes back. So it ends one history and begins the next, and the
-//! checkers judge each history alone. The restored members are read at the revision of the snapshot,
-//! and these reads belong to the history that has ended.
+//! A restore discards acknowledged writes. So it ends one operation history and begins the next,
+//! and the checkers judge each history alone. The restored members are read at the revision of the
+//! snapshot, and these reads belong to the history that has ended.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,7 +40,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Lets all checkers judge each history.
+    /// Lets all checkers judge each operation history.
     pub fn run_checkers(&mut self) {
         for history in &self.histories {
             for checker in CHECKERS {
@@ -53,7 +53,7 @@ impl Record {
         }
     }
 
-    /// Those of these faults that no episode has injected.
+    /// The given faults that no episode has injected.
     pub fn missed(&self, faults: &[Fault]) -> impl Iterator<Item = Fault> {
         let has_happened = |fault: &Fault| self.episodes.iter().any(|is| is.faults.contains(fault));
         faults.iter().copied().filter(move |fault| !has_happened(fault))
@@ -127,7 +127,8 @@ impl Round<'_> {
             let faults = self.combine(&possible);
             due.retain(|fault| !faults.contains(fault));
             self.episode(&faults).await?;
-            // Other faults may have prevented one, for instance a compaction without a majority.
+            // Retries alone each fault that other faults have prevented, such as a compaction
+            // without a majority.
             for fault in faults {
                 if self.record.missed(&[fault]).next().is_some() {
                     self.episode(&[fault]).await?;
@@ -153,7 +154,8 @@ impl Round<'_> {
             Episode { faults: Vec::new(), began: self.now(), outage: None, noticed: None };
         let outcome = async {
             let injected = self.injector.inject(faults, &mut episode.faults).await;
-            // The client also measures beside a member that has ended by itself, as etcd does.
+            // The Go client measures even if a member has exited by itself, as etcd does. So the
+            // error is returned later.
             if client.is_some() {
                 tokio::time::sleep(go_client::LONGER).await;
             }

@@ -27,7 +27,7 @@ pub struct Summary {
 
 #[derive(Debug, Default)]
 struct FaultTotals {
-    /// Whether a whole round has had it in its plan, and could not inject it.
+    /// Whether a whole round has planned this fault, and could not inject it.
     was_missed: bool,
     injected: usize,
     survived: usize,
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_go_client_has_a_sum_for_each_fault_or_is_called_skipped() {
+    fn the_summary_has_the_go_clients_counts_for_each_fault_or_says_that_it_was_skipped() {
         let noticed = Some(Counts { calls: 36, failed: 8, watches: 12, silent: 5 });
         let episode = |faults| Episode { faults, began: Duration::ZERO, outage: None, noticed };
         let episodes = vec![episode(vec![Fault::Kill]), episode(vec![Fault::Kill, Fault::Loss])];

@@ -37,7 +37,7 @@ const FLAGS: [&str; 3] =
 /// The direction from one member to another.
 pub(super) type Link = (usize, usize);
 
-/// The faults of the network. Namespaces know only `cut`.
+/// The faults of the network. With network namespaces, only `cut` is supported.
 #[derive(Clone, Default)]
 pub(super) struct Links {
     /// Nothing passes in these directions.
@@ -56,7 +56,7 @@ enum Network {
 
 #[derive(Clone, Default)]
 pub(super) struct Member {
-    /// Whether it runs the earlier program.
+    /// Whether the member runs the earlier release, from which an upgrade begins.
     pub is_earlier: bool,
     /// Whether it was added to the running cluster.
     pub has_joined: bool,
@@ -116,7 +116,6 @@ impl<'a> Testbed<'a> {
         self.url(at, self.cluster.layout.ports[at].1)
     }
 
-    /// Starts the Go client, if this run has one.
     pub fn go_client(&self) -> Result<Option<GoClient>, String> {
         let Some(Ok(program)) = &self.programs.go_client else { return Ok(None) };
         let layout = &self.cluster.layout;
@@ -237,7 +236,7 @@ impl<'a> Testbed<'a> {
         command
     }
 
-    /// The flags that etcd or an earlier release may lack. A program gets those that it knows.
+    /// The flags that etcd or an earlier release may lack. A program gets only the flags that it knows.
     fn newer_flags(&self, program: &Program) -> Vec<String> {
         let plan = self.plan;
         let has_damage = [Fault::DamagedFile, Fault::LostFile, Fault::RunningCopy]
@@ -266,7 +265,7 @@ impl<'a> Testbed<'a> {
     }
 }
 
-/// Does work that changes its thread for good.
+/// Runs `work` on a new thread, because it changes its thread permanently.
 pub(super) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let ended = std::thread::scope(|scope| scope.spawn(work).join());
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

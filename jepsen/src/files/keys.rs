@@ -1,6 +1,6 @@
 //! Writes a sequence of keys, and compares what a member has with what was acknowledged.
 //!
-//! Each put has a key and a value of its own. So a key that was written after a backup never passes
+//! Each put has a unique key and value. So a key that was written after a backup is never mistaken
 //! for one that was written after the restore.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -19,7 +19,7 @@ pub(super) type Pair = (String, String);
 #[derive(Clone, Default)]
 pub(super) struct Expected {
     pub puts: Vec<Pair>,
-    /// The shortest prefix that is right.
+    /// The length of the shortest acceptable prefix.
     pub least: usize,
 }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_enough_prefix_is_right() {
+    fn a_read_must_show_a_long_enough_prefix_of_the_acknowledged_puts() {
         let puts = Vec::from_iter((0..4).map(|_| next_pair(8)));
         let is_right = |places: &[usize]| {
             let found = Vec::from_iter(places.iter().map(|at| puts[*at].clone()));

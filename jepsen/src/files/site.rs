@@ -13,20 +13,20 @@ use crate::faults::programs::at;
 use crate::harness::etcd::gateway::Gateway;
 use crate::harness::{Cluster, Layout, Process, Side, Signal};
 
-/// The longest time until a member answers or ends.
+/// The timeout for a member to answer or to exit.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The longest time of a command.
+/// The timeout for a command.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(180);
 
-/// The flags of all members. Those of a procedure come later, and win.
+/// The flags of all members. A procedure's own flags come later, and override these.
 const FLAGS: &str = "--data-dir=$PWD/a/$m --heartbeat-interval=50 --election-timeout=500";
 
 /// The shell's exit code for a program that it does not find.
 const NOT_FOUND: i32 = 127;
 
 pub(super) struct Failure {
-    /// The place among the steps of the procedure.
+    /// The index of the step in the procedure.
     pub step: usize,
     pub why: String,
     pub lacks_tool: bool,
@@ -37,7 +37,7 @@ pub(super) struct Site<'a> {
     side: Side,
     members: Members,
     flags: String,
-    /// What the last backup must have.
+    /// The keys that the last backup must have.
     saved: Expected,
     lacks_tool: bool,
 }

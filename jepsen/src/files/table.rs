@@ -35,7 +35,7 @@ impl Procedure {
     }
 }
 
-/// `differences` is the page that must have the text of each named difference.
+/// Parses the procedures. `differences` is the document that must have the text of each named difference.
 pub(super) fn parse(table: &str, differences: &str) -> Result<Vec<Procedure>, String> {
     let (mut procedures, mut functions) = (Vec::<Procedure>::new(), String::new());
     let mut variants = Vec::new();
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_valid_and_its_differences_are_listed() {
+    fn the_table_of_procedures_is_valid_and_its_differences_are_documented() {
         let (table, page) =
             (include_str!("../../files.txt"), include_str!("../../../docs/DIFFERENCES.md"));
         assert!(!parse(table, page).expect("it is valid").is_empty());
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn each_variant_gets_its_own_steps() {
+    fn each_variant_of_a_procedure_gets_its_own_steps() {
         let procedures = parse("== a-{} 3 cp mv\nstart, run {} x, y", "").expect("it is valid");
         assert_eq!((procedures[0].name.as_str(), procedures[0].members), ("a-cp", 3));
         assert_eq!(procedures[1].steps, [(2, Step::Start), (2, Step::Run("mv x, y".into()))]);

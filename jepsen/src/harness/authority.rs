@@ -21,7 +21,6 @@ pub struct Authority {
     pub certificate: String,
 }
 
-/// The files of a certificate and its key.
 #[derive(Clone)]
 pub struct Issued {
     /// The certificate, in PEM.
@@ -41,7 +40,6 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), certificate }
     }
 
-    /// Writes its certificate to a file.
     pub fn write(&self, path: &Path) {
         fs::write(path, &self.certificate).expect("is written");
     }
@@ -56,7 +54,7 @@ impl Authority {
         issued
     }
 
-    /// A certificate with this number, and its key, in PEM.
+    /// A certificate with this serial number, and its key, in PEM.
     pub fn make(&self, name: &str, hosts: &[&str], serial: u64) -> (String, String) {
         self.sign(DnType::CommonName, name, hosts, serial)
     }

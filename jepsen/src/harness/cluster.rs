@@ -12,13 +12,12 @@ use super::{Error, Folder, Layout, Process, Scheme, Signal, Tls};
 
 /// The members of a [`Layout`], of which any number may run.
 pub struct Cluster {
-    /// The places and flags of the members. A change takes effect at a member's next start.
+    /// The paths, ports and flags of the members. A change takes effect at a member's next start.
     pub layout: Layout,
-    /// The scheme of all URLs.
     pub scheme: Scheme,
     /// The directory in which the processes run. At first it is the directory of the layout.
     pub working_dir: PathBuf,
-    /// The longest time of a wait. At first it is a minute.
+    /// The timeout for each wait. The default is a minute.
     pub patience: Duration,
     tls: Option<Tls>,
     processes: Vec<Option<Process>>,
@@ -58,7 +57,6 @@ impl Cluster {
         self.tls = Some(tls);
     }
 
-    /// The certificates from [`Cluster::use_tls`].
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
     }
@@ -68,12 +66,10 @@ impl Cluster {
         self.processes.len()
     }
 
-    /// The URL at which a member serves clients.
     pub fn client_url(&self, at: usize) -> String {
         self.scheme.url(self.layout.ports[at].0)
     }
 
-    /// The URL at which a member serves its peers.
     pub fn peer_url(&self, at: usize) -> String {
         self.scheme.url(self.layout.ports[at].1)
     }
@@ -94,7 +90,6 @@ impl Cluster {
         self.layout.identity(self.scheme, at)
     }
 
-    /// All flags of a member.
     pub fn arguments(&self, at: usize) -> Vec<String> {
         self.layout.arguments_with(self.scheme, at)
     }
@@ -153,7 +148,6 @@ impl Cluster {
         self.processes[at].take()
     }
 
-    /// The ids of all processes.
     pub fn pids(&self) -> Vec<u32> {
         self.processes.iter().flatten().map(Process::pid).collect()
     }
@@ -170,7 +164,7 @@ impl Cluster {
     /// Sends a signal to all members that have a process.
     ///
     /// # Errors
-    /// One of the processes has ended.
+    /// A process has ended already.
     pub fn signal_all(&self, signal: Signal) -> Result<(), Error> {
         self.started().into_iter().try_for_each(|at| self.signal(at, signal))
     }

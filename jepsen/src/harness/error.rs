@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::Path;
 
-/// The reason why the harness could not do something.
 pub struct Error(pub(super) String);
 
 impl Error {

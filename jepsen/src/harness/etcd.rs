@@ -1,7 +1,7 @@
 //! A cluster of real etcd processes, whose members join, leave and are killed.
 //!
-//! Members are named by their place in the harness's cluster. Between two calls, all voters run. Only
-//! tests use this module, so a failure is a panic.
+//! Members are identified by their index in the harness's cluster. Between two calls, all voters
+//! run. Only tests use this module, so a failure is a panic.
 
 pub mod files;
 pub mod gateway;
@@ -19,17 +19,16 @@ use files::{DATABASE, Files};
 use gateway::{Gateway, ROOT_PASSWORD, base64, list, until};
 use trial::Trial;
 
-/// The most members that a history can name.
+/// The most members that one scenario can use.
 const PLACES: usize = 40;
 
 pub struct Etcd {
     pub members: Cluster,
-    /// The number of places that were used.
+    /// The number of member indexes used so far.
     used: usize,
-    /// Whether this version of etcd has the v2 API.
     pub has_v2: bool,
-    /// Whether the files show by which rules this release checks a put in a transaction. Late
-    /// releases of 3.4 to 3.6 have the rules of 3.7.
+    /// Whether this release's rules for checking a put in a transaction can be inferred from its
+    /// files. Late releases of 3.4 to 3.6 have the rules of 3.7.
     pub has_known_rules: bool,
     /// The program that restores a snapshot, if the folder has one.
     restorer: Option<PathBuf>,
@@ -79,14 +78,14 @@ impl Etcd {
         }
     }
 
-    /// Starts a member, and does not wait for it. Later flags win.
+    /// Starts a member, and does not wait for it. Later flags override earlier ones.
     pub fn launch(&mut self, at: usize, flags: &[String]) {
         let mut command = self.members.command(at);
         command.arg(self.alone(at)).args(flags);
         self.members.start_as(at, &mut command).expect("etcd runs");
     }
 
-    /// Starts a member that was added to the running ones.
+    /// Starts a member that was added to the running cluster.
     pub fn launch_added(&mut self, at: usize) {
         let all = self.members.initial_cluster(&[self.voters(), vec![at]].concat());
         let all = format!("--initial-cluster={all}");
@@ -99,7 +98,7 @@ impl Etcd {
         Files::read(&self.members.layout.data_dir(at))
     }
 
-    /// Stops a member in the orderly way.
+    /// Stops a member gracefully.
     pub fn stop(&mut self, at: usize) -> Files {
         let mut process = self.members.take(at).expect("it runs");
         process.terminate();
@@ -123,7 +122,7 @@ impl Etcd {
                 .call("cluster/member/add", json!({ "peerURLs": [url], "isLearner": as_learner }));
             self.id_of(&root, at).map(|id| (id, self.voters()))
         });
-        // The new member compares its list with that of any other member.
+        // The new member compares its member list with that of any other member.
         for peer in peers.iter().filter(|_| as_learner || peers.len() > 1) {
             until("all know the member", || self.id_of(&self.root(*peer), at));
         }
@@ -157,7 +156,7 @@ impl Etcd {
         self.persist_commit_index();
     }
 
-    /// Adds a learner that never starts. etcd refuses a second one.
+    /// Adds a learner that never starts. etcd refuses a second learner.
     pub fn add_idle_learner(&mut self) {
         let at = self.next_place();
         let request = json!({ "peerURLs": [self.members.peer_url(at)], "isLearner": true });
@@ -180,8 +179,8 @@ impl Etcd {
         self.persist_commit_index();
     }
 
-    /// Replaces the cluster by a new one, which is restored from a member's database. Returns
-    /// whether there is a program for that.
+    /// Replaces the cluster by a new one, which is restored from a member's database. Returns false
+    /// if there is no program for the restore.
     pub fn restore(&mut self, from: usize) -> bool {
         let Some(restorer) = self.restorer.clone() else { return false };
         self.stop_all();

@@ -1,6 +1,7 @@
 //! Sends HTTP requests over TLS to a port of this machine, such as that of a Kubernetes API server.
 //!
-//! Each request has a connection of its own. It speaks HTTP/1.0, whose answer ends with the connection.
+//! Each request has a connection of its own. The client speaks HTTP/1.0, where the response ends
+//! with the connection.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -9,7 +10,6 @@ use std::time::Duration;
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-/// A client of one server.
 #[derive(Clone, Debug)]
 pub struct Https {
     tls: Arc<ClientConfig>,

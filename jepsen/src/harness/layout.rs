@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::{fs, io};
 
-/// The scheme of the members' URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
     Http,
@@ -24,7 +23,6 @@ impl Scheme {
     }
 }
 
-/// The directories, ports and flags of a cluster's members.
 #[derive(Clone, Debug)]
 pub struct Layout {
     pub binary: PathBuf,
@@ -32,7 +30,7 @@ pub struct Layout {
     pub dir: PathBuf,
     /// The client port and the peer port of each member.
     pub ports: Vec<(u16, u16)>,
-    /// More flags, for every member.
+    /// Extra flags for every member.
     pub flags: Vec<String>,
 }
 
@@ -52,7 +50,6 @@ impl Layout {
         format!("m{}", at + 1)
     }
 
-    /// The data directory of a member.
     pub fn data_dir(&self, at: usize) -> PathBuf {
         self.dir.join(self.name(at))
     }
@@ -62,12 +59,10 @@ impl Layout {
         self.data_dir(at).join("member")
     }
 
-    /// The path of a member's log file.
     pub fn log(&self, at: usize) -> PathBuf {
         self.dir.join(format!("{}.log", self.name(at)))
     }
 
-    /// The address at which a member serves clients.
     pub fn client_address(&self, at: usize) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.ports[at].0).into()
     }
@@ -116,7 +111,7 @@ impl Layout {
         String::from_utf8_lossy(&fs::read(self.log(at)).unwrap_or_default()).into_owned()
     }
 
-    /// The messages of a member's panics. Their backtraces may be longer than the last lines.
+    /// The messages of a member's panics. A long backtrace may push them out of the log's last lines.
     pub fn panics(&self, at: usize) -> String {
         let text = self.log_text(at);
         let lines: Vec<&str> = text.lines().collect();
@@ -124,7 +119,6 @@ impl Layout {
         panics.map(|pair| format!("{}\n{}\n", pair[0], pair[1])).collect()
     }
 
-    /// The last lines of a member's log.
     pub fn last_lines(&self, at: usize, count: usize) -> String {
         let text = self.log_text(at);
         let lines: Vec<&str> = text.lines().collect();
@@ -136,7 +130,6 @@ fn words<const N: usize>(flags: [(&str, String); N]) -> Vec<String> {
     flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect()
 }
 
-/// Finds a client port and a peer port for each member.
 pub(super) fn free_ports(members: usize) -> io::Result<Vec<(u16, u16)>> {
     (0..members).map(|_| Ok((free_port()?, free_port()?))).collect()
 }

@@ -24,7 +24,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub struct MemberAccess {
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
-    /// The channel for gRPC. It connects at its first use.
+    /// The channel for gRPC. It connects lazily.
     pub channel: Channel,
 }
 
@@ -44,7 +44,7 @@ impl MemberAccess {
     /// A new connection for HTTP/1.
     ///
     /// # Errors
-    /// No server listens, or one of the two does not accept the other's certificate.
+    /// No server listens, or the client or the server rejects the other's certificate.
     pub async fn open(&self) -> io::Result<Box<dyn Stream>> {
         connect(self.address, self.tls.clone(), b"http/1.1").await
     }

@@ -1,4 +1,4 @@
-//! An HTTP server on the loopback address whose answers a test writes, in place of S3.
+//! A mock of S3: an HTTP server on the loopback address whose responses the test writes.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// The answer to the listing of an empty bucket.
 pub const EMPTY: &str = "<ListBucketResult/>";
 
-/// Calls `handle` with the head of each request, on a thread of its own. Returns `host:port`.
+/// Calls `handle` with the headers of each request, on a thread of its own. Returns `host:port`.
 pub fn serve(
     handle: impl Fn(&str, &mut TcpStream) -> io::Result<()> + Send + Sync + 'static,
 ) -> String {
@@ -58,8 +58,8 @@ pub fn answer<S: Read + Write>(
     stream.flush()
 }
 
-/// The variables for a server, followed by `changes`. A client without an endpoint and keys would
-/// ask other machines.
+/// The environment variables for a client of this mock, followed by `changes`. Without an endpoint
+/// and keys, the client would contact other machines.
 pub fn variables(endpoint: &str, changes: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
     let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
     let all = [&[("AWS_ENDPOINT_URL", endpoint)][..], &keys, changes].concat();

@@ -139,13 +139,13 @@ pub fn kill_all() {
 
 /// Starts a shell that kills the harness's programs when this process ends, also by SIGKILL.
 ///
-/// The kernel's signal for the death of a parent cannot do that. It comes when the parent's *thread*
-/// ends, and short-lived threads start the members that have a namespace or a seccomp filter.
+/// The kernel's parent-death signal cannot do that. It is sent when the parent *thread* ends, and
+/// members with a namespace or a seccomp filter are started by short-lived threads.
 ///
 /// # Errors
 /// `sh` does not start.
 pub fn kill_all_at_exit() -> io::Result<()> {
-    // Each line has all ids. The input ends when this process does.
+    // Each input line has the ids of all running programs. The input ends when this process does.
     let script = "trap '' HUP INT TERM; while read -r line; do all=$line; done; kill -KILL $all";
     let mut shell = Command::new("sh");
     shell.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

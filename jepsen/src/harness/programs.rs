@@ -1,22 +1,21 @@
 //! Finds the programs that the harness runs: Holdfast's binary, and a real etcd.
 //!
-//! etcd is built from its Go module, with the small main packages in `jepsen/etcd-peer`.
-//! This needs Go, and once the module proxy. The checksums are in `go.sum`. The result lies below
-//! `target`, never in the source tree. Without Go there is no etcd, which is reported and not an
-//! error.
+//! etcd is built from its Go module, with the small main packages in `jepsen/etcd-peer`. This needs Go,
+//! and access to the module proxy the first time. The checksums are in `go.sum`. The result lies below
+//! `target`, never in the source tree. Without Go there is no etcd, which is reported and not an error.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The folder of the main packages.
+/// The folder of the Go main packages that build etcd.
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/etcd-peer");
 
 /// The folder for the binaries.
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-peer");
 
-/// The binary of Holdfast that a program uses if its user names none. A program of the profile
-/// `dist` uses the binary beside itself. Any other program uses that of the profile `release`.
+/// The default path of Holdfast's binary. A program built with the profile `dist` uses the binary
+/// beside itself. Any other program uses the binary of the profile `release`.
 pub fn default_holdfast() -> PathBuf {
     let beside = std::env::current_exe().map(|own| own.with_file_name("holdfast"));
     beside.ok().filter(|path| is_dist(path)).unwrap_or_else(|| "target/release/holdfast".into())

@@ -1,11 +1,10 @@
-//! The two sides of a comparison, and the settings that their clusters share.
+//! The two sides of a comparison (etcd and Holdfast), and the settings that their clusters share.
 
 use std::path::Path;
 use std::time::Duration;
 
 use super::{Cluster, Error, Folder};
 
-/// The two sides of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
     Etcd,

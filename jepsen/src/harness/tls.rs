@@ -3,9 +3,9 @@
 //! A folder has the authority's certificate `ca.crt`, and `own.crt` with its key `own.key`. Servers
 //! and clients use the same certificate, which is for 127.0.0.1. Keys are ECDSA P-256.
 //!
-//! Sessions are never resumed, as with clients in Go. Cipher suites are offered in Go's order, too:
-//! a server that leaves the choice to the client would otherwise encrypt with longer keys than one
-//! that chooses by itself.
+//! Sessions are never resumed, as with clients in Go. Cipher suites are offered in Go's order, too.
+//! Otherwise a server that lets the client choose would encrypt with longer keys than a server that
+//! chooses by itself.
 //!
 //! Worked example: `Tls::provide(&folder)?`, then `loadgen --tls FOLDER`.
 
@@ -34,7 +34,7 @@ const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Clients that connect at the same time in [`Tls::connections_per_second`].
 const CONNECTING: u64 = 4;
 
-/// How long one of these connections may take.
+/// The timeout for one connection of that measurement.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The TLS settings for both ends of a connection.
@@ -87,7 +87,7 @@ impl Tls {
     /// Reads the files of a folder.
     ///
     /// # Errors
-    /// A file that is missing or holds something else.
+    /// A file is missing or has the wrong content.
     pub fn read(folder: &str) -> Result<Tls, String> {
         let folder = PathBuf::from(folder);
         let certificate = |name: &str| {
@@ -115,7 +115,6 @@ impl Tls {
         flags
     }
 
-    /// The flags for `etcdctl`.
     #[doc(hidden)]
     pub fn client_flags(&self) -> [String; 3] {
         [("cacert", "ca.crt"), ("cert", "own.crt"), ("key", "own.key")]
@@ -149,12 +148,12 @@ impl Tls {
         ServerConnection::new(self.server.clone()).map_err(io::Error::other)
     }
 
-    /// The number of connections that four clients together open in a second. Each client opens one
-    /// after the other, each with a whole handshake and the server's first answer. The clients' own
-    /// computations take about half of the time.
+    /// The number of connections that four clients together open in a second. Each client opens its
+    /// connections one at a time, each with a full handshake and the server's first answer. The
+    /// clients' own computations take about half of the time.
     ///
     /// # Errors
-    /// A connection that the server did not accept.
+    /// The server did not accept a connection.
     pub fn connections_per_second(&self, address: SocketAddr, seconds: f64) -> Result<f64, String> {
         let (begun, opened) = (Instant::now(), AtomicU64::new(0));
         let open = || {
@@ -174,8 +173,8 @@ impl Tls {
         Ok(opened.load(Relaxed) as f64 / begun.elapsed().as_secs_f64())
     }
 
-    /// Connects, sends the first frames of an HTTP/2 client, and waits for the head of the server's
-    /// first frame. Only then has the server accepted the client's certificate.
+    /// Connects, sends the first frames of an HTTP/2 client, and waits for the header of the
+    /// server's first frame. Only then has the server accepted the client's certificate.
     fn greet(&self, address: SocketAddr) -> io::Result<()> {
         let mut socket = TcpStream::connect_timeout(&address, PATIENCE)?;
         socket.set_nodelay(true)?;

@@ -13,10 +13,9 @@ use tonic::transport::Channel;
 use super::{Cluster, Error, Tls, member_access};
 use crate::proto::etcdserverpb::{KvClient, MaintenanceClient, RangeRequest, StatusRequest};
 
-/// The time between two attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The longest time of one read. A read that was sent to a dead leader gets no answer.
+/// The timeout of one read. A read that was sent to a dead leader gets no answer.
 const ATTEMPT: Duration = Duration::from_secs(2);
 
 impl Cluster {
@@ -165,7 +164,7 @@ impl Cluster {
         Ok(status)
     }
 
-    /// Fails if the time of a wait is over.
+    /// Fails if the wait has timed out.
     fn check_time(&self, began: Instant, at: usize, complaint: &str) -> Result<(), Error> {
         if began.elapsed() <= self.patience {
             return Ok(());

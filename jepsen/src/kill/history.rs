@@ -29,7 +29,6 @@ use crate::proto::mvccpb::KeyValue;
 pub enum Outcome {
     /// There was no answer. The write has happened, has not happened, or may still happen.
     Unknown,
-    /// The server has confirmed the write.
     Acked {
         revision: i64,
         /// When the answer arrived, counted from the beginning of the test.
@@ -37,7 +36,7 @@ pub enum Outcome {
     },
 }
 
-/// A key that is written once.
+/// A *single*: a key that is written once.
 #[derive(Clone, Copy, Debug)]
 pub struct Single {
     pub put: Outcome,
@@ -45,7 +44,7 @@ pub struct Single {
     pub delete: Option<Outcome>,
 }
 
-/// One attempt to swap a register.
+/// One attempt to compare and swap a register (a key that is written many times).
 #[derive(Clone, Copy, Debug)]
 pub struct Swap {
     pub register: usize,
@@ -56,12 +55,11 @@ pub struct Swap {
     pub outcome: Outcome,
 }
 
-/// Counts for the lines about the progress and for the report.
+/// Counts for the progress lines and for the report.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
-    /// Acknowledged puts of singles.
+    /// Acknowledged puts of write-once keys.
     pub puts: u64,
-    /// Acknowledged deletes.
     pub deletes: u64,
     /// Acknowledged swaps that found their register unchanged.
     pub swaps: u64,
@@ -71,7 +69,7 @@ pub struct Totals {
     pub reads: u64,
     /// Writes whose outcome stayed unknown.
     pub unknown: u64,
-    /// The errors of calls, with their numbers.
+    /// How often each error of a call has occurred.
     pub errors: BTreeMap<String, u64>,
     /// Calls that failed although their member was not killed.
     pub failed_by_living: u64,
@@ -87,7 +85,7 @@ impl Totals {
 /// All writes of a test.
 pub struct History {
     start: Instant,
-    /// The singles of each connection, by number.
+    /// The write-once keys of each connection, by number.
     pub singles: Vec<Vec<Single>>,
     /// All swaps, by number.
     pub swaps: Vec<Swap>,
@@ -112,12 +110,11 @@ impl History {
         }
     }
 
-    /// How long the test has run.
     pub fn now(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// Records that a single will be written. Returns its number.
+    /// Records that a write-once key will be written. Returns the key's number.
     pub fn begin_put(&mut self, connection: usize) -> usize {
         let singles = &mut self.singles[connection];
         singles.push(Single { put: Outcome::Unknown, delete: None });
@@ -125,19 +122,18 @@ impl History {
         singles.len() - 1
     }
 
-    /// Records the answer to the put of a single. `floor` is its value when the put was sent.
+    /// Records the answer to the put of a write-once key. `floor` is the highest revision that was
+    /// acknowledged when the put was sent.
     pub fn acked_put(&mut self, (connection, number): (usize, usize), revision: i64, floor: i64) {
         self.singles[connection][number].put = self.acknowledge(revision, floor);
         self.totals.puts += 1;
     }
 
-    /// Records that a single will be deleted.
     pub fn begin_delete(&mut self, (connection, number): (usize, usize)) {
         self.singles[connection][number].delete = Some(Outcome::Unknown);
         self.totals.unknown += 1;
     }
 
-    /// Records the answer to the delete of a single.
     pub fn acked_delete(
         &mut self,
         (connection, number): (usize, usize),
@@ -166,7 +162,7 @@ impl History {
         self.totals.swaps += 1;
     }
 
-    /// Records that a swap found its register changed. Its value must never be read.
+    /// Records that a swap found its register changed. The swap's value must never be read.
     pub fn missed_swap(&mut self, swap: u64, revision: i64, floor: i64) {
         let outcome = Outcome::Acked { revision: MISSED, at: self.now() };
         self.swaps[swap as usize].outcome = outcome;
@@ -177,7 +173,7 @@ impl History {
         }
     }
 
-    /// Checks the result of a linearizable read of a single by its own connection.
+    /// Checks the result of a linearizable read of a write-once key by the connection that owns the key.
     pub fn saw_single(
         &mut self,
         (connection, number): (usize, usize),
@@ -228,7 +224,8 @@ impl History {
         self.error(&format!("member {} was not killed: {text}", member + 1));
     }
 
-    /// The error, if `pair` cannot be the state of a single after all its calls have ended.
+    /// Returns a problem if `pair` cannot be the state of a write-once key after all calls for the
+    /// key have ended.
     pub fn single_problem(
         &self,
         connection: usize,
@@ -295,14 +292,14 @@ pub fn single_key(connection: usize, number: usize) -> Bytes {
     format!("u/{connection:02}/{number:07}").into()
 }
 
-/// The connection and the number in the name of a single.
+/// The connection and the number in the name of a write-once key.
 pub fn single_of(key: &[u8]) -> Option<(usize, usize)> {
     let name = std::str::from_utf8(key).ok()?.strip_prefix("u/")?;
     let (connection, number) = name.split_once('/')?;
     Some((connection.parse().ok()?, number.parse().ok()?))
 }
 
-/// The value of a single. It begins with the single's numbers, and its length varies.
+/// The value of a write-once key. It begins with `connection` and `number`, and its length varies.
 pub fn single_value(connection: usize, number: usize) -> Bytes {
     let mut value = format!("{connection}.{number}:").into_bytes();
     let spread = (connection * 31 + number).wrapping_mul(2_654_435_761) >> 7;
@@ -319,12 +316,10 @@ pub fn swap_value(swap: u64) -> Bytes {
     format!("swap {swap}").into()
 }
 
-/// The number of the swap in a register's value.
 pub fn swap_of(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok()?.strip_prefix("swap ")?.parse().ok()
 }
 
-/// A pair as readable text.
 pub fn shown(pair: &KeyValue) -> String {
     format!(
         "{} = {} (created r{}, modified r{}, version {}, lease {})",
@@ -337,7 +332,7 @@ pub fn shown(pair: &KeyValue) -> String {
     )
 }
 
-/// The first of the bytes as readable text.
+/// The beginning of `bytes` as readable text.
 pub fn text(bytes: &[u8]) -> String {
     const SHOWN_MAX: usize = 60;
     let head = bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii();

@@ -4,8 +4,8 @@
 //! Not handled here: checks that are possible while the test runs ([`history`](crate::kill::history)).
 //!
 //! Laws that are checked, with the terms of [`history`](crate::kill::history):
-//! 1. An acknowledged single has its value and its revision, unless its delete was tried. If the
-//!    delete was acknowledged, the single does not exist.
+//! 1. An acknowledged single (write-once key) has its value and its revision, unless its delete was
+//!    tried. If the delete was acknowledged, the single does not exist.
 //! 2. There are no pairs that no client has written.
 //! 3. Every acknowledged swap belongs to the chain of swaps that led to its register's final value,
 //!    with the revision that was acknowledged. If two swaps replaced the same value, or one was
@@ -86,7 +86,6 @@ pub fn compare(left: (&str, &[KeyValue]), right: (&str, &[KeyValue])) -> Vec<Str
     problems
 }
 
-/// Finds keys that no client has written.
 fn unknown_keys(history: &History, pairs: &[KeyValue]) -> Vec<String> {
     let registers: BTreeSet<_> = (0..history.registers).map(register_key).collect();
     let known = |pair: &&KeyValue| match single_of(&pair.key) {
@@ -153,8 +152,8 @@ mod tests {
         }
     }
 
-    /// Three singles: two written at revisions 2 and 3, and one with unknown outcome. The second
-    /// was deleted at revision 4. A register was swapped at revisions 5 and 6.
+    /// Three write-once keys: two written at revisions 2 and 3, and one with unknown outcome. The
+    /// second was deleted at revision 4. A register was swapped at revisions 5 and 6.
     fn world() -> (History, Vec<KeyValue>) {
         let mut history = History::new(1, 1);
         for revision in [2, 3] {
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_is_right() {
+    fn pairs_that_match_the_acknowledged_writes_pass_the_check() {
         let (history, mut pairs) = world();
         assert!(history.broken.is_empty(), "{:?}", history.broken);
         assert_eq!(check(&history, &pairs), Vec::<String>::new());
@@ -190,21 +189,21 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_single_is_named() {
+    fn a_lost_write_once_key_is_reported() {
         let (history, pairs) = world();
         let problem = only_problem(&history, &pairs[..1]);
         assert!(problem.contains("nothing at \"u/00/0000000\""), "{problem}");
     }
 
     #[test]
-    fn a_removed_single_that_is_back_is_named() {
+    fn a_deleted_key_that_is_back_is_reported() {
         let (history, mut pairs) = world();
         pairs.push(pair(single_key(0, 1), single_value(0, 1), 3));
         assert!(only_problem(&history, &pairs).contains("after its acknowledged removal"));
     }
 
     #[test]
-    fn a_wrong_value_or_revision_is_named() {
+    fn a_wrong_value_or_revision_is_reported() {
         let (history, pairs) = world();
         let mut wrong = pairs.clone();
         wrong[1].value = single_value(0, 1);
@@ -215,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_nobody_wrote_is_named() {
+    fn a_key_that_nobody_wrote_is_reported() {
         let (history, mut pairs) = world();
         pairs.push(pair(single_key(0, 3), single_value(0, 3), 9));
         assert!(only_problem(&history, &pairs).contains("nobody wrote"));
     }
 
     #[test]
-    fn a_swap_that_left_the_line_is_named() {
+    fn an_acknowledged_swap_missing_from_the_chain_is_reported_as_lost() {
         let (mut history, pairs) = world();
         let lost = history.begin_swap(0, 5, Some(0));
         history.acked_swap(lost, 7, 6);
@@ -232,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_differ_are_named() {
+    fn members_that_differ_are_reported() {
         let (_, pairs) = world();
         assert_eq!(compare(("m1", &pairs), ("m2", &pairs)), Vec::<String>::new());
         let problems = compare(("m1", &pairs), ("m2", &pairs[1..]));

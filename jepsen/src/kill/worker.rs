@@ -17,7 +17,6 @@ use crate::client::Client;
 use crate::dice::Dice;
 use crate::kill::history::{History, Outcome, register_key, single_key, single_value, swap_value};
 
-/// The pause between two attempts to connect.
 const RECONNECT: Duration = Duration::from_millis(30);
 
 /// The state that the connections and the test share.
@@ -26,13 +25,11 @@ pub struct Shared {
     /// When this many writes are acknowledged, the connections only read. This limits the number of
     /// writes of the test.
     pub writes_max: Cell<u64>,
-    /// Whether the connections should end.
     pub stop: Cell<bool>,
     /// How often each member was killed.
     pub kills: Vec<Cell<u64>>,
 }
 
-/// A client connection.
 pub struct Worker {
     shared: Rc<Shared>,
     connection: usize,
@@ -42,7 +39,6 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Creates the connection with this number to a member and its URL.
     pub fn new(
         shared: Rc<Shared>,
         connection: usize,
@@ -52,7 +48,6 @@ impl Worker {
         Worker { shared, connection, member, url, dice }
     }
 
-    /// Runs until `stop` is set.
     pub async fn run(mut self) {
         while !self.shared.stop.get() {
             let kills = self.shared.kills[self.member].get();
@@ -156,8 +151,8 @@ impl Worker {
         Ok((register, before, parent))
     }
 
-    /// Chooses a single of this connection that was acknowledged and not deleted. It is mostly one
-    /// of the last.
+    /// Chooses a write-once key of this connection that was acknowledged and not deleted. It is
+    /// mostly one of the newest.
     fn choose_single(&mut self) -> Option<usize> {
         let history = self.shared.history.borrow();
         let singles = &history.singles[self.connection];

@@ -1,11 +1,12 @@
 //! A control experiment for the take-over. A new member joins three etcds under load and faults. It is an
 //! etcd in the first run, and Holdfast in the second. `jepsen/README.md` is its manual.
 //!
-//! Law: in no phase do the clients of the etcds wait longer, or fail more often, beside Holdfast than
-//! beside the etcd, beyond noise. No alarm is raised, and Holdfast finds no difference.
+//! Law: in each phase, the etcds' clients wait no longer and fail no more often in the Holdfast run than
+//! in the etcd run, apart from noise. No alarm is raised, and Holdfast finds no difference in the data.
 //!
-//! Worked example: the kill of the leading newcomer pauses the clients for 1.2 s if it is an etcd. Beside
-//! Holdfast up to 3.4 s pass, because an election takes one or two election timeouts, and may be repeated.
+//! Worked example: the new member is killed while it leads. If it is an etcd, the clients pause for
+//! 1.2 s. Then up to 3.4 s are accepted for Holdfast, because an election takes one or two election
+//! timeouts, and may be repeated.
 
 mod past;
 mod phases;
@@ -64,7 +65,7 @@ struct Trial<'a> {
 pub fn main(options: &Options) -> ExitCode {
     let outcome = compare(options);
     let (Ok(text) | Err(text)) = &outcome;
-    // The exit code has the verdict even if nobody reads the output.
+    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
     drop(writeln!(std::io::stdout(), "{text}"));
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -4,7 +4,7 @@
 //! that would excuse missing events.
 //!
 //! Laws that are checked:
-//! 1. The watch has each acknowledged version, once and in order.
+//! 1. The watch delivers each acknowledged version, once and in order.
 //! 2. A list has each object at its last acknowledged version, or at a later one.
 //!
 //! Worked example: an update of c7 is answered with version 950. A later list with c7 at 940 fails the run.
@@ -121,7 +121,7 @@ impl Kubernetes {
         lost.map_or(Ok(()), |lost| Err(format!("a list of Kubernetes lacks {lost:?}")))
     }
 
-    /// Watches for a second. Returns the last version, or a broken law.
+    /// Watches for a second. Returns the last version, or the description of a violated law.
     fn watch(&mut self) -> Result<i64, String> {
         let mut last = *self.watched.last().expect("the first object is there");
         let query = format!("?watch=true&timeoutSeconds=1&resourceVersion={last}");

@@ -1,11 +1,14 @@
 //! Follows the manual step by step, and kills members between the steps and during them.
 //!
 //! Laws:
-//! 1. The status alone selects a step. A command that has failed is counted, and the status is read again.
-//! 2. Each voter renews a lease under each program that it sees in the lead.
-//! 3. Each way has the kills of [`DUE`]. One member is down at a time, except during the switch.
+//! 1. The output of `takeover status` alone selects the next step. A failed command is counted, and
+//!    the status is read again.
+//! 2. Each voter renews a lease once for each program (etcd, Holdfast) that it sees as the leader.
+//! 3. Each direction (to Holdfast, back to etcd) includes the kills of [`DUE`]. One member is down
+//!    at a time, except during the switch to Holdfast's log.
 //!
-//! Worked example: h4 has become the leader. e1 is killed, misses 200 entries, and gets a snapshot of h4.
+//! Worked example: Holdfast member h4 has become the leader. etcd member e1 is killed, misses 200
+//! entries, and gets a snapshot from h4.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
@@ -19,11 +22,12 @@ use super::visitor::LEASE;
 use super::{Plan, patiently};
 use crate::dice::Dice;
 
-/// The kinds of victims, as [`Operator::kind`] names them.
+/// The kinds of members that must be killed in each direction of the take-over, as
+/// [`Operator::kind`] names them.
 const DUE: [&str; 4] =
     ["holdfast under etcd", "etcd under holdfast", "etcd leader", "holdfast leader"];
 
-/// A way without elections and failures has 11 steps.
+/// Without elections and failures, one direction of the take-over has 11 steps.
 const STEPS_MAX: usize = 30;
 
 const NEWCOMER: &str = r#" --name "$NAME" --peer-urls "$PEER_URL" --client-urls "$CLIENT_URL""#;
@@ -33,7 +37,7 @@ pub(super) struct Operator {
     terminal: Terminal,
     dice: Dice,
     goes_back: bool,
-    /// The rows of the last status, by the places of their members.
+    /// The rows of the last `takeover status`, by the member's index in `Site::places`.
     members: BTreeMap<usize, Value>,
     kills: BTreeMap<String, usize>,
     failures: Vec<String>,
@@ -63,7 +67,7 @@ impl Operator {
         Ok(Operator { site, terminal, dice, goes_back, members, kills, failures, renewers })
     }
 
-    /// Goes the whole way. Returns its report.
+    /// Performs the whole take-over. Returns its report.
     pub fn run(&mut self) -> Result<String, String> {
         let began = self.site.observer.now();
         self.terminal.run(
@@ -127,7 +131,8 @@ impl Operator {
             if self.terminal.unused.contains(&dry_run) {
                 patiently(|| self.terminal.run(&dry_run))?;
             }
-            // A command that has failed may have added the learner. It prints the start again.
+            // A failed command may have added the learner. Repeating it prints the learner's start
+            // command again.
             let adds = step == "add" || rows(&status).len() > self.members.len();
             let flags = if adds {
                 self.prepare_newcomer(program)?;
@@ -140,7 +145,7 @@ impl Operator {
             };
             let is_undisturbed =
                 self.terminal.unused.iter().any(|line| line.ends_with(&format!("{way}{flags}")));
-            // The member that leaves may end by itself, so it is no victim.
+            // The member that is being removed may exit by itself, so it is not killed.
             let victim = Some(self.any_member())
                 .filter(|it| step != "remove" || self.members[it]["name"] != status[way]["member"]);
             let victim = victim.filter(|_| !is_undisturbed && self.dice.once_in(4));
@@ -171,7 +176,8 @@ impl Operator {
         has_switched.then_some(()).ok_or(format!("the switch has not happened: {status}"))
     }
 
-    /// The last steps with kubeadm: an ordinary change of members after the switch.
+    /// The last steps with kubeadm: an ordinary member change replaces the extra member, after the
+    /// switch to Holdfast's log.
     fn replace_spare(&mut self) -> Result<(), String> {
         let place = self.prepare_newcomer("holdfast")?;
         let added = patiently(|| {
@@ -198,7 +204,8 @@ impl Operator {
             self.crash(victims)?;
         }
         match self.terminal.end(&line, process) {
-            // etcd changes no members within 5 s of a new connection. The command must wait by itself.
+            // etcd refuses member changes within 5 s of a new connection. The command must wait for
+            // that by itself.
             Err(why) if victims.is_empty() && why.contains("unhealthy cluster") => Err(why),
             output => Ok(output.map_err(|why| self.failures.push(why)).ok()),
         }
@@ -236,7 +243,8 @@ impl Operator {
         let is_mixed = BTreeSet::from_iter(voters().map(|(_, it)| text(&it["program"]))).len() == 2;
         let (at, victim) = due.iter().enumerate().find_map(|(at, kind)| {
             let victim = self.members.keys().find(|place| self.kind(**place) == *kind)?;
-            // Both programs shall take part in the election.
+            // A leader is killed only while both etcd and Holdfast have voters, so that both take
+            // part in the election.
             (is_mixed || !kind.ends_with("leader")).then_some((at, *victim))
         })?;
         due.remove(at);
@@ -323,7 +331,7 @@ impl Operator {
     }
 }
 
-/// The last line of an output. Warnings come before it.
+/// Parses the last line of an output. Warnings come before it.
 pub(super) fn json(output: &str) -> Result<Value, String> {
     let line = output.lines().last().unwrap_or_default();
     serde_json::from_str(line).map_err(|why| format!("{why}: {output}"))

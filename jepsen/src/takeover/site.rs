@@ -1,4 +1,5 @@
-//! The members of one run. They share four places, so the endpoints of the clients never change.
+//! The members of one run. They share four places (sets of URLs), so the endpoints of the clients
+//! never change.
 //!
 //! Law: a removed member runs until it ends by itself, or until its place is needed.
 //!
@@ -19,7 +20,8 @@ pub(super) const PLACES: usize = 4;
 
 pub(super) const ROOT: &str = "root:secret";
 
-/// A member that was away for a second needs a snapshot. All checks for corruption are on.
+/// With these flags, a member that was down for a second needs a snapshot, and all checks for
+/// corruption are on.
 pub(super) const TESTING_FLAGS: &str = "--heartbeat-interval=50 --election-timeout=500 --bcrypt-cost=4 \
     --snapshot-count=30 --snapshot-catchup-entries=30 --watch-progress-notify-interval=5s \
     --corrupt-check-time=3s --compact-hash-check-time=3s \
@@ -40,7 +42,7 @@ pub(super) struct Site {
     pub places: [Member; PLACES],
     /// The names of all members so far. Each begins with the first letter of its program.
     pub names: Vec<String>,
-    /// The flags of each later start, beside the member's own and those for TLS.
+    /// Flags for each later start of a member, in addition to its own flags and those for TLS.
     pub flags: String,
     has_users: bool,
 }
@@ -64,7 +66,7 @@ impl Site {
         let authority = Authority::new("holdfast");
         let tls = Some(Tls::make(&folder.join("client"), &authority)?.client_config());
         layout.flags = Tls::make(&layout.dir.join("member"), &authority)?.flags();
-        // The certificate of the clients names a user. That of the members must not.
+        // The clients' certificate names a user. The members' certificate must not name one.
         let (certificate, key) = authority.make("member", &["127.0.0.1"], 2);
         fs::write(folder.join("member/own.crt"), certificate).map_err(at(folder))?;
         fs::write(folder.join("member/own.key"), key).map_err(at(folder))?;
@@ -107,7 +109,7 @@ impl Site {
         format!("{program:.1}{}", self.names.len() + 1)
     }
 
-    /// The command for the next member, where `ctl` prints none.
+    /// The start command of the next member, for the cases in which `ctl` prints none.
     pub fn command(&self, program: &str, place: usize, cluster: &str) -> String {
         let (name, client, peer) =
             (self.next_name(program), self.client_url(place), self.peer_url(place));
@@ -118,7 +120,6 @@ impl Site {
         )
     }
 
-    /// Starts a new member.
     pub fn install(&mut self, place: usize, command: &str) -> Result<(), String> {
         let name = self.next_name(command);
         self.names.push(name.clone());
@@ -156,7 +157,7 @@ impl Site {
         Err(format!("{name} has ended ({status}): {:.600}", log.lines().last().unwrap_or_default()))
     }
 
-    /// Looks for forbidden lines, and counts the snapshots between the two programs.
+    /// Looks for forbidden lines in the logs, and counts the snapshots sent between etcd and Holdfast.
     pub fn read_logs(&self) -> Result<String, String> {
         let logs = Vec::from_iter(self.names.iter().map(|name| (name, self.log(name))));
         for (name, log) in &logs {

@@ -1,8 +1,9 @@
 //! Runs the operator's commands in a shell, and writes them with their output to `operator.txt`.
 //!
-//! Law: a command of the manual counts as run when exactly its line has succeeded.
+//! Law: a command of the manual counts as tested only when exactly the same command line has succeeded.
 //!
-//! Worked example: the manual gets a new flag in a command. Runs fail until the operator types it, too.
+//! Worked example: a flag is added to a command in the manual. The test fails until its own command
+//! has the flag, too.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -77,12 +78,13 @@ impl Terminal {
     }
 
     pub fn note(&self, text: &str) {
-        // No verdict depends on the transcript.
+        // Write errors are ignored: no verdict depends on the transcript.
         let _ = writeln!(&self.transcript, "[{:.2?}] {text}", self.observer.now());
     }
 }
 
-/// A shell that becomes the command, so that a signal reaches it. It has none of the user's settings.
+/// A shell that `exec`s the command, so that signals reach the command. It has none of the user's
+/// settings.
 pub(super) fn shell(folder: &Path, line: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", &format!("exec /usr/bin/env {line} \"$@\""), "sh"]).current_dir(folder);

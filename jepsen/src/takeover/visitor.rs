@@ -3,10 +3,11 @@
 //!
 //! Laws that are checked:
 //! 1. The events have every revision from the first on, once and in order.
-//! 2. Each acknowledged write is an event of its revision.
+//! 2. Each acknowledged write appears as an event with its revision.
 //! 3. The lease never ends.
 //!
-//! Worked example: e1 has sent r900 last. The first event from h4 must be of r901.
+//! Worked example: the last event from member e1 had revision 900. The first event from member h4
+//! must have revision 901.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
@@ -26,7 +27,7 @@ use crate::proto::mvccpb::KeyValue;
 
 pub(super) const LEASE: i64 = 7;
 
-/// A compaction keeps this many revisions. The next one follows after as many more.
+/// A compaction keeps this many revisions. It is also the least distance between two compactions.
 const KEPT: i64 = 400;
 
 /// What the threads of a run tell each other.
@@ -98,7 +99,7 @@ impl<'a> Visitor<'a> {
         Ok(self.events)
     }
 
-    /// Works on one member until a call fails. Returns a broken law.
+    /// Works on one member until a call fails. Returns a description if a law is violated.
     async fn visit(&mut self, place: usize) -> Option<String> {
         let channel = self.setting.endpoints.connect(place).await?;
         let (mut kv, mut leases) =
@@ -142,7 +143,7 @@ impl Events {
         self.seen.last().map_or(1, |event| event.0)
     }
 
-    /// Law 1, for the events of one response.
+    /// Records the events of one response, and checks that no revision is missing or repeated (law 1).
     fn take(&mut self, pairs: &[KeyValue]) -> Result<(), String> {
         for pairs in pairs.chunk_by(|a, b| a.mod_revision == b.mod_revision) {
             let (before, revision) = (self.revision(), pairs[0].mod_revision);
@@ -154,7 +155,7 @@ impl Events {
         Ok(())
     }
 
-    /// Law 2.
+    /// Checks that each acknowledged write has appeared as an event (law 2).
     pub fn check(&self, history: &[Operation]) -> Result<String, String> {
         let writes = history.iter().filter_map(Operation::answer).flat_map(|it| &it.written);
         for write in writes.clone() {
@@ -176,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_and_a_repetition_are_found() {
+    fn a_missing_or_repeated_revision_is_found() {
         let pair = |mod_revision| KeyValue { mod_revision, ..Default::default() };
         let mut events = Events::default();
         assert!(events.take(&[2, 2, 3].map(pair)).is_ok());

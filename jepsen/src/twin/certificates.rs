@@ -1,7 +1,8 @@
-//! Certificates for a comparison over TLS: both servers show the same one, and each user has one.
+//! Certificates for a comparison over TLS: both servers present the same certificate, and each user
+//! has its own.
 //!
-//! The folder has the members' files ([`Tls`]), and `NAME.crt` with `NAME.key` for
-//! each of [`CLIENTS`]. The common name is the client's user. `plain` has none, because the JSON
+//! The folder has the members' files ([`Tls`]), and `NAME.crt` with `NAME.key` for each of
+//! [`CLIENTS`]. The common name is the client's user. `plain` has no common name, because the JSON
 //! gateway refuses clients that have one.
 
 use std::fs;

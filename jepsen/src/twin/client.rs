@@ -1,16 +1,15 @@
 //! Runs steps on one of the two clusters, and returns its answers as lines of text.
 //!
-//! The line of a call is `ok MESSAGE`, or a code and a text such as
-//! `NotFound "etcdserver: requested lease not found"`. The lines of calls that go on begin with the
-//! call's name, and the last one says how the call ended: `w1: MESSAGE`, `w1: end ok`. An error
-//! from the JSON gateway is followed by the head of its HTTP response:
-//! `NotFound "…" 404 content-type=application/json`.
+//! The line of a call is `ok MESSAGE`, or a code and a text such as `NotFound "etcdserver:
+//! requested lease not found"`. The lines of a background call begin with the call's name, and the
+//! last one says how the call ended: `w1: MESSAGE`, `w1: end ok`. An error from the JSON gateway is
+//! followed by the HTTP status and headers: `NotFound "…" 404 content-type=application/json`.
 //!
 //! Laws:
 //!  1. Lines have names instead of the values that the server has chosen. The [`rules`] have
 //!     removed the other values that differ between any two servers.
-//!  2. Lines of calls that go on are in the order of the calls' names. The messages of one call
-//!     keep their order, except as [`rules::order`] says.
+//!  2. The lines of background calls are sorted by the calls' names. The messages of one call keep
+//!     their order, except as [`rules::order`] says.
 
 pub(super) mod commands;
 pub(super) mod gateway;
@@ -45,19 +44,18 @@ const PATIENCE: Duration = Duration::from_secs(12);
 /// How long the next step waits for the first answer of a call through the gateway.
 const OPENING: Duration = Duration::from_millis(350);
 
-/// If no line has come for this time, no more lines are expected.
+/// The idle timeouts after which no more lines of an answer are expected.
 #[derive(Clone, Copy, Debug)]
 pub struct Quiet {
-    /// The time while fewer lines have come than are expected.
+    /// The timeout while fewer lines have come than are expected.
     pub missing: Duration,
-    /// The time after the expected number of lines.
+    /// The timeout after the expected number of lines has come.
     pub done: Duration,
 }
 
-/// How members are reached.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// Whether calls go through the JSON gateway, if it has them.
+    /// Whether calls go through the JSON gateway, for the methods that it supports.
     pub json: bool,
     /// The certificates for TLS. `None`: no TLS.
     pub certificates: Option<Certificates>,
@@ -81,7 +79,7 @@ pub struct ClusterClient {
     cluster: u64,
     members: Vec<u64>,
     going: BTreeMap<String, Going>,
-    /// The number of requests that were sent instead of a stream's further messages.
+    /// The number of stream messages that were sent as separate requests, as HTTP/1 requires.
     further: usize,
     proxy: Option<Proxy>,
     tools: Option<Tools>,
@@ -92,7 +90,7 @@ impl ClusterClient {
     /// address comes first. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// They do not answer in time.
+    /// The members do not answer in time.
     pub async fn connect(
         name: &str,
         members: &[SocketAddr],
@@ -116,7 +114,8 @@ impl ClusterClient {
         Ok(side)
     }
 
-    /// Lets steps run the command lines of a cluster's program. With a `namespace`, starts its proxy.
+    /// Lets steps run `ctl` and `util` commands with this cluster's binaries. With a `namespace`,
+    /// also starts a gRPC proxy.
     pub(super) async fn use_programs(
         &mut self,
         side: Side,
@@ -124,7 +123,7 @@ impl ClusterClient {
         namespace: Option<&str>,
     ) -> Result<(), String> {
         self.tools = Some(Tools::of(side, layout).map_err(|cause| cause.to_string())?);
-        // Until a command has granted a lease, no lease has this id.
+        // Until a command has granted a lease, `$granted` is an id that no lease has.
         self.names.alias("$granted", "404");
         if let Some(namespace) = namespace {
             let proxy = self.proxy.insert(Proxy::start(side, layout, namespace).await?);
@@ -140,8 +139,8 @@ impl ClusterClient {
         self.addresses[0]
     }
 
-    /// Waits until all members have published their names and the cluster has a version. Then names
-    /// the members' values.
+    /// Waits until all members have published their names and the cluster has a version. Then binds
+    /// placeholders such as `$m1` to the members' values.
     async fn meet(&mut self, addresses: &[SocketAddr]) -> Result<(), String> {
         let begun = Instant::now();
         loop {
@@ -160,7 +159,8 @@ impl ClusterClient {
         if text.matches("clientURLs:").count() != count {
             return Err(format!("{}: members are missing: {text}", self.name));
         }
-        // Only a cluster that knows its version accepts the previous one as a target.
+        // Checks that the cluster has a version: only then does it accept the previous version as a
+        // downgrade target.
         if self.ask("Maintenance.Downgrade", "version:\"3.6\"").await.is_err() {
             self.ask("Maintenance.Downgrade", "version:\"3.5\"").await?;
         }
@@ -176,7 +176,7 @@ impl ClusterClient {
         self.members = vec![0; addresses.len()];
         self.cluster = rules::number_at(list, "header.cluster_id");
         self.names.bind("$cluster", &self.cluster.to_string());
-        // Until a member is added, no member has this id.
+        // Until a member is added, `$added` is an id that no member has.
         self.names.alias("$added", "405");
         for member in rules::messages_at(list, "members") {
             let client = rules::texts_at(&member, "clientURLs").join(",");
@@ -222,10 +222,11 @@ impl ClusterClient {
         schema::decode(&answer, &method.output)
     }
 
-    /// Runs a step. `expected` is the number of the other side's lines, if that is known.
+    /// Runs a step. `expected` is the number of lines that the other cluster has answered, if that
+    /// is known.
     ///
     /// # Errors
-    /// A step that cannot be done on any side.
+    /// The step cannot run on either cluster.
     pub async fn run(
         &mut self,
         step: &Step,
@@ -439,7 +440,7 @@ impl ClusterClient {
         CallMetadata { token, require_leader: caller.require_leader }
     }
 
-    /// A call's method. Raw bytes can only go by gRPC.
+    /// Looks up the method of a call. A message of raw bytes can only go by gRPC.
     fn method(&self, name: &str, message: &str) -> Result<Method, String> {
         let mut method = self.schema.method(name)?;
         method.json.take_if(|_| message.starts_with("raw "));

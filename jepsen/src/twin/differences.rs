@@ -1,7 +1,8 @@
 //! Decides which differences between two answers count, and shows them.
 //!
-//! Values that each server chooses get [`names`]. The [`rules`] remove the other values that differ
-//! between any two servers. The intended differences are [`known`]. The rest is in the [`report`].
+//! Values that each server chooses are replaced by placeholder [`names`]. The [`rules`] remove the
+//! other values that differ between any two servers. The intended differences are in [`known`]. All
+//! others go into the [`report`].
 
 pub mod known;
 pub mod names;

@@ -230,12 +230,12 @@ impl Generator {
 
 /// The step that must come next, so that no later answer depends on the time.
 fn follow_up(step: &Step, answer: &str) -> Option<Step> {
-    // Both servers derive the id of a new member from its URLs and the current second. They refuse an
-    // id that was used before. Each side waits in turn, so more than a second passes.
+    // Both servers derive the id of a new member from its URLs and the current second, and refuse
+    // an id that was used before. The wait runs once for each server, so more than a second passes.
     if answer.contains(",member{") {
         return Some(Act::Wait(510).into());
     }
-    // Changed JSON can ask for a lease that would expire while the script runs.
+    // Mutated JSON can ask for a lease that would expire while the script runs.
     let is_grant = matches!(&step.act, Act::Post { path, .. } if path.ends_with("/lease/grant"));
     let (id, ttl) = answer.split_once(",ID:")?.1.split_once(",TTL:")?;
     let is_short = ttl.parse().is_ok_and(|seconds: i64| seconds < 4_000);

@@ -40,11 +40,11 @@ fn files_in(folder: &str) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// Sends the requests of a file to a new member. Returns the differences that are not listed.
+/// Sends the requests of a file to a new member. Returns the differences that are not listed as intended.
 ///
-/// The member's folder is made in `parent`. `start` gets a cluster of one member that does not run
-/// yet, and starts a member with the flags [`Cluster::arguments`]. The result of `start` is dropped
-/// after the last answer.
+/// The member's folder is made in `parent`. `start` gets a cluster of one member that is not
+/// running yet, and must start it with the flags [`Cluster::arguments`]. The result of `start` is
+/// dropped after the last answer.
 ///
 /// # Errors
 /// The file is invalid or has no answers, or the member does not answer.

@@ -1,10 +1,10 @@
 //! Restores the snapshot of each server for the other one, and compares the answers. `etcdutl`
 //! restores Holdfast's snapshot for etcd.
 //!
-//! The restored server must give the same answers as the one that the snapshot came from: all keys
-//! at each revision, the hash of the history up to there, leases, users and roles.
+//! The restored server must give the same answers as the server that the snapshot came from: all
+//! keys and HashKV at each revision, leases, users and roles.
 //!
-//! Leaves out the time that leases have left.
+//! The remaining TTLs of leases are not compared.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +19,6 @@ use crate::harness::{Cluster, Folder, Side};
 
 /// A server, and the program that restores snapshots for it.
 pub struct Target {
-    /// The kind of server.
     pub side: Side,
     pub server: PathBuf,
     /// The program and its first arguments, before `snapshot restore`.

@@ -11,23 +11,23 @@ use super::generate::Generator;
 use super::script::step::{Act, Step};
 use super::script::{Entry, Script};
 
-/// The waiting times for etcd. The number of its lines is not known before.
+/// The idle timeouts for etcd's answers. The number of their lines is not known in advance.
 const REFERENCE: Quiet =
     Quiet { missing: Duration::from_millis(350), done: Duration::from_millis(350) };
 
-/// The waiting times for both sides if their answers differ, because the machine may be busy.
+/// Longer idle timeouts for both sides when their answers differ, because the machine may be busy.
 const LATE: Quiet = Quiet { missing: Duration::from_secs(2), done: Duration::from_secs(2) };
 
-/// The waiting times for Holdfast. It must give as many lines as etcd, and then no more.
+/// The idle timeouts for Holdfast's answers. It must give as many lines as etcd, and then no more.
 const OURS: Quiet = Quiet { missing: Duration::from_secs(3), done: Duration::from_millis(60) };
 
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// The steps with etcd's lines.
+    /// The steps, each with etcd's answer.
     pub entries: Vec<Entry>,
-    /// The differences that are not listed.
+    /// The differences that are not listed as intended.
     pub differences: Vec<Difference>,
-    /// The number of occurrences of each listed difference.
+    /// How often each intended difference has occurred.
     pub listed: BTreeMap<&'static str, usize>,
     /// The differences after each server has restored the other one's snapshot.
     pub restored: Vec<String>,
@@ -36,7 +36,7 @@ pub struct Outcome {
 }
 
 pub enum Source<'a> {
-    /// This number of generated steps.
+    /// This many steps from the generator.
     Drawn(&'a mut Generator, usize),
     Script(&'a [Entry]),
 }
@@ -83,8 +83,8 @@ pub async fn compare(
     Ok(outcome)
 }
 
-/// Whether two answers differ only in the hash of a compaction that has left no key, which DIFFERENCES.md
-/// lists. etcd is asked, because the answers do not show that.
+/// Whether two answers differ only in the hash after a compaction that has left no key.
+/// DIFFERENCES.md lists this case. The answers do not show whether a key is left, so etcd is asked.
 async fn is_hash_of_no_key(
     reference: &mut ClusterClient,
     theirs: &[String],

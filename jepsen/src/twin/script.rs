@@ -12,7 +12,7 @@
 //! < ok header{revision:2}         a line of its answer
 //! ```
 //!
-//! Law: what is written reads back as the same script.
+//! Law: a script that is written as text is parsed back into the same script.
 
 pub mod step;
 
@@ -21,7 +21,6 @@ use std::path::Path;
 
 use step::Step;
 
-/// A step, and its answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The remarks before the step.
@@ -35,9 +34,8 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub members: usize,
-    /// The flags of each member.
     pub flags: Vec<String>,
-    /// Calls go through the JSON gateway where it has them.
+    /// Whether calls go through the JSON gateway, for the methods that it supports.
     pub json: bool,
     /// Members and clients show each other certificates.
     pub tls: bool,
@@ -51,13 +49,11 @@ impl Default for Setting {
     }
 }
 
-/// A script, or recorded answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Script {
     /// The first remarks, about the whole script.
     pub head: Vec<String>,
     pub setting: Setting,
-    /// The steps in order.
     pub entries: Vec<Entry>,
 }
 
@@ -120,7 +116,6 @@ impl Script {
         Some(())
     }
 
-    /// The script as text.
     pub fn text(&self) -> String {
         let mut out = String::new();
         let mut line = |mark: &str, rest: &str| {
@@ -149,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn a_parsed_script_is_written_back_as_the_same_text() {
         let text = "# About it.\n! members 3\n! flag --a=1\n! proxy\n! json\n! tls\n\n# Why.\n> KV.Put key:\"a\"\n< ok header{revision:2}\n\n> gather\n";
         let script = Script::parse(text).expect("a script");
         assert_eq!((script.head.len(), script.setting.members, script.entries.len()), (1, 3, 2));
@@ -158,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn an_invalid_script_is_refused() {
         for text in ["< ok", "> nonsense", "! members x", "what"] {
             assert!(Script::parse(text).is_err(), "{text}");
         }

@@ -1,15 +1,14 @@
-//! Makes a script with a difference smaller: it removes the steps that the difference does not
-//! need, at first half of them at once.
+//! Shrinks a script that shows a difference: removes the steps that the difference does not need,
+//! beginning with half of the steps at once.
 //!
-//! Each attempt runs on two new clusters, so there are at most [`ATTEMPTS`]. A smaller script
-//! counts when its last difference is of the same kind ([`Difference::kind`]).
+//! Each attempt runs on two new clusters, so there are at most [`ATTEMPTS`]. A smaller script is
+//! accepted if its last difference is of the same kind as before ([`Difference::kind`]).
 
 use super::Twins;
 use super::differences::report::Difference;
 use super::run::Source;
 use super::script::{Entry, Script};
 
-/// The largest number of attempts.
 const ATTEMPTS: usize = 60;
 
 /// The smaller script. `None` if nothing differs.

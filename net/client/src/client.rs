@@ -1,10 +1,10 @@
 //! Makes calls to a cluster, over a connection to one of its members at a time.
 //!
 //! `method.rs` has the methods, and `link.rs` a single connection. Laws: 1. the endpoints are tried
-//! in order, the next one when the last has failed or has been silent for a moment; 2. when a
-//! connection is lost, or its member cannot serve or does not answer in time, the next call goes to the
-//! endpoint after it; 3. a failed call that may have changed data is not repeated, unless the repetition
-//! does no harm; 4. a call has no time limit, unless the client has a deadline ([`Client::until`]).
+//! in order, the next one when the previous one has failed or has been silent for a moment; 2. when
+//! a connection is lost, or its member cannot serve or times out, the next call goes to the next
+//! endpoint; 3. a failed call that may have changed data is not retried, unless a retry does no
+//! harm; 4. a call has no time limit, unless the client has a deadline ([`Client::until`]).
 //!
 //! Worked example: with `--endpoints a:2379,b:2379`, the member `a` accepts connections, but never
 //! answers. `b` answers a `get` a quarter of a second later.
@@ -45,11 +45,10 @@ pub struct Client {
     line: Arc<Mutex<Line>>,
     /// When all calls end with a timeout.
     deadline: Option<Instant>,
-    /// Why there is no connection; `None` if the user is not told.
+    /// Why there is no connection; `None` if the client does not report causes to the user.
     unreached: Option<Arc<Unreached>>,
 }
 
-/// A member that the client can call.
 #[derive(Clone, Debug)]
 enum Destination {
     Network(Route),
@@ -94,8 +93,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The exit of a command that has its own exit code and message for a failure. A failed login
-    /// has the same exit in all commands.
+    /// Turns the failure into a command's exit, with `code` and the message that `words` makes. A
+    /// failed login ignores both: it has the same exit in all commands.
     pub fn exit(self, code: i32, words: impl FnOnce(&str) -> String) -> Exit {
         match self.is_login {
             true => self.into(),
@@ -130,25 +129,24 @@ impl From<Failure> for Exit {
     }
 }
 
-/// What to do after a call has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     GiveUp,
-    /// Log in again, then call again.
     LogIn,
-    /// Call another member.
     MoveOn,
 }
 
 impl Next {
-    /// The rule of etcd's client. `has_others` tells whether there is more than one endpoint.
+    /// Decides about a retry as etcd's client does. `has_others` tells whether there is more than
+    /// one endpoint.
     pub fn after(fault: &Fault, is_repeatable: bool, has_others: bool) -> Next {
         let text = fault.status.message();
         match fault.status.code() {
             _ if fault.is_unsent => Next::MoveOn,
             _ if LOGIN_ENDED.contains(&text) => Next::LogIn,
             _ if text == FOR_VOTERS && has_others => Next::MoveOn,
-            // Each further attempt would wait for the member's greeting, and the reason would be lost.
+            // The only member refuses all clients. A retry would wait for its first HTTP/2 frame,
+            // and this error would be lost.
             _ if serves_nobody(text) && !has_others => Next::GiveUp,
             _ if serves_nobody(text) => Next::MoveOn,
             Code::Unavailable if is_repeatable => Next::MoveOn,
@@ -199,8 +197,8 @@ impl Client {
         Client { options, ..self.with_own_connection() }
     }
 
-    /// The same client, which tells the user why no endpoint is connected. It does so when a call
-    /// times out, and after a long wait.
+    /// A clone that tells the user why no endpoint is connected: when a call times out, and after a
+    /// long wait.
     #[doc(hidden)]
     pub fn explaining(self) -> Client {
         Client { unreached: Some(Arc::default()), ..self }
@@ -246,7 +244,7 @@ impl Client {
         self.call(method, request, method::is_repeatable(method.path)).await
     }
 
-    /// Like [`Client::ask`], for a request that may be repeated although its method may not.
+    /// Like [`Client::ask`], for a request that is safe to retry although its method in general is not.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -258,7 +256,7 @@ impl Client {
         self.call(method, request, true).await
     }
 
-    /// Like [`Client::ask`], but returns the error of a member that cannot serve.
+    /// Like [`Client::ask`], but returns the error of a member that cannot serve, instead of retrying.
     #[doc(hidden)]
     pub async fn ask_once<Q: Message, A: Message + Default>(
         &self,
@@ -305,8 +303,8 @@ impl Client {
         serves_nobody(text) || !failure.is_login && may_pass
     }
 
-    /// Whether another attempt has a newer identity than the one that a member has refused with
-    /// this message. A user logs in again. A member identifies a certificate anew for each call.
+    /// Whether a retry can get past `message`, an error about an outdated identity. A user can log
+    /// in again, and a member identifies a certificate anew for each call.
     fn can_renew_identity(&self, message: &str) -> bool {
         match self.options.caller {
             Caller::User(..) => LOGIN_ENDED.contains(&message),
@@ -315,17 +313,16 @@ impl Client {
         }
     }
 
-    /// Whether the caller can log in.
     pub(crate) fn has_password(&self) -> bool {
         matches!(self.options.caller, Caller::User(..))
     }
 
-    /// Lets the next call log in again.
+    /// Makes the next call log in again.
     pub(crate) async fn log_out(&self) {
         self.line.lock().await.token = None;
     }
 
-    /// Opens a stream. It belongs to one connection and is not opened again.
+    /// Opens a stream. It belongs to one connection, and is not reopened after a failure.
     ///
     /// # Errors
     /// As [`Client::ask`]; a call that failed is not repeated.
@@ -365,7 +362,8 @@ impl Client {
         self.move_on_if(|_| true);
     }
 
-    /// The lock of the line is held until some member answers, so a call that has failed does not wait for it.
+    /// Gives up the connection in use if `is_meant` agrees. Does not wait for the lock, which a
+    /// task that connects holds until some member answers.
     fn move_on_if(&self, is_meant: impl FnOnce(&Line) -> bool) {
         if let Ok(mut line) = self.line.try_lock()
             && is_meant(&line)
@@ -380,8 +378,8 @@ impl Client {
         self.move_on_if(|line| line.uses(link));
     }
 
-    /// Prepares the next call after a failure: it may go to another endpoint, and logs in again. A
-    /// watch that continued with an old token would be refused permanently.
+    /// After a failure, prepares the next call: it may go to another endpoint, and logs in again. A
+    /// watch that resumed with an old token would be refused permanently.
     async fn note(&self, fault: &Fault, link: &Link) {
         let next = Next::after(fault, true, self.targets.len() > 1);
         if next == Next::MoveOn {
@@ -470,7 +468,7 @@ impl Client {
     /// Connects to the first endpoint that answers. The attempts begin with the endpoint `first`.
     /// Also returns the index of the endpoint. Fails only if all members are local and gone.
     ///
-    /// Each endpoint is tried again by itself, so a silent one does not delay the others.
+    /// Each endpoint is retried independently, so a silent one does not delay the others.
     fn dial(&self, first: usize) -> BoxFuture<'_, Result<(Link, usize), Failure>> {
         Box::pin(async move {
             let attempt = |at: usize, pause: Option<Duration>| {
@@ -574,7 +572,8 @@ impl Client {
         }
         if had_time {
             self.explain();
-            // A member that is frozen, or cut off from its peers, would let the next call time out, too.
+            // Leaves this member: if it is frozen or partitioned from its peers, the next call
+            // would time out, too.
             self.move_on_if(|line| self.targets.len() > 1 && Some(line.at) == first);
         }
         let is_login =
@@ -603,7 +602,7 @@ async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
     }
     let stream = target.connect().await;
     let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
-    // Each other endpoint gets its chance first.
+    // A silent server gets a health check only after all other endpoints have been tried.
     let probe_after = Some(PATIENCE * 2 * options.endpoints.len() as u32);
     Link::open_probing(stream, &endpoint, options.receive_max, probe_after).await
 }
@@ -621,8 +620,8 @@ fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> {
     A::decode(message).map_err(|cause| Status::internal(format!("the answer is broken: {cause}")))
 }
 
-/// Text for a field that must be UTF-8 in Protocol Buffers. Other bytes are refused, not replaced,
-/// with the message of etcd's client.
+/// Converts bytes for a protobuf `string` field. Invalid UTF-8 is refused with the message of
+/// etcd's client, and not replaced.
 ///
 /// # Errors
 /// The bytes are not UTF-8.
@@ -644,7 +643,7 @@ impl<A: Message + Default> Answers<A> {
     /// answer.
     ///
     /// # Errors
-    /// The call has failed. The client has noted where the next call should go.
+    /// The call has failed. The client has already chosen the endpoint for the next call.
     pub async fn next(&mut self, client: &Client) -> Result<Option<A>, Failure> {
         match self.messages.message().await {
             Ok(message) => Ok(message.map(decode).transpose()?),
@@ -675,12 +674,13 @@ pub fn has_login_ended(reason: &str) -> bool {
     LOGIN_ENDED.iter().any(|message| reason.ends_with(message))
 }
 
-/// Whether this is the answer of a member that sends its clients away. It has not carried out the call.
+/// Whether `text` is the error of a member that sends all clients to other members. Such a member
+/// has not carried out the call.
 fn serves_nobody(text: &str) -> bool {
     [Rejection::Fenced, Rejection::Withdrawn].iter().any(|why| why.text() == text)
 }
 
-/// The text of a failed call. etcd's own messages stand alone, others get gRPC's code.
+/// The error text of a failed call. gRPC's code is added, except to etcd's own messages.
 pub fn error_text(status: &Status) -> String {
     let text = status.message();
     match status.code() {
@@ -704,7 +704,7 @@ const LOGIN_ENDED: [&str; 3] =
 /// The answer of a learner to a call that only voters serve.
 const FOR_VOTERS: &str = "etcdserver: rpc not supported for learner";
 
-/// Go's message when the time of a context is up.
+/// Go's message when the deadline of a context has passed.
 pub const DEADLINE: &str = "context deadline exceeded";
 
 const ATTEMPTS_MAX: u32 = 100;

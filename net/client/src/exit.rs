@@ -2,7 +2,6 @@
 
 use std::fmt::{self, Display, Formatter};
 
-/// The exit of a command that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     pub code: i32,
@@ -47,7 +46,7 @@ impl Exit {
         Exit { code: Exit::ERROR, text: format!("Error: {sentence}\n{usage}\n") }
     }
 
-    /// An exit because a flag and its variable are both set.
+    /// An exit because a flag and its environment variable are both set.
     pub fn conflict(variable: &str) -> Exit {
         let sentence = "conflicting environment variable is shadowed by corresponding command-line \
                         flag (either unset environment variable or disable flag))";
@@ -67,7 +66,7 @@ fn log_line(level: &str, sentence: &str, variable: &str) -> String {
     format!("{{\"level\":{level},\"msg\":{sentence},\"environment-variable\":{variable}}}\n")
 }
 
-/// The warning about a variable that belongs to no flag.
+/// The warning about an environment variable that belongs to no flag.
 pub fn unrecognized(variable: &str) -> String {
     log_line("warn", "unrecognized environment variable", variable)
 }

@@ -2,8 +2,8 @@
 //!
 //! Law: no error contains the proxy's URL, which can hold a password.
 //!
-//! Worked example: the proxy `http://proxy:3128` gets `CONNECT a:2379`, and answers with the status
-//! 200. All later bytes of the connection are those of `a:2379`.
+//! Worked example: the proxy `http://proxy:3128` gets `CONNECT a:2379`, and answers `200`. All
+//! later bytes of the connection come from `a:2379`.
 
 use std::fmt::{self, Debug, Formatter};
 use std::io;
@@ -28,7 +28,8 @@ impl Proxy {
         use base64::prelude::{BASE64_STANDARD, Engine};
         use percent_encoding::percent_decode_str;
 
-        // After a `/`, `?` or `#` in a password, its beginning would be taken for the host.
+        // If a password contains `/`, `?` or `#`, the text before that character would be taken for
+        // the host.
         let is_bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
         if !matches!(url.scheme(), "http" | "https") || !is_bare {
             return None;
@@ -54,7 +55,8 @@ impl Proxy {
         let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;
-        // The bytes after the head belong to the server, so none of them may be read here.
+        // The bytes after the proxy's response header belong to the server, so none of them may be
+        // read here.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             if head.len() == HEAD_BYTES_MAX {
@@ -77,7 +79,7 @@ impl Debug for Proxy {
     }
 }
 
-/// The address in a host, with or without brackets.
+/// Parses a host as an IP address, with or without brackets.
 pub fn ip(text: &str) -> Option<IpAddr> {
     text.trim_matches(['[', ']']).parse().ok()
 }

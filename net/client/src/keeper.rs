@@ -1,9 +1,9 @@
 //! Keeps a lease alive as long as possible.
 //!
-//! Laws: 1. the lease is renewed after a third of the time to live that the server has granted;
-//! this time counts from when the last renewal was sent, because the server cannot count from
-//! earlier; 2. if a member does not answer soon, the next one is asked, while there is time; 3.
-//! only an answer of the server means that the lease is gone; without an answer, this is unknown.
+//! Laws: 1. the lease is renewed after a third of the TTL that the server has granted, counted from
+//! when the last renewal was sent, because the server's count cannot begin earlier; 2. if a member
+//! does not answer soon, the next one is asked, while there is time; 3. only an answer of the
+//! server shows that the lease is gone; without an answer, its state is unknown.
 //!
 //! Worked example: a lease of 10 seconds is renewed every 3.3 seconds. Its member is killed. The
 //! next renewal goes to another member, and the lease always has at least 6 seconds left.
@@ -19,7 +19,6 @@ use tonic::codegen::tokio_stream;
 use crate::client::{Answers, Client, Failure, Queue};
 use crate::method;
 
-/// Keeps one lease alive.
 #[derive(Debug)]
 pub struct Keeper {
     client: Client,
@@ -35,9 +34,9 @@ pub struct Keeper {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Renewal {
     Done(pb::LeaseKeepAliveResponse),
-    /// It has expired or was revoked.
+    /// The lease has expired or was revoked.
     Gone,
-    /// No member has answered during its time to live, so it may be gone.
+    /// No member has answered within the TTL, so the lease may be gone.
     Unknown,
 }
 
@@ -45,8 +44,8 @@ pub enum Renewal {
 struct Stream {
     asks: mpsc::Sender<pb::LeaseKeepAliveRequest>,
     answers: Answers<pb::LeaseKeepAliveResponse>,
-    /// Whether a request has no answer yet. Its late answer would be taken for that of a later
-    /// request, and promise too much time.
+    /// Whether a request is unanswered. Its late answer could be mistaken for that of a later
+    /// request, and the lease's remaining time would be overestimated.
     is_busy: bool,
 }
 
@@ -60,8 +59,8 @@ impl Keeper {
         Keeper { client, id, ttl, stream: None, due, alive_until: now + ttl }
     }
 
-    /// Waits for the next renewal, or for the end of the lease. After [`Renewal::Unknown`], another
-    /// call goes on trying.
+    /// Waits for the next renewal, or for the end of the lease. After [`Renewal::Unknown`], calling
+    /// this again continues the attempts.
     pub async fn next(&mut self) -> Renewal {
         sleep_until(self.due).await;
         while Instant::now() < self.alive_until {
@@ -110,8 +109,8 @@ impl Keeper {
     }
 }
 
-/// The time limit of one attempt. `left` is what remains of the lease's time: no attempt goes on
-/// when the lease may be gone.
+/// The timeout of one attempt. It is at most `left`, the lease's remaining time, after which the
+/// lease may be gone.
 fn patience(ttl: Duration, left: Duration) -> Duration {
     (ttl / 3).clamp(PATIENCE_MIN, PATIENCE_MAX).min(left)
 }
@@ -134,7 +133,7 @@ async fn answer(
     answer.ok_or_else(|| Status::unavailable("the stream has ended").into())
 }
 
-/// The assumed time to live, until the server has named it.
+/// The TTL that is assumed until the server has reported it.
 const TTL_ASSUMED: Duration = Duration::from_secs(5);
 /// Longer than any lease, but short enough to be added to a clock.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -148,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_attempt_is_longer_than_the_lease() {
+    fn no_attempt_to_renew_lasts_longer_than_the_lease() {
         let seconds = Duration::from_secs;
         for (ttl, left, expected) in [
             (seconds(60), seconds(40), PATIENCE_MAX),

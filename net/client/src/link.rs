@@ -1,9 +1,9 @@
 //! A connection to one endpoint, and calls over it whose messages are bytes.
 //!
 //! `client.rs` chooses the endpoint, and decides what happens after a failed call. Laws: 1. a
-//! connection counts only once the server has sent something over it, so a server that accepts it
-//! and stays silent is not connected; 2. a broken connection stays broken; 3. a fault says whether
-//! the request can have reached the server.
+//! connection counts as open only once the server has sent something over it, so a server that
+//! accepts it and stays silent is not connected; 2. a broken connection stays broken; 3. a `Fault`
+//! says whether the request can have reached the server.
 //!
 //! Worked example: the server is killed while it answers. The call ends with the code Unavailable
 //! and `error reading from server: ..`. From then on, `is_open` is false.
@@ -70,8 +70,8 @@ impl Link {
         Link::open_probing(stream, endpoint, receive_max, None).await
     }
 
-    /// Like [`Link::open`]. A server that is silent for `probe_after` gets a health check. A member
-    /// that is fenced or has withdrawn speaks only after a call.
+    /// Like [`Link::open`], but sends a health check if the server is silent for `probe_after`. A member
+    /// that is fenced, or that sends its clients to other members, sends nothing until it gets a call.
     pub(crate) async fn open_probing(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         endpoint: &Endpoint,
@@ -111,13 +111,11 @@ impl Link {
         *self.phase.borrow() == Phase::Open
     }
 
-    /// Returns when the connection has broken.
     pub async fn broken(&self) {
         // An error means that the connection is gone, which also ends the wait.
         drop(self.phase.clone().wait_for(|phase| *phase == Phase::Broken).await);
     }
 
-    /// Whether both are the same connection.
     pub fn is(&self, other: &Link) -> bool {
         self.phase.same_channel(&other.phase)
     }
@@ -132,7 +130,7 @@ impl Link {
         self.unary(path, metadata, request).await
     }
 
-    /// The future is boxed, so that only this crate compiles the calls of tonic.
+    /// Makes a unary call. The future is boxed, so that only this crate compiles tonic's code for calls.
     fn unary(
         &self,
         path: &'static str,
@@ -179,8 +177,8 @@ impl Link {
 }
 
 impl Fault {
-    /// Separates the server's answers from errors of the connection, and gives the latter the
-    /// messages of etcd's client.
+    /// Tells errors that the server has sent from errors of the connection. Errors of the
+    /// connection get the messages of etcd's client.
     pub fn of(status: Status) -> Fault {
         let causes = || std::iter::successors(status.source(), |cause| (**cause).source());
         if causes().any(|cause| cause.is::<Unsent>()) {

@@ -1,7 +1,7 @@
 //! Members in the client's own process. The client reaches them over a stream in memory.
 //!
-//! Law: a call fails with [`GONE`] when all members of its client have stopped for good. A client
-//! of the network cannot know that, and tries until its deadline.
+//! Law: a call fails with [`GONE`] when all members of its client have stopped permanently. A
+//! client over the network cannot know that, and retries until its deadline.
 //!
 //! Worked example: a client has three local members, and the first one stops. The next call goes
 //! to the second one.

@@ -1,8 +1,8 @@
-//! A place in the line of clients that want the same lock or the same leadership.
+//! A place in the queue of clients that want the same lock or the same leadership.
 //!
-//! The line consists of the keys below a name, oldest first. The owner of the oldest key holds the
-//! lock. Each key is attached to its owner's lease, so revoking the lease leaves the line. The keys
-//! are exactly those of etcd's client, so both kinds of clients share a line.
+//! The queue consists of the keys below a name, oldest first. The owner of the oldest key holds the
+//! lock. Each key is attached to its owner's lease, so revoking the lease leaves the queue. The
+//! keys are exactly those of etcd's client, so both kinds of clients can share a queue.
 //!
 //! Law: only the owner of a place changes its key. The server's own lock service is not used: it
 //! deletes the key of a client whose connection has broken, even if the client has got the lock
@@ -23,13 +23,13 @@ use crate::{method, prefix_end};
 
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// Makes calls about the line, without a time limit.
+    /// Makes the calls for the queue, without a time limit.
     client: Client,
     line: Vec<u8>,
     pub key: Vec<u8>,
-    /// The revision at which the key was created. Keys with smaller ones are before it.
+    /// The revision at which the key was created. Keys with lower revisions are ahead in the queue.
     pub revision: i64,
-    /// Whether the place was the first one from the beginning.
+    /// Whether the queue was empty when this place was taken.
     pub is_first: bool,
 }
 
@@ -49,7 +49,7 @@ impl From<Failure> for WaitError {
 }
 
 impl Place {
-    /// Takes a place at the end of the line.
+    /// Takes a place at the end of the queue.
     pub async fn take(
         client: &Client,
         name: &[u8],
@@ -89,8 +89,8 @@ impl Place {
         Ok(Place { client: client.patient(), line, key, revision, is_first })
     }
 
-    /// Waits until this place is the first one. Returns a revision that grows from holder to
-    /// holder.
+    /// Waits until this place is the first in the queue. Returns a revision that grows with each
+    /// new holder of the lock.
     ///
     /// # Errors
     /// A call failed, or the place was lost in the meantime.
@@ -120,13 +120,12 @@ impl Place {
         }
     }
 
-    /// Reads the key of the place.
     pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
         let request = pb::RangeRequest { key: self.key.clone().into(), ..Default::default() };
         self.client.ask(&method::RANGE, &request).await
     }
 
-    /// The newest key before this one, and the revision at which it was read.
+    /// The key directly ahead in the queue, and the revision at which it was read.
     async fn next_before(&self) -> Result<Option<(bytes::Bytes, i64)>, Failure> {
         let request = pb::RangeRequest {
             sort_order: SortOrder::Descend.into(),
@@ -146,7 +145,7 @@ impl Place {
         loop {
             let told = watches.next().await;
             let mut events = told.answer.events.iter();
-            // After a compaction, the caller reads the line again.
+            // A compaction may hide the deletion, so the caller reads the queue again.
             let is_hidden = told.answer.compact_revision != 0;
             if is_hidden || events.any(|event| event.r#type == i32::from(EventType::Delete)) {
                 return Ok(());
@@ -158,7 +157,7 @@ impl Place {
     }
 }
 
-/// All keys of a line, oldest first.
+/// A request for all keys of a queue, oldest first.
 pub fn oldest(line: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest {
         key: line.to_vec().into(),

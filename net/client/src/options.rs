@@ -26,7 +26,6 @@ pub struct Options {
 }
 
 impl Options {
-    /// The time limit of one attempt to connect.
     pub(crate) fn dial_limit(&self) -> Duration {
         if self.dial_timeout.is_zero() { Duration::MAX } else { self.dial_timeout.max(DIAL_MIN) }
     }

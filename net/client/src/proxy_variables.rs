@@ -1,8 +1,8 @@
 //! Chooses the HTTP proxy for an endpoint from `HTTPS_PROXY` and `NO_PROXY`, as gRPC for Go does.
 //!
-//! The archive has other rules for the same variables, those of S3's tools. Laws:
-//!  1. `HTTPS_PROXY` counts for endpoints with and without TLS. A name in upper case wins over its
-//!     lower case.
+//! The archive's client reads the same variables by other rules, those of S3's tools. Laws:
+//!  1. `HTTPS_PROXY` applies to endpoints with and without TLS. A variable in upper case takes
+//!     precedence over the one in lower case.
 //!  2. The connection to the proxy has no TLS, whatever its scheme. Its default port is 443.
 //!  3. `localhost` and loopback addresses are reached directly.
 //!  4. No message contains a variable's value, which can hold a password.
@@ -16,7 +16,7 @@ use crate::http_proxy::{Proxy, in_network, ip, is_loopback};
 /// that is set.
 ///
 /// # Errors
-/// The variable names no proxy. Go connects directly then.
+/// The variable's value is not a valid proxy. Go would connect directly in this case.
 pub(crate) fn proxy_for(
     address: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -43,10 +43,10 @@ fn parse(_: &str) -> Result<Proxy, &'static str> {
 #[cfg(feature = "http-proxy")]
 fn parse(value: &str) -> Result<Proxy, &'static str> {
     let rest = value.split_once("://").map_or(value, |(_, rest)| rest);
-    // A path means nothing. A slash before an `@` is in a password, and `Proxy::at` refuses it.
+    // A path is ignored. A slash before an `@` is part of a password, and `Proxy::at` refuses it.
     let place = rest.split_once('/').filter(|(_, path)| !path.contains('@'));
     let place = place.map_or(rest, |(place, _)| place);
-    // The scheme only gives the default port (law 2).
+    // `https` only selects the default port 443. The connection to the proxy has no TLS (law 2).
     let proxy = url::Url::parse(&format!("https://{place}")).ok().and_then(|url| Proxy::at(&url));
     let refusal = "is ignored: write it as http://host:port or http://user:password@host:port";
     Ok(Proxy { is_secure: false, ..proxy.ok_or(refusal)? })
@@ -106,9 +106,9 @@ mod tests {
         }
     }
 
-    /// The verdicts are those of etcdctl 3.7.1.
+    /// The expected results are those of etcdctl 3.7.1.
     #[test]
-    fn exceptions_are_those_of_etcdctl() {
+    fn no_proxy_exceptions_match_as_in_etcdctl() {
         for (exceptions, host, is_direct) in [
             ("", "localhost", true),
             ("", "127.0.0.2", true),

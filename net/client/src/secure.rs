@@ -39,7 +39,8 @@ use crate::http_proxy::Proxy;
 use crate::proxy_variables::proxy_for;
 use crate::target::Target;
 
-/// The TLS settings of a client, under the names of etcdctl's flags. An empty path is not given.
+/// The TLS settings of a client, named after etcdctl's flags. An empty path means that the flag is
+/// not given.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
     /// The file with the trusted authorities.
@@ -54,7 +55,6 @@ pub struct ClientTls {
     pub report: fn(&str),
 }
 
-/// A command line with TLS flags.
 pub trait TlsFlags {
     /// The settings from the flags whose names begin with `prefix`.
     fn tls(&self, prefix: &str) -> ClientTls;
@@ -76,11 +76,10 @@ pub struct Secure {
     report: fn(&str),
     /// Whether no endpoint is reached through an HTTP proxy.
     is_direct: bool,
-    /// The failures that were reported.
+    /// The failures that were already reported to the user.
     explained: Arc<Mutex<BTreeSet<String>>>,
 }
 
-/// The way to connect to an endpoint.
 #[derive(Clone, Debug)]
 pub struct Route {
     /// `host:port`, or the path of a unix socket.
@@ -94,7 +93,7 @@ pub struct Route {
 }
 
 impl Secure {
-    /// Takes the settings. Files are read only when an endpoint needs them.
+    /// Files are read only when an endpoint needs them.
     pub fn new(tls: ClientTls) -> Secure {
         let ClientTls { cacert, cert, key, insecure_transport, skip_verify, report } = tls;
         let given = [&cacert, &cert, &key].iter().any(|text| !text.is_empty());
@@ -117,13 +116,13 @@ impl Secure {
         Secure { side, ..Secure::new(flags.tls(side)) }
     }
 
-    /// The same, but every server must have a certificate for `domain`.
+    /// Requires every server to have a certificate for `domain`.
     pub fn for_domain(self, domain: &str) -> Secure {
         Secure { domain: Some(domain.to_owned()), preferred: true, ..self }
     }
 
-    /// The same for a client with these endpoints. If the first one is reached without an HTTP
-    /// proxy, all are, as in etcd's client. That also holds for endpoints that are learnt later.
+    /// Adapts the settings to a client's endpoints. If the first endpoint is reached without an
+    /// HTTP proxy, all are, as in etcd's client. That includes endpoints that are learnt later.
     #[doc(hidden)]
     pub fn for_endpoints(self, endpoints: &[String]) -> Secure {
         let first = endpoints.first().and_then(|endpoint| Target::of(endpoint).ok());
@@ -132,7 +131,7 @@ impl Secure {
         Secure { is_direct, ..self }
     }
 
-    /// How to connect to an endpoint for a page over HTTP/1.
+    /// How to connect to an endpoint for an HTTP/1 request.
     pub fn page(&self, endpoint: &str) -> Result<Route, Exit> {
         let mut target = self.route(endpoint)?;
         if let Some(config) = &mut target.tls {
@@ -156,15 +155,16 @@ impl Secure {
     fn proxy(&self, address: &str) -> Result<Option<Proxy>, Exit> {
         let proxy = proxy_for(address, |name| std::env::var(name).ok());
         if cfg!(not(feature = "http-proxy")) {
-            // A direct connection would go around a proxy that the operator has asked for.
+            // An invalid proxy is an error: a direct connection would bypass the proxy that the
+            // operator has asked for.
             return proxy.map_err(|why| Exit::new(Exit::BAD_ARGS, why));
         }
         Ok(proxy.map_err(|why| self.report_once(why)).unwrap_or_default())
     }
 
-    /// Reports why a TLS connection or a tunnel has failed, once for each cause, because another
-    /// attempt does not help against a wrong certificate or a wrong proxy. An endpoint that accepts
-    /// no connection is not mentioned.
+    /// Reports why a TLS handshake or a proxy tunnel has failed, because retries do not fix a wrong
+    /// certificate or proxy. Each cause is reported once. An endpoint that accepts no connection is
+    /// not reported.
     pub fn explain(&self, route: &Route, error: &io::Error) {
         if is_tunnel(error) || error.kind() == io::ErrorKind::InvalidData {
             self.report_once(unreached::line(route, error));
@@ -227,7 +227,6 @@ impl Route {
         unreached::line(self, error)
     }
 
-    /// The same route without an HTTP proxy.
     #[doc(hidden)]
     pub fn direct(self) -> Route {
         Route { proxy: None, ..self }
@@ -243,7 +242,7 @@ impl Route {
             false => Socket::Tcp(self.connect_tcp().await?),
         };
         let Some(config) = self.tls.clone() else { return Ok(MaybeTls::Plain(stream)) };
-        // For a socket's file, the host name is that of the file, as in etcdctl.
+        // For a unix socket, the host name is the socket's file name, as in etcdctl.
         let place = self.address.rsplit('/').next().filter(|_| self.is_unix);
         let host = self.domain.as_deref().or(place).unwrap_or(&self.address);
         let name = name_of(host).map_err(io::Error::other)?;
@@ -298,8 +297,8 @@ const UNHEARD_MS_MAX: u32 = 30_000;
 #[derive(Debug)]
 struct ReloadedCertificate {
     files: KeyFiles,
-    /// Whether the first certificate had no common name. Another one with a common name is refused,
-    /// because members would treat all clients of a proxy as that user.
+    /// Whether the first certificate had no common name. A reloaded certificate with a common name
+    /// is then refused, because members would treat all clients of a proxy as that user.
     is_nameless: bool,
     /// The last usable content of the files.
     last: Mutex<Arc<CertifiedKey>>,

@@ -32,7 +32,7 @@ pub struct Watches {
     stream: Option<Stream>,
     /// Messages that were received and not yet returned.
     told: VecDeque<WatchMessage>,
-    /// Since when all members report that there is no leader.
+    /// Since when all members have been reporting that there is no leader.
     leaderless: Option<Instant>,
     /// Whether the user has logged in again since the last watch was created (law 4).
     is_login_new: bool,
@@ -81,18 +81,17 @@ impl Watches {
         id
     }
 
-    /// Whether no watch and no message is left.
     pub fn is_empty(&self) -> bool {
         self.wanted.is_empty() && self.told.is_empty()
     }
 
-    /// Asks the server for its progress. Each watch reports the answer.
+    /// Sends a progress request. Each watch reports the answer.
     pub fn ask_progress(&mut self) {
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     }
 
-    /// Sends a request. If the stream is broken or full, it is dropped. The next stream starts with
-    /// all watches.
+    /// Sends a request, or drops it if the stream is broken or full. The next stream creates all
+    /// watches again.
     fn send(&mut self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
         if self.stream.as_ref().is_some_and(|stream| stream.asks.try_send(request).is_err()) {
@@ -177,7 +176,7 @@ impl Watches {
             self.wanted.remove(&id);
             return self.end(id, &answer.cancel_reason);
         }
-        // The answer to a question for progress concerns all watches.
+        // The answer to a progress request (id -1) applies to all watches.
         let ids = if id == -1 { self.wanted.keys().copied().collect() } else { vec![id] };
         for id in ids {
             let Some(create) = self.wanted.get_mut(&id) else { continue };
@@ -229,8 +228,8 @@ impl Stream {
     }
 }
 
-/// The watch to which an answer with this id belongs. A refusal has none of the ids, and belongs to
-/// the oldest request. A proxy may answer the others in any order.
+/// The watch that an answer with `id` belongs to. A refusal has no requested id, and belongs to the
+/// oldest request. Other answers may come in any order from a proxy.
 fn answered(asked: &mut VecDeque<i64>, id: i64) -> i64 {
     let at = asked.iter().position(|asked| *asked == id).unwrap_or(0);
     asked.remove(at).unwrap_or(id)
@@ -263,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_find_their_watches_in_any_order() {
+    fn answers_in_any_order_are_matched_to_their_watches() {
         let mut asked = VecDeque::from([1, 2, 3, 4]);
         assert_eq!([2, -1, 4, -1].map(|id| answered(&mut asked, id)), [2, 1, 4, 3]);
         assert_eq!(answered(&mut asked, 5), 5, "nobody has asked");

@@ -1,16 +1,16 @@
 //! Checks the host and the origin of HTTP requests.
 //!
-//! `--host-whitelist` keeps web pages from reaching a member under a name of their own (DNS
-//! rebinding). `--cors` says which pages of other origins may use the member.
+//! `--host-whitelist` keeps web pages from reaching a member under their own host name (DNS
+//! rebinding). `--cors` says which other origins' web pages may use the member.
 //!
 //! Laws:
 //!  1. The list of hosts applies only to connections without TLS. With TLS, the browser itself
 //!     refuses the certificate of another name.
-//!  2. A browser sends its client certificate for any page. So a page of another origin gets
-//!     nothing with a certificate, unless `--cors` names that origin. `*` names none.
-//!  3. If `--cors` has a list, other origins cannot call the JSON gateway. A browser would only hide
-//!     the answer of a POST, and would not even hide the messages of a WebSocket.
-//!  4. A request without `Origin` and `Sec-Fetch-Site` is from a program, and passes.
+//!  2. A browser sends its client certificate for any web page. So a cross-origin request with a
+//!     certificate is refused, unless `--cors` lists its origin. `*` is not enough.
+//!  3. If `--cors` has a list, the member refuses calls of the JSON gateway from other origins. A browser
+//!     would only hide the answer of a POST, and would not even hide the messages of a WebSocket.
+//!  4. A request without `Origin` and `Sec-Fetch-Site` is not from a browser, and is allowed.
 //!
 //! Worked example: with `--host-whitelist db.local`, a request with `Host: evil.example` is
 //! answered with the status 421.
@@ -26,7 +26,7 @@ use crate::reply::{Reply, error};
 pub struct Allowed(Option<BTreeSet<String>>);
 
 impl Allowed {
-    /// As in etcd, no names or `*` among them allow everything, and an empty name does not.
+    /// As in etcd, an empty list or a list with `*` allows everything. A list with an empty name does not.
     pub fn of<T: Into<String>>(names: impl IntoIterator<Item = T>) -> Allowed {
         let names: BTreeSet<String> = names.into_iter().map(Into::into).collect();
         let is_open = names.is_empty() || names.contains("*");
@@ -43,7 +43,6 @@ impl Allowed {
     }
 }
 
-/// The allowed origins and hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     /// `--cors`
@@ -55,7 +54,6 @@ pub struct Access {
 /// What protects a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Transport {
-    /// No TLS.
     #[default]
     Plain,
     /// TLS without a client certificate.
@@ -94,7 +92,8 @@ impl Access {
         Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
     }
 
-    /// Refuses a request from a page of another origin (laws 2 and 3).
+    /// Refuses a request from a web page of another origin, if it comes with a client certificate
+    /// or calls the JSON gateway, and `--cors` does not allow it (laws 2 and 3).
     pub fn foreign_request<B>(&self, request: &Request<B>, over: Transport) -> Option<Reply> {
         let fields = request.headers();
         let rule = match over {
@@ -124,7 +123,7 @@ impl Access {
         spellings.any(|name| name.is_some_and(|name| name.eq_ignore_ascii_case(origin)))
     }
 
-    /// Adds the fields that a browser needs to show an answer to a page of the request's origin.
+    /// Adds the CORS headers that let a web page of the request's origin read the response.
     pub fn allow(&self, request: &HeaderMap, response: &mut HeaderMap) {
         let origin = match (&self.origins.0, request.get(header::ORIGIN)) {
             (None, _) => HeaderValue::from_static("*"),
@@ -139,18 +138,20 @@ impl Access {
     }
 }
 
-/// Whether a browser has sent a request for a page of another origin. No script can set these fields.
+/// Whether a browser has sent the request for a web page of another origin. Scripts cannot set the
+/// headers that show this.
 ///
 /// Links, images and scripts have no `Origin`. WebSockets and requests without TLS may have no
-/// `Sec-Fetch-Site`. HTTP/2 has no `Host`, so only `Sec-Fetch-Site` can clear a page there.
+/// `Sec-Fetch-Site`. HTTP/2 has no `Host`, so there only `Sec-Fetch-Site` can show that the origin
+/// is the same.
 pub fn is_foreign(fields: &HeaderMap, over: Transport) -> bool {
     let field = |name| fields.get(name).map(HeaderValue::as_bytes);
     match (field("sec-fetch-site"), field("origin")) {
-        // `none` is an address that the user has typed.
+        // `none` means that the user has typed the address.
         (Some(b"same-origin"), _) | (None | Some(b"none"), None) => false,
         (Some(_), _) => true,
         (None, Some(origin)) => {
-            // A proxy may end TLS in front of a plain port.
+            // A proxy may terminate TLS in front of a plain port.
             let plain = origin.strip_prefix(b"http://").filter(|_| over == Transport::Plain);
             let place = origin.strip_prefix(b"https://").or(plain);
             place.is_none() || place != field("host")
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_named_without_its_port() {
+    fn the_name_of_a_host_omits_its_port() {
         for (place, name) in [
             ("a", "a"),
             ("a:2379", "a"),
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_may_connect_from_listed_origins_and_from_this_host() {
+    fn web_pages_may_connect_from_listed_origins_and_from_this_host() {
         let refuses = |origins: Allowed, origin: &str| {
             let request = Request::get("/v3/watch").header("host", "db:2379");
             let request = match origin {
@@ -218,9 +219,9 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_serves_only_programs_the_own_origin_and_named_ones() {
+    fn a_client_certificate_is_refused_for_foreign_origins_unless_they_are_listed() {
         let listed = Allowed::of(["https://Page:443", "http://page:8080"]);
-        // Whether the request passes without a list, and with the list.
+        // `passes`: whether the request is allowed without `--cors`, and with the list above.
         for (origin, site, passes) in [
             ("", "", [true, true]),
             ("", "none", [true, true]),
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn no_names_allow_everything() {
+    fn an_empty_list_or_a_star_allows_every_name() {
         for names in [vec!["*"], vec![], vec!["a", "*"]] {
             assert!(Allowed::of(names.clone()).has("x"), "{names:?}");
         }

@@ -2,14 +2,13 @@
 //! closed.
 //!
 //! Worked example: a watch keeps its connection for days. A client that sends `GET /hea` and
-//! nothing more loses its connection after at most two head timeouts.
+//! nothing more loses its connection after at most twice the timeout for request headers.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// The activity on one connection.
 #[derive(Debug, Default)]
 pub struct Activity {
     /// Whether bytes have arrived since the last request.
@@ -32,14 +31,14 @@ impl Activity {
         self.is_broken_off.set(true);
     }
 
-    /// Returns when an answer has broken off, so that the connection must be closed. It wakes no task:
-    /// poll it right after the connection.
+    /// Returns when an answer was aborted, so that the connection must be closed. This future
+    /// registers no waker: poll it right after the connection.
     pub async fn broken_off(&self) {
         poll_fn(|_| if self.is_broken_off.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    /// Returns when the connection has been without a whole request for too long. `period` waits for one
-    /// head timeout.
+    /// Returns when the connection has had no complete request for too long. `period` waits for one
+    /// timeout for request headers.
     pub async fn watch<F: Future>(&self, period: impl Fn() -> F, idle_periods_max: u32) {
         let mut idle = 0;
         loop {
@@ -50,7 +49,7 @@ impl Activity {
                 continue;
             }
             idle += 1;
-            // The bytes that arrived before this period are still no whole request.
+            // `was_partial`: bytes arrived before this period, and are still not a complete request.
             if was_partial || idle >= idle_periods_max {
                 return;
             }
@@ -58,7 +57,7 @@ impl Activity {
     }
 }
 
-/// Whether bytes have arrived since it was last cleared.
+/// A flag that is set when bytes arrive.
 #[derive(Debug, Default)]
 pub struct Reads(Cell<bool>);
 

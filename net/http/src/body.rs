@@ -16,7 +16,6 @@ use crate::activity::{Activity, Busy};
 /// The most bytes that hyper gets at a time, because it copies them.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The body of a response.
 pub struct Body {
     kind: Kind,
     activity: Option<Rc<Activity>>,
@@ -29,7 +28,6 @@ enum Kind {
 }
 
 impl Body {
-    /// A complete body.
     pub fn whole(bytes: Bytes) -> Body {
         Body { kind: Kind::Whole(bytes), activity: None }
     }
@@ -39,13 +37,13 @@ impl Body {
         Body { kind: Kind::Talk(talk.boxed_local(), None), activity: None }
     }
 
-    /// One long answer in pieces. Unlike a talk, it does not keep a connection whose client does not read.
-    /// If `has_failed` is set when the pieces end, the transfer is aborted.
+    /// One long answer in pieces. Unlike with `talk`, the connection is not kept open for a client
+    /// that does not read. If `has_failed` is set when the pieces end, the transfer is aborted.
     pub fn pieces(pieces: impl Stream<Item = Bytes> + 'static, has_failed: Rc<Cell<bool>>) -> Body {
         Body { kind: Kind::Pieces(pieces.boxed_local(), has_failed), activity: None }
     }
 
-    /// Whether the client must not take the pieces for a complete answer.
+    /// Whether the body was cut short, so that the client must not take it for complete.
     pub fn has_failed(&self) -> bool {
         matches!(&self.kind, Kind::Pieces(_, has_failed) if has_failed.get())
     }
@@ -121,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_that_have_failed_close_the_connection_instead_of_ending() {
+    fn a_body_that_has_failed_closes_the_connection_instead_of_ending() {
         for has_failed in [false, true] {
             let activity = Rc::new(Activity::default());
             let pieces = futures_util::stream::iter([Bytes::from("{")]);

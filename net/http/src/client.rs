@@ -24,7 +24,6 @@ pub trait Io: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
-/// The body of a request.
 pub type Outgoing = UnsyncBoxBody<Bytes, io::Error>;
 
 /// `JoinSet::spawn` or `JoinSet::spawn_local`.
@@ -45,7 +44,7 @@ impl Client {
         Box::pin(async move {
             let (sender, connection) = handshake(TokioIo::new(stream)).await?;
             let mut task = JoinSet::new();
-            // The request or the body of its answer gets the error of the connection.
+            // An error of the connection is dropped here. The request or the response body reports it.
             spawn(&mut task, Box::pin(connection.map(drop)));
             Ok(Client { sender, task })
         })

@@ -1,4 +1,4 @@
-//! Replies with a text, with the fields that Go's HTTP library gives them.
+//! Text responses, with the headers that Go's HTTP library gives them.
 
 use http::{HeaderValue, Response, StatusCode, header};
 
@@ -15,7 +15,7 @@ pub fn typed(status: StatusCode, kind: &'static str, body: String) -> Reply {
 
 pub const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// Plain text, with a field that forbids browsers to guess another type.
+/// Plain text, with a header that forbids browsers to guess another content type.
 pub fn plain(status: StatusCode, body: String) -> Reply {
     let mut reply = typed(status, PLAIN, body);
     let nosniff = HeaderValue::from_static("nosniff");

@@ -1,4 +1,4 @@
-//! What the pages of a member need from etcd's peer protocol, with which they share the peer URLs.
+//! What a member's HTTP endpoints need from etcd's peer protocol. Both are served at the peer URLs.
 //!
 //! `holdfast-takeover` implements these traits, and `holdfast-pages` calls them. So neither crate waits
 //! for the other in a build.
@@ -15,11 +15,11 @@ use crate::reply::Reply;
 
 /// One member's side of etcd's peer protocol.
 pub trait EtcdProtocol {
-    /// Whether the state is mixed, and does not list this member yet.
+    /// Whether the state is that of a mixed cluster (founded by etcd), and does not list this member yet.
     fn is_joining(&self) -> bool;
 
-    /// The body of a page at a peer's URLs, whichever program the peer runs. `None` if the peer has no
-    /// such page.
+    /// Fetches the body of an HTTP endpoint at a peer's URLs, whether the peer is etcd or Holdfast.
+    /// `None` if the peer has no such endpoint.
     fn page_of<'a>(
         &'a self,
         peer: MemberId,
@@ -30,12 +30,12 @@ pub trait EtcdProtocol {
     /// The release of a peer that is an etcd. It is empty while the peer does not answer.
     fn etcd_release(&self, peer: MemberId) -> Option<String>;
 
-    /// Begins a connection at a peer URL. `identified` is called when a request shows that the other end
-    /// is an etcd of this cluster.
+    /// Begins to serve a connection at a peer URL. `identified` is called when a request shows that
+    /// the other end is an etcd of this cluster.
     fn visit<'a>(self: Rc<Self>, identified: &'a dyn Fn()) -> Box<dyn EtcdVisit + 'a>;
 }
 
-/// One connection at a peer URL, which may be an etcd's.
+/// One incoming connection at a peer URL, possibly from an etcd.
 pub trait EtcdVisit {
     /// Whether the connection may carry further requests.
     fn stays_open(&self) -> bool;
@@ -46,7 +46,7 @@ pub trait EtcdVisit {
     /// Whether [`EtcdVisit::answer`] is for this request.
     fn takes(&self, request: &Request<Incoming>) -> bool;
 
-    /// `members` makes the page `/members`.
+    /// Answers a request. `members` makes the response body for `/members`.
     fn answer<'a>(
         &'a self,
         request: Request<Incoming>,

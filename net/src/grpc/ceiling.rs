@@ -1,19 +1,19 @@
 //! One ceiling for the memory that all connections of a process hold.
 //!
-//! A connection holds its open calls, its incomplete requests, its unsent messages and its watchers. The
-//! pools of each worker slow clients down long before the ceiling ([`super::pools`]). The ceiling stops
-//! what they cannot, such as many connections that each stay within their own limits.
+//! A connection's memory holds its open calls, incomplete requests, unsent messages and watchers. Each
+//! worker's pools apply backpressure long before the ceiling is reached ([`super::pools`]). The ceiling
+//! covers the cases that the pools miss, such as many connections that each stay within their own limits.
 //!
 //! A connection with less than [`LIGHT_BYTES`] is *light*, and is never refused. The others have equal
 //! *shares* of the ceiling. `http2/connection/sharing.rs` has the consequences of each [`Pressure`].
 //!
 //! Laws:
 //!  1. Above the ceiling, a connection with more than its share gets no further memory.
-//!  2. Connections that came first may hold more than their shares. So beyond 5/4 of the ceiling, a
-//!     sixteenth of a share is too much.
-//!  3. The ceiling is lower while other parts of the process need the memory, but at least a quarter of
-//!     its first value. Large answers have a limit of their own, at which they wait. So their memory adds to
-//!     that quarter, and they alone cause no refusal.
+//!  2. Older connections may already hold more than their shares. So beyond 5/4 of the ceiling, a
+//!     connection is refused at a sixteenth of its share.
+//!  3. The ceiling is lowered while other parts of the process need the memory, but not below a
+//!     quarter of its initial value. Large answers have their own limit, at which they wait. Their
+//!     memory is added to that minimum, so they alone cause no refusal.
 //!
 //! Worked example: the ceiling is 128 MiB. Four connections hold 33 MiB each, and their new calls are
 //! refused. A fifth connection renews a lease, and notices nothing.
@@ -37,10 +37,10 @@ pub struct Ceiling(Arc<Account>);
 #[derive(Debug)]
 struct Account {
     bytes_max: usize,
-    /// The present ceiling (law 3).
+    /// The current ceiling. It is lowered while the process needs the memory elsewhere (law 3).
     bytes: AtomicUsize,
     used: AtomicUsize,
-    /// The number of connections that are not light.
+    /// The number of connections that hold at least `LIGHT_BYTES`.
     heavy: AtomicUsize,
     is_process_over_budget: AtomicBool,
 }
@@ -52,29 +52,28 @@ impl Ceiling {
         Ceiling(Arc::new(Account { bytes_max, bytes, used, heavy, is_process_over_budget }))
     }
 
-    /// The memory that all connections hold.
     pub fn used(&self) -> usize {
         self.0.used.load(Relaxed)
     }
 
-    /// The present ceiling.
     pub fn bytes(&self) -> usize {
         self.0.bytes.load(Relaxed)
     }
 
-    /// The largest window of a connection. Its client may send that much before anything can slow it down.
+    /// The largest flow-control window of a connection. Its client can send that much before any
+    /// backpressure applies.
     pub(super) fn window_max(&self) -> u32 {
         u32::try_from(self.0.bytes_max / 16).unwrap_or(u32::MAX)
     }
 
-    /// The rest of the process leaves `bytes` to the connections, and large answers have taken `answers`
-    /// (law 3).
+    /// Sets the ceiling to `bytes`, the memory that the rest of the process leaves. The minimum is
+    /// a quarter of the initial ceiling plus `answers`, the bytes of large answers (law 3).
     pub fn leave(&self, bytes: usize, answers: usize) {
         let least = (self.0.bytes_max / 4).saturating_add(answers);
         self.0.bytes.store(bytes.min(self.0.bytes_max).max(least), Relaxed);
     }
 
-    /// Says whether the process is so far above its budget that the system may soon kill it.
+    /// Records whether the process is so far above its memory budget that the system may soon kill it.
     pub fn set_over_budget(&self, is_over: bool) {
         self.0.is_process_over_budget.store(is_over, Relaxed);
     }
@@ -83,11 +82,11 @@ impl Ceiling {
         self.0.is_process_over_budget.load(Relaxed)
     }
 
-    /// Counts that a connection holds `bytes` now. Returns what is counted for it, which the next call
-    /// must pass as `before`.
+    /// Records that a connection holds `bytes`. Returns the rounded amount that is counted, which
+    /// the next call must pass as `before`.
     pub(super) fn count(&self, before: usize, bytes: usize) -> usize {
         let counted = bytes / STEP_BYTES * STEP_BYTES;
-        // Differences wrap around when they are negative.
+        // A negative difference wraps around, so adding it subtracts.
         if counted != before {
             self.0.used.fetch_add(counted.wrapping_sub(before), Relaxed);
             let heavy = usize::from(counted > 0).wrapping_sub(usize::from(before > 0));
@@ -128,7 +127,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn only_connections_above_their_shares_feel_the_ceiling() {
+    fn the_ceiling_puts_pressure_only_on_connections_above_their_shares() {
         let ceiling = Ceiling::new(128 * MIB);
         let [light, small, large] = [1000, 4 * MIB, 40 * MIB].map(|bytes| ceiling.count(0, bytes));
         let pressures = |large| [light, small, large].map(|counted| ceiling.pressure(counted));

@@ -5,11 +5,10 @@
 //! of that read to the services as one batch, and writes the replies that they give at once. Turns
 //! follow each other while there is work. After [`TURNS_MAX`] turns other tasks run.
 //!
-//! Not handled here: HTTP/2, and etcd's methods. Laws: (1) for every call that they got and have
-//! not answered, the services get `Cancelled` exactly once, also when the connection or its task
-//! ends; (2) all waiting replies leave in one write; (3) the socket is flushed only after a write.
-//! (madsim's socket sends a packet for each flush, so two ends that flush without data would wake
-//! each other forever.)
+//! Not handled here: HTTP/2, and etcd's methods. Laws: (1) the services get `Cancelled` exactly once for
+//! each call that they have got and not answered, also when the connection or its task ends; (2) all
+//! waiting replies leave in one write; (3) the socket is flushed only after a write. (madsim's socket
+//! sends a packet for each flush, so two ends that flush without data would wake each other forever.)
 //!
 //! Worked example: the driver answers 16 puts of a connection. The first reply wakes the task. The
 //! task finds 16 answers in the output, and writes them before it reads.
@@ -31,27 +30,27 @@ use super::{LoopTimer, ServeError, Services, Sleep, Timer};
 use crate::call::FromClient;
 use crate::http2::End;
 
-/// The largest number of turns in one wake-up.
+/// The most rounds of writing and reading in one wake-up.
 const TURNS_MAX: usize = 8;
 
-/// The most bytes of a read while the worker refuses calls.
+/// The size of a read while the worker refuses calls for overload.
 const SHORT_READ: usize = 16 << 10;
 
 /// The largest number of buffers in one write. This is enough for about a hundred events whose
 /// key-value pairs are not copied.
 const SLICES_MAX: usize = 256;
 
-/// The largest size of one TCP segment, within a machine and up to the network card. A write of 64
+/// The largest size of one TCP segment, on loopback and with segmentation offload. A write of 64
 /// KiB would need a second segment for its last bytes, which costs nearly as much as the first.
-/// Measured with the Kubernetes mix: 3 to 5 % less CPU, p99 a seventh lower.
+/// Measured with the Kubernetes workload: 3 to 5 % less CPU, p99 a seventh lower.
 const SEGMENT: usize = 65_000;
 
 /// The number of bytes that all backlogged connections together write per wake-up: about a fifth of
 /// a millisecond of work. Then other connections run, also those that have only just received data.
 const WRITTEN_MAX: usize = 8 * SEGMENT;
 
-/// The smallest share of a backlogged connection. With smaller writes, the cost of the writes would
-/// exceed the cost of the bytes.
+/// The fewest bytes that a backlogged connection may write per wake-up. With smaller writes, the
+/// cost of the writes would exceed the cost of the bytes.
 const WRITTEN_MIN: usize = 16 << 10;
 
 /// The longest duration of each step in which a connection is closed: writing the remaining output,
@@ -60,7 +59,6 @@ const LINGER: Duration = Duration::from_secs(1);
 
 type Served = Result<(), ServeError>;
 
-/// The state of a connection: open, or in one of the steps of closing it.
 enum Phase {
     Serving,
     /// The written output is flushed, and the client is told that no more follows. This takes at
@@ -71,8 +69,7 @@ enum Phase {
     Lingering(Served, Sleep),
 }
 
-/// Counts a backlogged connection, one with more to write than its share, until this value is
-/// dropped.
+/// A guard that counts a connection as backlogged: it has more to write than it may in one wake-up.
 struct Backlogged(Rc<Streams>);
 
 impl Backlogged {
@@ -184,7 +181,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         Poll::Pending
     }
 
-    /// Runs one turn. True if there may be more to do at once.
+    /// Runs one round of writing, reading and handling events. True if there may be more to do at once.
     fn turn(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let shared = self.shared.clone();
         shared.take_ring();
@@ -205,7 +202,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         let written = self.written;
         self.write(cx)?;
         self.streams.share_memory(&shared, &*self.timer);
-        // A write may have made room for the next part of a page.
+        // A write may have made room for the next part of an HTTP response.
         let has_http =
             self.http_requests.as_ref().is_some_and(|http_requests| !http_requests.is_empty());
         let more = more || has_http && self.written > written;
@@ -218,8 +215,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
             }
             return Ok(false);
         }
-        // The last write may have made room for input that waits. Nothing else would wake the task
-        // for it.
+        // The last write may have made room to handle buffered input. Nothing else would wake the
+        // task for that.
         let roomy = connection.is_resumable() || !asked && connection.wants_input();
         Ok(read || more || roomy || shared.take_ring())
     }
@@ -247,7 +244,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         self.written >= self.share && !self.shared.connection.borrow().output().is_empty()
     }
 
-    /// Writes until nothing is left, the socket is full, or the connection's share is used up.
+    /// Writes until nothing is left, the socket is full, or the byte limit of this wake-up is reached.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let mut connection = self.shared.connection.borrow_mut();
         while !connection.output().is_empty() && self.written < self.share {
@@ -321,7 +318,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         services.batch_end();
     }
 
-    /// Closes the connection after its last turn.
+    /// Closes the connection after it has ended.
     fn finish(&mut self, cx: &mut Context<'_>) -> Poll<Served> {
         if let Phase::Ending(result, patience) = &mut self.phase {
             let shut = match Pin::new(&mut self.io).poll_shutdown(cx) {
@@ -332,7 +329,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
                 }
             };
             let result = std::mem::replace(result, Ok(()));
-            // A client that is gone reads nothing.
+            // The client is gone, so there is no need to wait until it has read the rest.
             if shut.is_err() || matches!(result, Err(ServeError::KeepaliveTimeout)) {
                 return Poll::Ready(result);
             }
@@ -360,8 +357,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Drop for Task<IO> {
         connection.hang_up();
         self.events.append(connection.events());
         drop(connection);
-        // The services are borrowed already only if they end this task themselves. Then they know
-        // about it.
+        // The borrow fails only if the services themselves drop this task, and then they need not be told.
         let mut services = self.services.try_borrow_mut().ok();
         let told = !self.events.is_empty();
         for event in self.events.drain(..) {

@@ -1,14 +1,14 @@
-//! Carries requests for pages from an HTTP/2 connection to their server, and the answers back. A
-//! page is any answer of HTTP that is not gRPC. Its server may run on another thread.
+//! Carries HTTP requests that are not gRPC from an HTTP/2 connection to their server, and the
+//! responses back. The server may run on another thread.
 //!
-//! Not handled here: frames ([`crate::http2`]), and the content of pages.
+//! Not handled here: frames ([`crate::http2`]), and the content of the responses.
 //!
-//! Laws: (1) one part waits in each direction, so the slower side sets the pace; (2) a connection has
-//! at most [`HTTP_REQUESTS_MAX`] requests at the server, including those that its client has cancelled; (3) a
-//! request that is dropped before the end of its answer resets its stream.
+//! Laws: (1) one part of a body is buffered in each direction, so the slower side sets the pace; (2) a
+//! connection has at most [`HTTP_REQUESTS_MAX`] requests at the server, including those that its client
+//! has cancelled; (3) a request that is dropped before the end of its answer resets its stream.
 //!
 //! Worked example: a proxy sends `GET /health` between two puts on one connection. The services get
-//! the puts, and the server of pages gets a [`HttpRequest`].
+//! the puts, and the HTTP server gets a [`HttpRequest`].
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -23,14 +23,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::streams::SharedConnection;
 use crate::http2::{HttpFields, HttpHead, HttpPart, HttpStreamId, Reason};
 
-/// The most requests of one connection. Further ones are refused, and their client may repeat them.
+/// The most open HTTP requests of one connection. Further ones are refused, and their client may
+/// retry them.
 pub const HTTP_REQUESTS_MAX: usize = 1024;
 
-/// The most requests of one connection that hold a [turn](PageAnswer::turn).
+/// The most requests of one connection that hold a [permit](HttpAnswer::turn) to build an answer.
 const TURNS_MAX: usize = 8;
 
 pub struct HttpRequest {
-    /// Its method, path and fields.
+    /// The request's method, path and headers.
     pub head: HttpHead,
     /// The user that the client's certificate names.
     pub certified_user: Option<Arc<str>>,
@@ -54,7 +55,7 @@ impl HttpBody {
 /// An answer that has not begun.
 pub struct HttpAnswer {
     parts: mpsc::Sender<HttpPart>,
-    /// Tells the connection when the answer is dropped, also while its parts wait.
+    /// Tells the connection when the answer is dropped, even while parts of it are still queued.
     _alive: oneshot::Sender<()>,
     _counted: Arc<()>,
     turns: Arc<Semaphore>,
@@ -70,8 +71,8 @@ impl HttpAnswer {
         async move { parts.closed().await }
     }
 
-    /// Waits until few other requests of the connection hold a turn. A server takes one before it
-    /// makes an answer whose memory no budget counts, because the client may never read.
+    /// Waits for one of the connection's few permits. A server takes one before it builds an answer
+    /// whose memory no budget counts, because the client may never read the answer.
     pub async fn turn(&self) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             biased;
@@ -95,7 +96,7 @@ impl HttpAnswer {
 }
 
 impl HttpWriter {
-    /// Sends bytes of the body, when the earlier ones have left.
+    /// Sends bytes of the body, after waiting until the earlier ones have left.
     ///
     /// # Errors
     /// The client has gone.
@@ -119,11 +120,11 @@ pub(super) type HttpServer = Rc<dyn Fn(HttpRequest)>;
 
 type Carrier = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The open pages of one connection.
+/// The open HTTP requests of one connection.
 pub(super) struct HttpRequests {
     server: HttpServer,
     open: Vec<(HttpStreamId, Carrier)>,
-    /// Each request at the server holds a copy.
+    /// Counts the requests at the server: each holds a clone.
     counted: Arc<()>,
     turns: Arc<Semaphore>,
 }
@@ -142,8 +143,8 @@ impl HttpRequests {
         self.open.is_empty()
     }
 
-    /// Passes new requests on, and moves the parts of all open pages. Call it after each read and
-    /// each write of the connection, because these wake nobody.
+    /// Passes new requests to the server, and moves data for all open HTTP requests. Call it after
+    /// each read and write of the connection, because those wake no task.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -180,7 +181,7 @@ impl HttpRequests {
     }
 }
 
-/// Moves the parts of one page in both directions, until its server drops the answer.
+/// Moves the request body and the response of one HTTP request, until the server drops the answer.
 async fn carry(
     shared: Rc<SharedConnection>,
     which: HttpStreamId,

@@ -28,7 +28,7 @@ impl LoopTimer {
         poll_fn(|cx| self.poll(cx, deadline, &set)).await;
     }
 
-    /// The same for callers that poll.
+    /// Like `until`, for callers that poll.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_serves_all_waits_that_do_not_end_before_it() {
+    fn a_timer_is_reused_for_waits_with_the_same_or_a_later_deadline() {
         let (mut timer, timers) = (LoopTimer::default(), Cell::new(0));
         let mut wait = |deadline, set: fn() -> Sleep| {
             let set = || {

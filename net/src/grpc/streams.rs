@@ -13,7 +13,7 @@
 //! does not overflow while a process lives; (2) a reply to a call that has ended changes nothing;
 //! (3) the services get no more events of a call after their last reply or after `Cancelled`.
 //!
-//! The price of this layout: a worker can have at most 1,048,576 open calls. More are refused.
+//! The price of the id's layout: a worker can have at most 1,048,576 open calls. More are refused.
 //!
 //! Worked example: the driver answers 16 puts of a connection. The first reply wakes the task, each
 //! reply writes its frames into the output, and the task writes the output to the socket once.
@@ -48,12 +48,11 @@ pub(super) struct SharedConnection {
     pub(super) connection: RefCell<Connection>,
     /// Set by [`Streams::drain`].
     pub(super) draining: Cell<bool>,
-    /// The client's address, if it is known.
     pub remote: Option<SocketAddr>,
     number: u64,
-    /// The connection's use of memory as the pools know it.
+    /// The connection's memory use as last counted in the pools.
     counted: Cell<MemoryUse>,
-    /// The same for the ceiling.
+    /// The connection's memory use as last counted against the ceiling.
     below_ceiling: Cell<usize>,
     /// The calls that were refused for overload since the connection's last pause.
     refusals: Cell<u32>,
@@ -79,12 +78,11 @@ impl SharedConnection {
         self.rung.replace(false)
     }
 
-    /// Marks the task as waiting for its next wake-up.
     pub(super) fn sleep(&self) {
         self.awake.set(false);
     }
 
-    /// Announces new work: wakes the task, or makes it run another turn.
+    /// Announces new work: wakes the task, or makes a running task loop once more.
     fn ring(&self) {
         if !self.rung.replace(true)
             && !self.awake.get()
@@ -123,20 +121,18 @@ pub trait EndListener {
     fn ended(&self, stream: StreamId, status: Option<&GrpcStatus>);
 }
 
-/// The open calls of a worker.
 pub struct Streams {
     worker: u8,
     stream_bytes_max: usize,
     table: RefCell<Table>,
     pub(super) read_buffer: RefCell<Vec<u8>>,
-    /// The number of connections that have more to write than their share.
+    /// The number of connections that have more to write than they may in one wake-up.
     pub(super) bulk: Cell<usize>,
     /// The memory that holds requests until they are proposed or read.
     messages: RefCell<Arena>,
     refusing_until: Cell<Instant>,
     ends: OnceCell<Rc<dyn EndListener>>,
     tallies: Arc<CallStatistics>,
-    /// The time when the clock was last read.
     now: Cell<Instant>,
     /// The client's address of the call that was cancelled last.
     left: Cell<Option<SocketAddr>>,
@@ -205,14 +201,15 @@ impl Streams {
         }
     }
 
-    /// Frees the places that a burst of calls has left at the table's end. Returns the number of places.
+    /// Frees the unused entries that a burst of calls has left at the table's end. Returns the
+    /// number of entries.
     #[doc(hidden)]
     pub fn shrink(&self) -> usize {
         let Table { entries, free, open, .. } = &mut *self.table.borrow_mut();
         if entries.len() > PLACES_KEPT.max(4 * *open) {
             while entries.pop_if(|entry| entry.owner.is_none()).is_some() {}
             free.retain(|index| (*index as usize) < entries.len());
-            // New calls take the first places, so that the end becomes free.
+            // New calls take the lowest indices, so that the table's end becomes free.
             free.sort_unstable_by(|a, b| b.cmp(a));
             entries.shrink_to_fit();
             free.shrink_to_fit();
@@ -234,7 +231,6 @@ impl Streams {
         self.now.set(now);
     }
 
-    /// The time that was set last.
     pub fn now(&self) -> Instant {
         self.now.get()
     }
@@ -265,16 +261,16 @@ impl Streams {
         drop(self.ends.set(listener));
     }
 
-    /// Selects a call. The listener is told when it ends. Until then the call's entry has a hidden
-    /// id. So only a lookup that finds no call has to check for a hidden one, and all other calls
-    /// cost nothing more.
+    /// Tells the listener when this call ends. Until then the call's entry has a disguised id, so a normal
+    /// lookup misses it. Only a miss has to check for a disguised id, so other calls cost nothing more.
     pub fn watch_end(&self, stream: StreamId) {
         if let Some((_, entry)) = self.table.borrow_mut().find(stream) {
             entry.id = hidden(stream);
         }
     }
 
-    /// Gives a watched call its own id back. False if the call is not watched.
+    /// Restores the real id in the entry of a call that `watch_end` has selected. False for any
+    /// other call.
     fn reveal(&self, stream: StreamId) -> bool {
         let mut table = self.table.borrow_mut();
         let entry = table.entries.get_mut(stream.place());
@@ -396,7 +392,7 @@ impl Streams {
         self.drain_present();
     }
 
-    /// Like [`Streams::drain`], but later connections stay.
+    /// Like [`Streams::drain`], but future connections are not drained.
     pub fn drain_present(&self) {
         let connections = self.table.borrow().connections.clone();
         for shared in connections.into_values() {
@@ -405,7 +401,6 @@ impl Streams {
         }
     }
 
-    /// Adds a new connection.
     pub(super) fn join(
         &self,
         mut options: Http2Options,
@@ -467,8 +462,8 @@ impl Streams {
         Some(id)
     }
 
-    /// Whether the services must get this event (law 3). If so, it is counted here. A cancelled
-    /// call is removed from the table.
+    /// Whether to pass this event to the services: they get none after a call has ended (law 3). An
+    /// accepted event is counted here. A cancelled call is removed from the table.
     pub(super) fn accept_event(&self, event: &FromClient) -> bool {
         self.is_known(event) || self.is_news_of_watched(event)
     }
@@ -511,8 +506,8 @@ impl Streams {
     }
 }
 
-/// The id of a watched call's entry. No call has this id, because its lowest bits name another
-/// entry.
+/// The disguised id of a call that `watch_end` has selected. No call has this id, because its
+/// lowest bits name another entry.
 fn hidden(stream: StreamId) -> StreamId {
     StreamId(!stream.0)
 }
@@ -622,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_watched_call_is_told_once() {
+    fn the_listener_is_told_once_about_the_end_of_a_selected_call() {
         #[derive(Default)]
         struct Told(RefCell<Vec<(StreamId, Option<Code>)>>);
         impl EndListener for Told {
@@ -654,7 +649,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_where_a_call_comes_from() {
+    fn the_client_address_of_a_call_is_known() {
         let streams = Streams::new(0, 100);
         let [near, far] = [1, 2].map(|port| Some(SocketAddr::from(([10, 0, 0, 1], port))));
         let connections =
@@ -667,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_comes_late_drains_too() {
+    fn a_connection_that_joins_after_the_drain_began_is_drained() {
         let streams = Streams::new(0, 100);
         let early = streams.join(Http2Options::default(), Instant(0), None);
         streams.drain();
@@ -678,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_wakes_a_sleeper_once_and_keeps_a_runner_awake() {
+    fn new_work_wakes_a_sleeping_task_once_and_keeps_a_running_task_awake() {
         use std::sync::Arc;
         use std::sync::atomic::AtomicUsize;
         use std::sync::atomic::Ordering::SeqCst;

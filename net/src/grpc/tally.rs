@@ -1,10 +1,10 @@
 //! Statistics of gRPC calls for the metrics: how many there were, how they ended, and how long they
 //! took.
 //!
-//! Each worker thread has a [`CallStatistics`] of its own. Only this thread counts, other threads read for
-//! the metrics, and nobody waits: the counts are relaxed atomics that are stored, never exchanged.
-//! A call does not read the clock: [`Streams`](super::Streams) knows when its bytes arrived, and
-//! when answers are given.
+//! Each worker thread has a [`CallStatistics`] of its own. Only this thread counts, other threads
+//! read for the metrics, and nobody waits: the counts are relaxed atomics that need no
+//! read-modify-write. A call does not read the clock: [`Streams`](super::Streams) knows when its
+//! bytes arrived, and when answers are given.
 //!
 //! Laws: (1) a call that has begun ends once, so the open calls are those that have begun minus
 //! those that have ended; (2) a count never decreases; (3) the client versions that are counted
@@ -36,7 +36,6 @@ impl Count {
     }
 }
 
-/// The number of gRPC's status codes.
 pub const CODES: usize = 17;
 
 #[derive(Debug, Default)]
@@ -143,7 +142,7 @@ impl TtlCounts {
         self.sum.add(seconds);
     }
 
-    /// The bounds of the buckets, each with the number of leases whose TTL is not longer.
+    /// The upper bounds of the buckets, each with the number of leases whose TTL is at most that bound.
     pub fn upto(&self) -> Vec<(f64, u64)> {
         let mut count = 0;
         let buckets = self.buckets[..TTL_BUCKETS].iter().enumerate();
@@ -175,7 +174,6 @@ impl Default for Latency {
 }
 
 impl Latency {
-    /// Counts a call that took `ns` nanoseconds.
     #[inline]
     pub fn observe(&self, ns: u64) {
         self.buckets[bucket(ns.div_ceil(1000))].add(1);
@@ -189,12 +187,10 @@ impl Latency {
         self.buckets[..ended].iter().map(Count::get).sum()
     }
 
-    /// The number of calls.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(Count::get).sum()
     }
 
-    /// The total duration of all calls, in seconds.
     pub fn sum_seconds(&self) -> f64 {
         self.sum_ns.get() as f64 / 1e9
     }
@@ -269,7 +265,6 @@ const FIRST: [u8; 65] = {
     first
 };
 
-/// The number of versions that are counted separately.
 const VERSIONS_MAX: usize = 8;
 
 /// Longer versions are counted as `other`.
@@ -322,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bound_of_etcd_s_histograms_ends_a_bucket() {
+    fn every_bound_of_etcds_histograms_ends_a_bucket() {
         assert!(BOUNDS.is_sorted());
         let doubling =
             DOUBLING.iter().flat_map(|(first, count)| (0..*count).map(move |power| first << power));
@@ -333,7 +328,7 @@ mod tests {
 
     /// Compares the histogram with a list of all observed durations.
     #[test]
-    fn a_latency_counts_like_a_list() {
+    fn the_latency_histogram_agrees_with_a_list_of_all_durations() {
         let (latency, mut all, mut rng) = (Latency::default(), Vec::new(), Rng::new(7));
         for us in [0, 1, 99, 100, 101, BOUNDS[74], BOUNDS[74] + 1, u64::MAX] {
             assert_eq!(bucket(us), BOUNDS.partition_point(|bound| *bound < us), "{us} µs");
@@ -354,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_are_counted_by_their_seconds() {
+    fn leases_are_counted_in_the_bucket_of_their_ttl() {
         let ttls = TtlCounts::default();
         for ttl in [-5, 0, 1, 2, 3, 4, 5, 1 << 23, (1 << 23) + 1, i64::MAX] {
             ttls.observe(ttl);
@@ -365,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_take_a_bounded_number_of_names() {
+    fn only_a_bounded_number_of_client_versions_is_counted_separately() {
         let versions = Versions::default();
         let say = |version: Option<Result<&str, ()>>, method| {
             let client_api_version = version.map(|version| version.map(Arc::from));

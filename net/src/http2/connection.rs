@@ -7,10 +7,10 @@
 //!  time ── tick ──────► clock
 //! ```
 //!
-//! It reads no clock and waits for nothing. `receive` handles all frames of a read while the output
-//! has room for their answers. The others wait for room, and [`Connection::resume`] handles them.
-//! The events are taken afterwards. All replies that were given leave with the next write of
-//! `output`.
+//! It reads no clock and waits for nothing. `receive` handles the frames of a read as long as the
+//! output has room for their answers. The remaining frames wait for room, and
+//! [`Connection::resume`] handles them. The caller takes the events afterwards. All replies that
+//! were given leave with the next write of `output`.
 //!
 //! Not handled here: sockets, and etcd's methods. Laws:
 //! 1. Any input leads to events, output or the end of the connection, never to a panic.
@@ -19,8 +19,8 @@
 //! 3. [`Http2Options`] limits everything that a client can make grow, except unary answers. The
 //!    services limit those, and a client that does not read them can begin no new calls
 //!    (`unsent_bytes_max`). `connection/pressure.rs` limits all connections together.
-//! 4. DATA is written only within both windows. Every received byte returns to the client's windows
-//!    once, as soon as the connection does not hold it any more.
+//! 4. DATA is written only within the stream's and the connection's window. Every received byte
+//!    returns to the client's windows once, as soon as the connection does not hold it any more.
 //! 5. The output exceeds its limit by the answer to one frame at most. The caller reads no more
 //!    input until all received frames are handled.
 //!
@@ -106,12 +106,11 @@ pub enum End {
     Broken(Broken),
 }
 
-/// The error that ends a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broken {
     /// The error code in GOAWAY.
     pub reason: Reason,
-    /// The same in words, for the logs of both sides.
+    /// The error as text, for the logs of both sides.
     pub text: &'static str,
 }
 
@@ -131,7 +130,7 @@ fn calm(text: &'static str) -> Broken {
     broken(Reason::EnhanceYourCalm, text)
 }
 
-/// The received part of the connection's beginning.
+/// How much of the connection's handshake has been received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// This many bytes of the preface.
@@ -166,9 +165,9 @@ pub struct Connection {
     send_window_initial: i64,
     /// Streams that have something to send and a window for it.
     ready: VecDeque<u32>,
-    /// Streams with held bytes that can be handled, since they are not full any more.
+    /// Streams that are no longer full, so that their buffered input can be handled.
     resumable: Vec<u32>,
-    /// Streams with a long answer that is being compressed, or waits for it.
+    /// Streams with a long answer that is being compressed, or waits for compression.
     packing: VecDeque<u32>,
     /// Bytes that were decompressed since the services last got their events.
     unpacked: usize,
@@ -180,13 +179,13 @@ pub struct Connection {
     has_moved: bool,
     pings: PingLimit,
     cancels: Bucket,
-    /// The frames for closed streams that the client may send for free. It cannot know at once that
-    /// the server has ended a call.
+    /// How many frames for closed streams the client may still send without penalty. It cannot know
+    /// at once that the server has ended a call.
     late_frames: u64,
     idle_frames: Bucket,
     clock: Clock,
     events: Vec<FromClient>,
-    /// Requests for pages that were not taken yet.
+    /// HTTP requests that are not gRPC and were not taken yet.
     new_http_requests: VecDeque<HttpStreamId>,
     sharing: Sharing,
     end: Option<End>,
@@ -340,8 +339,8 @@ impl Connection {
     /// follow.
     pub fn wrote(&mut self, count: usize) {
         if count > 0 && !self.wants_input() {
-            // Nothing is read at the moment, not even the answer to a ping. So the client shows
-            // that it lives by taking the output.
+            // The socket is not being read, so even a ping's answer would go unseen. A client that
+            // takes output therefore counts as alive.
             self.clock.heard(self.now);
         }
         self.out.advance(count);
@@ -417,8 +416,8 @@ impl Connection {
             if self.tail.len() < whole {
                 return Ok(bytes);
             }
-            // If there was no head before, only the head is complete. It tells the length of the
-            // frame.
+            // Without `head`, only the frame's header has just become complete. The next pass reads
+            // the frame's length from it.
             let Some(head) = head else { continue };
             let mut tail = std::mem::take(&mut self.tail);
             self.frame(head, &tail[HEAD..], names)?;
@@ -479,7 +478,8 @@ impl Connection {
         if often { Err(calm("too many streams are cancelled")) } else { Ok(()) }
     }
 
-    /// Counts a frame for a closed stream as a cancellation, unless the end of a call explains it.
+    /// Counts a frame for a closed stream against the rate limit for cancellations, unless the
+    /// server's ending of a call explains the frame.
     fn count_late_frame(&mut self) -> Result<(), Broken> {
         let Some(left) = self.late_frames.checked_sub(1) else { return self.count_cancel() };
         self.late_frames = left;

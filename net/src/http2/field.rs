@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn static_entries_mean_what_their_bytes_mean() {
+    fn the_tags_of_static_entries_match_the_tags_of_their_bytes() {
         for (at, (name, value)) in STATIC.iter().enumerate() {
             let tag = Tag::of(name.as_bytes(), value.as_bytes());
             assert_eq!(Tag::of_static(at + 1), tag, "{name}: {value}");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_no_request_may_have() {
+    fn forbidden_fields_are_tagged_as_malformed() {
         for (name, value) in [
             ("Te", "trailers"),
             ("te", "gzip"),

@@ -70,7 +70,7 @@ impl Kind {
     }
 }
 
-/// Error codes (7).
+/// Error codes (RFC 9113, 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Reason {
@@ -150,13 +150,11 @@ pub(super) fn close(out: &mut [u8], at: usize) {
     out[at..at + 3].copy_from_slice(&length);
 }
 
-/// RST_STREAM
 pub(super) fn put_reset(out: &mut Vec<u8>, stream: u32, reason: Reason) {
     put_head(out, Kind::RstStream, 0, (stream, 4));
     out.extend_from_slice(&(reason as u32).to_be_bytes());
 }
 
-/// WINDOW_UPDATE
 pub(super) fn put_window(out: &mut Vec<u8>, stream: u32, by: u32) {
     put_head(out, Kind::WindowUpdate, 0, (stream, 4));
     out.extend_from_slice(&by.to_be_bytes());
@@ -187,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_read_back() {
+    fn a_written_frame_header_is_read_back_unchanged() {
         for byte in 0..=10 {
             let mut out = Vec::new();
             put_head(&mut out, Kind::of(byte), 5, (MAX_31, 0x01_02_03));
@@ -210,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_frame_has_its_length() {
+    fn close_writes_the_payload_length_into_the_frame_header() {
         let mut out = b"before".to_vec();
         put_head(&mut out, Kind::Headers, END_HEADERS, (3, 0));
         out.extend_from_slice(&[1; 300]);

@@ -1,7 +1,7 @@
 //! The fuzz target `http2`. Plain tests run it over random bytes, too.
 //!
-//! An input is a program: frames of a client, valid or not, replies of the services, and times that
-//! pass. It runs twice: once each step arrives in one read, and once byte by byte.
+//! An input is a program: frames of a client, valid or not, replies of the services, and clock
+//! advances. It runs twice: with each step in one read, and byte by byte.
 //!
 //! Not checked: the meaning of the events. Laws that are checked: (1) no panic; (2) each call that
 //! the services get ends once; (3) the output consists of complete frames, and DATA stays within
@@ -55,12 +55,12 @@ impl Names for Counter {
 }
 
 struct Run {
-    /// Reads along in both directions.
+    /// Observes the frames in both directions.
     tap: Tap,
     connection: Connection,
     names: Counter,
     now: Instant,
-    /// The pages whose head is sent.
+    /// The HTTP requests whose response headers are sent.
     http_requests: Vec<HttpStreamId>,
     read_max: usize,
     told: Vec<String>,
@@ -221,7 +221,7 @@ impl Run {
         }
     }
 
-    /// Reads from one of the open pages, and sends its next part or resets it.
+    /// Reads from one of the open HTTP requests, and sends the next part of its response or resets it.
     fn continue_http(&mut self, nth: usize, size: usize, last: bool) {
         self.http_requests.retain(|which| self.connection.has_http(*which));
         let Some(which) = self.http_requests.get(nth % self.http_requests.len().max(1)).copied()
@@ -267,8 +267,8 @@ impl Run {
             | FromClient::Cancelled { stream }
             | FromClient::Writable { stream } => *stream,
         };
-        // An event may belong to a call that was answered after the event was made. But `Cancelled`
-        // must not.
+        // An event may belong to a call that was answered after the event was made, unless the
+        // event is `Cancelled`.
         if matches!(event, FromClient::Cancelled { .. }) {
             assert!(self.names.slots.remove(&name.0).is_some(), "a call ends once: {event:?}");
         }
@@ -342,12 +342,12 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_program_keeps_the_laws(program in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn no_random_program_breaks_a_law_of_the_connection(program in proptest::collection::vec(any::<u8>(), 0..300)) {
             fuzz_http2(&program);
         }
 
         #[test]
-        fn any_calls_keep_the_laws(
+        fn no_random_sequence_of_calls_breaks_a_law_of_the_connection(
             steps in proptest::collection::vec((0_u8..40, 0_u8..6, any::<[u8; 3]>()), 0..100),
         ) {
             let mut program = vec![0, 1, 0, 0];

@@ -34,7 +34,7 @@ use std::path::{Path, PathBuf};
 use script::World;
 
 #[test]
-fn golden_scripts_print_what_they_claim() {
+fn golden_scripts_print_their_expected_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/http2");
     let entries = fs::read_dir(&folder).expect("the folder of scripts exists");
     let mut scripts: Vec<PathBuf> =

@@ -3,7 +3,7 @@
 //! Not handled here: frames, flags and header fields.
 //!
 //! Laws:
-//! 1. [`unpack`] takes no more memory than the largest allowed message, whatever length the
+//! 1. [`inflate_message`] takes no more memory than the largest allowed message, whatever length the
 //!    compressed message states. Its time is limited by the number of its input and output bytes.
 //! 2. Any input results in a message, or in an error with the text of etcd's gRPC library, never in
 //!    a panic.
@@ -42,7 +42,7 @@ use crate::payload::Payload;
 /// system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// Flags of a member's header. They announce a checksum of the header, and further fields.
+/// Flags in the header of a gzip member. They announce a checksum of the header, and further fields.
 const HEADER_CHECKSUM: u8 = 1 << 1;
 const EXTRA: u8 = 1 << 2;
 const NAME: u8 = 1 << 3;
@@ -99,7 +99,7 @@ pub(super) fn inflate_message(
     result.map(|()| unpacking.finish())
 }
 
-/// The bytes after the header of a member.
+/// The bytes after the header of a gzip member.
 fn skip_header(member: &[u8]) -> Result<&[u8], Flaw> {
     if member.is_empty() {
         return Err(Flaw::Empty);
@@ -127,7 +127,6 @@ fn skip_header(member: &[u8]) -> Result<&[u8], Flaw> {
     Ok(rest)
 }
 
-/// A message that is being decompressed.
 struct Unpacking {
     inflater: Box<DecompressorOxide>,
     /// The decompressed bytes, followed by zeros.
@@ -139,8 +138,8 @@ struct Unpacking {
 
 impl Unpacking {
     fn new(packed: &[u8], bytes_max: usize) -> Unpacking {
-        // A member ends with its uncompressed length. If that is wrong, the highest compression
-        // ratio limits the memory that is taken.
+        // A gzip member ends with its uncompressed length. If that is wrong, the highest
+        // compression ratio limits the memory that is taken.
         let promised = packed.last_chunk().map_or(0, |length| u32::from_le_bytes(*length)) as usize;
         let expected = promised.min(bytes_max).min(packed.len().saturating_mul(RATIO_MAX));
         Unpacking {
@@ -152,7 +151,7 @@ impl Unpacking {
         }
     }
 
-    /// Decompresses all members of a message.
+    /// Decompresses all gzip members of a message.
     fn message(&mut self, packed: &[u8]) -> Result<(), GrpcStatus> {
         let refusal = |doing: &str, flaw: Flaw| GrpcStatus {
             code: Code::Internal,
@@ -177,8 +176,8 @@ impl Unpacking {
         }
     }
 
-    /// Decompresses a member whose header was skipped. Returns the bytes after it, or `None` if the
-    /// message becomes too long.
+    /// Decompresses a gzip member whose header was skipped. Returns the bytes after it, or `None`
+    /// if the message becomes too long.
     fn member<'a>(&mut self, mut packed: &'a [u8]) -> Result<Option<&'a [u8]>, Flaw> {
         const FLAGS: u32 =
             TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF | TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY;
@@ -228,7 +227,7 @@ impl Unpacking {
     }
 }
 
-/// The end of a member: the checksum and the number of its uncompressed bytes.
+/// The trailer of a gzip member: the checksum and the number of its uncompressed bytes.
 fn trailer_of(checksum: u32, length: usize) -> [u8; 8] {
     let [a, b, c, d] = checksum.to_le_bytes();
     let [e, f, g, h] = (length as u32).to_le_bytes();
@@ -317,7 +316,6 @@ impl fmt::Debug for Compressor {
     }
 }
 
-/// A message that is being compressed.
 struct Packing {
     deflater: Box<CompressorOxide>,
     checksum: crc32fast::Hasher,
@@ -412,7 +410,7 @@ mod tests {
 
     /// etcd 3.7.1 answers these bytes with these texts.
     #[test]
-    fn damage_is_refused_in_etcds_words() {
+    fn damaged_gzip_is_refused_with_etcds_error_texts() {
         let good = compressed(b"hello, hello, hello");
         let cut = |at: usize| good[..at].to_vec();
         let with = |more: &[u8]| [&good, more].concat();
@@ -437,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_of_a_header_are_skipped_and_its_checksum_is_not() {
+    fn optional_gzip_header_fields_are_skipped_and_the_header_checksum_is_verified() {
         let body = &compressed(b"x")[HEADER.len()..];
         let mut header = HEADER.to_vec();
         header[3] = EXTRA | NAME | COMMENT | HEADER_CHECKSUM;
@@ -476,7 +474,7 @@ mod tests {
 
     /// An empty block has one or two bytes, and takes some microseconds.
     #[test]
-    fn blocks_without_content_are_not_looked_at_for_long() {
+    fn a_message_with_too_many_empty_blocks_is_refused() {
         let members = compressed(b"").repeat(100_000);
         assert!(refusal(&members).1.ends_with("too many blocks for so few bytes"));
         // Four empty blocks of ten bits each. None is marked as the last one.
@@ -505,7 +503,7 @@ mod tests {
         })]
 
         #[test]
-        fn what_is_packed_comes_back(messages in vec(message(), 0..5)) {
+        fn a_compressed_message_decompresses_to_the_original(messages in vec(message(), 0..5)) {
             prop_assert_eq!(answers(&messages), messages);
         }
 

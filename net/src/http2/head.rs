@@ -1,6 +1,5 @@
-//! Evaluates the header list of a request. The result is a call with its method, timeout and
-//! metadata, a request for a page, a refusal with the text of etcd's gRPC library, or an HTTP/2
-//! error.
+//! Evaluates the header list of a request. The result is a call with its method, timeout and metadata, an
+//! HTTP request that is not gRPC, a refusal with the text of etcd's gRPC library, or an HTTP/2 error.
 //!
 //! Not handled here: rules about single fields ([`super::field`]), and the message. Laws: (1) each
 //! pseudo-header occurs once and before all other fields, and no required one is missing (RFC 9113,
@@ -24,7 +23,7 @@ const FIELD_OVERHEAD: usize = 32;
 /// An error repeats at most this many bytes of a client's text.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// A valid call.
+/// The headers of a valid call.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) method: Method,
@@ -38,7 +37,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// The memory of the client's text, and of the compressor's state.
+    /// The heap memory of the client's metadata, and of the compressor's state.
     fn heap_bytes(&self) -> usize {
         let text = |text: &Option<String>| text.as_ref().map_or(0, String::capacity);
         let Metadata { token, client_api_version, .. } = &self.metadata;
@@ -50,7 +49,7 @@ impl Head {
     }
 }
 
-/// Which requests of a connection ask for pages. A page is any answer of HTTP that is not gRPC.
+/// Which requests of a connection are served as plain HTTP instead of gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HttpMode {
     /// Those whose content type is not gRPC's.
@@ -71,7 +70,6 @@ pub struct HttpHead {
     pub content_length: Option<u64>,
 }
 
-/// The result of evaluating a header list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
     Call(Head),
@@ -127,7 +125,6 @@ enum Path {
 /// The longest API version that is remembered for the client's next call.
 const VERSION_BYTES_MAX: usize = 32;
 
-/// Collects the fields of a request.
 #[derive(Debug, Default)]
 pub(super) struct HeadReader {
     /// Cleared for each request.
@@ -161,7 +158,7 @@ struct Fields {
     rare: Option<Box<Rare>>,
 }
 
-/// Texts of fields that no valid call has, for error messages and for pages.
+/// Texts of fields that no valid call has, for error messages and for plain HTTP requests.
 #[derive(Debug, Default)]
 struct Rare {
     method: Option<String>,
@@ -169,7 +166,7 @@ struct Rare {
     timeout: Option<String>,
     encoding: Option<String>,
     path: Vec<u8>,
-    /// The fields after the first one that no valid call has.
+    /// All fields that follow the first field that no valid call has.
     fields: HttpFields,
 }
 
@@ -417,7 +414,7 @@ mod tests {
     const PUT: &str = "/etcdserverpb.KV/Put";
 
     #[test]
-    fn a_good_call_is_read() {
+    fn the_headers_of_a_valid_call_are_parsed() {
         let Request::Call(head) = call(
             PUT,
             &[
@@ -443,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_token_wins_and_a_bad_version_is_told() {
+    fn the_first_token_wins_and_an_invalid_api_version_is_reported() {
         let more: [(&str, &[u8]); 4] = [
             ("authorization", b"other"),
             ("token", b"Bearer first"),
@@ -458,7 +455,7 @@ mod tests {
 
     /// A long version is not remembered, because the connection would keep it until its end.
     #[test]
-    fn a_version_that_comes_again_is_the_same_text() {
+    fn a_repeated_api_version_shares_one_allocation() {
         let mut reader = HeadReader::default();
         let mut version = |text: &[u8]| {
             let fields: [(&[u8], &[u8]); 5] = [
@@ -483,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_paths_have_grpcs_words() {
+    fn unknown_paths_are_refused_with_grpcs_error_texts() {
         for (path, text) in [
             ("/etcdserverpb.KV/Nope", "unknown method Nope for service etcdserverpb.KV"),
             ("/etcdserverpb.Nope/Put", "unknown service etcdserverpb.Nope"),
@@ -527,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_grpc_is_refused_in_http() {
+    fn a_request_that_is_not_grpc_is_refused_with_an_http_status() {
         let post: (&str, &[u8]) = (":method", b"POST");
         let place: [(&str, &[u8]); 2] = [(":scheme", b"http"), (":path", PUT.as_bytes())];
         let grpc: (&str, &[u8]) = ("content-type", b"application/grpc");
@@ -544,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_are_no_request() {
+    fn header_lists_that_violate_http2_are_malformed() {
         let good: [(&str, &[u8]); 4] = [
             (":method", b"POST"),
             (":scheme", b"http"),
@@ -568,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_list_is_known_and_forgotten() {
+    fn a_header_list_that_is_too_large_is_refused_and_the_reader_is_reset() {
         let long = vec![b'x'; MAX];
         assert_eq!(call(PUT, &[("x", &long)]), Request::TooLarge);
         let mut reader = HeadReader::default();

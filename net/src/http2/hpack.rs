@@ -22,7 +22,7 @@ pub(super) use table::STATIC;
 
 use super::field::Tag;
 
-/// An error in a header block. All errors end the connection, and all but the last with
+/// An error in a header block. All errors end the connection, and all except `TooLarge` with
 /// COMPRESSION_ERROR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HpackError {

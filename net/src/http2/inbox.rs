@@ -17,7 +17,7 @@ use crate::call::{Code, GrpcStatus};
 /// The memory that is reserved for a message, as a multiple of its bytes that have arrived.
 const RESERVE_FACTOR: usize = 4;
 
-/// Copies a message that has arrived in one piece.
+/// Copies a message that has arrived whole in one chunk.
 pub(super) type Keep<'a> = dyn FnMut(&[u8]) -> Bytes + 'a;
 
 /// The incoming bytes of one call.
@@ -33,7 +33,8 @@ pub(super) struct Inbox {
 pub(super) struct MessageRules {
     pub(super) bytes_max: usize,
     pub(super) gzip: bool,
-    /// The bytes that may follow before the client must wait for a grant (`connection/sharing.rs`).
+    /// How many more bytes the client can send before it must wait for a grant of memory
+    /// (`connection/sharing.rs`).
     pub(super) following_max: usize,
 }
 
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_message_is_known() {
+    fn an_incomplete_message_is_detected() {
         let mut inbox = Inbox::default();
         assert_eq!(all(&mut inbox, b"\0\0\0\0\x02a", RULES), [] as [Bytes; 0]);
         assert!(inbox.is_cut());
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_will_wait_reserves_only_its_window() {
+    fn a_request_that_must_wait_for_a_grant_reserves_only_its_window() {
         let (mut inbox, frame) = (Inbox::default(), [1; 16 << 10]);
         for left in (0..4).rev() {
             let rules =
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_reserves_little() {
+    fn a_huge_length_in_the_prefix_reserves_little_memory() {
         let mut inbox = Inbox::default();
         let rules = MessageRules { bytes_max: usize::MAX, ..RULES };
         assert!(all(&mut inbox, b"\0\xff\xff\xff\xffx", rules).is_empty());

@@ -40,7 +40,6 @@ impl Keepalive {
         Keepalive { options, heard: now, asked: None }
     }
 
-    /// Records that bytes have arrived.
     #[inline]
     pub(super) fn heard(&mut self, now: Instant) {
         self.heard = now;
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_is_asked_once_and_then_believed() {
+    fn a_silent_client_is_pinged_once_and_then_times_out() {
         let options = KeepaliveOptions {
             interval: Duration::from_nanos(10),
             timeout: Duration::from_nanos(2),

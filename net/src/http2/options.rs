@@ -24,7 +24,7 @@ pub struct Http2Options {
     pub header_bytes_max: u32,
     /// Bytes that a client may send on one stream before the server has handled them.
     pub stream_window: u32,
-    /// The same for all streams of a connection together.
+    /// Bytes that a client may send on all streams of a connection before the server has handled them.
     pub connection_window: u32,
     /// A stream whose client reads slowly is full at this many unsent bytes.
     pub stream_bytes_max: usize,
@@ -50,7 +50,8 @@ pub struct Http2Options {
     pub keepalive: Option<KeepaliveOptions>,
     /// The least time between a client's pings (`--grpc-keepalive-min-time`).
     pub keepalive_min: Duration,
-    /// Whether calls have their client's span ([`Metadata::trace_parent`](crate::call::Metadata)).
+    /// Whether calls keep their client's `traceparent`
+    /// ([`Metadata::trace_parent`](crate::call::Metadata)).
     pub keeps_trace_parents: bool,
 }
 

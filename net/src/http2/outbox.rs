@@ -70,7 +70,6 @@ impl Outbox {
         self.len() < self.room
     }
 
-    /// The number of bytes that wait.
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.bytes.len() - self.sent + self.shared_bytes
@@ -121,7 +120,6 @@ impl Outbox {
         }
     }
 
-    /// The head of an answer with messages.
     #[inline]
     pub(super) fn head(&mut self, stream: u32) {
         let at = self.open(stream, END_HEADERS);
@@ -129,7 +127,6 @@ impl Outbox {
         frame::close(&mut self.bytes, at);
     }
 
-    /// The head of an answer with messages that are compressed.
     pub(super) fn gzip_head(&mut self, stream: u32) {
         let at = self.open(stream, END_HEADERS);
         self.encoder.gzip_head(&mut self.bytes);
@@ -143,7 +140,7 @@ impl Outbox {
         frame::close(&mut self.bytes, at);
     }
 
-    /// The head of a page, in as many frames as it needs.
+    /// The headers of a plain HTTP response, in as many frames as they need.
     pub(super) fn http_head(&mut self, stream: u32, http: u16, fields: &[(Vec<u8>, Vec<u8>)]) {
         let mut block = Vec::new();
         self.encoder.http_head(http, fields, &mut block);
@@ -156,7 +153,6 @@ impl Outbox {
         }
     }
 
-    /// The trailers of an answer with messages.
     #[inline]
     pub(super) fn trailers(&mut self, stream: u32, status: &GrpcStatus) {
         let at = self.open(stream, END_HEADERS | END_STREAM);
@@ -220,7 +216,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_leaves_in_order(
+        fn the_output_leaves_in_the_order_in_which_it_was_written(
             steps in vec((0..40usize, prop_oneof![3 => 0..60usize, 1 => 900..6000usize], 0..8000usize), 1..80),
             slices in 1..6usize,
         ) {

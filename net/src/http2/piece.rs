@@ -1,9 +1,9 @@
 //! A message that waits to be sent, with gRPC's five-byte prefix. It can be sent in several parts.
 //!
 //! Not handled here: compression. The prefix only says whether a message is compressed. Messages
-//! that can be sent at once never become a piece.
+//! that can be sent at once never become a `Piece`.
 //!
-//! Worked example: the message `ab` is the piece `00 00 00 00 02 61 62`; `write(6)` leaves `62`.
+//! Worked example: the message `ab` becomes `00 00 00 00 02 61 62`; `write(6)` leaves `62`.
 
 use super::outbox::Outbox;
 use crate::payload::Payload;
@@ -11,7 +11,6 @@ use crate::payload::Payload;
 /// Length of gRPC's message prefix: a flag and a big-endian length.
 pub(super) const PREFIX: usize = 5;
 
-/// The prefix of a message of so many bytes.
 #[inline]
 pub(super) fn prefix(length: usize) -> [u8; PREFIX] {
     let length = u32::try_from(length).expect("services answer with less than 4 GiB");
@@ -41,7 +40,6 @@ impl Piece {
         Piece { prefix: prefix(body.len() + rest), sent: 0, body }
     }
 
-    /// Creates a piece from a compressed message.
     pub(super) fn packed(body: Payload) -> Piece {
         let mut piece = Piece::new(body);
         piece.prefix[0] = PACKED;
@@ -53,7 +51,6 @@ impl Piece {
         Piece { prefix: [0; PREFIX], sent: PREFIX, body }
     }
 
-    /// The number of unsent bytes.
     pub(super) fn left(&self) -> usize {
         PREFIX - self.sent + self.body.len()
     }

@@ -1,11 +1,11 @@
 //! Rate limits for actions of clients that cost the server work without a benefit for the client.
 //!
-//! A [`Bucket`] allows a burst and a rate. One limits cancelled streams, another one frames without
-//! effect. Pings have the rule of etcd's gRPC library ([`PingLimit`]), so that clients that are
-//! configured for etcd are treated as by etcd.
+//! A [`Bucket`] allows a burst and a rate. One bucket limits cancelled streams, and another limits
+//! frames without effect. Pings have the rule of etcd's gRPC library ([`PingLimit`]), so that
+//! clients that are configured for etcd are treated as by etcd.
 //!
-//! Not handled here: the consequence. The connection ends with ENHANCE_YOUR_CALM. Law: the passing
-//! of time only adds to a bucket.
+//! Not handled here: ending the connection with ENHANCE_YOUR_CALM when a limit is exceeded. Law:
+//! the passing of time only adds tokens to a bucket.
 //!
 //! Worked example: the shortest allowed time between pings is 5 s. Of four pings in a row, the
 //! first is good and three are bad. The third bad ping exceeds the limit. If an answer is sent in
@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 
-/// How often something may happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     /// The largest number at once.
     pub burst: u32,
-    /// The average number per second.
     pub per_second: u32,
 }
 
@@ -34,7 +32,7 @@ pub(super) struct Bucket {
 
 const TOKEN: u64 = 1_000_000_000;
 
-/// After a gap, the rate and the burst count this many times.
+/// After a gap between two reads, the rate and the burst are multiplied by this.
 const CATCH_UP_FACTOR: u64 = 10;
 
 impl Bucket {
@@ -136,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_strike_is_one_too_many() {
+    fn the_third_early_ping_exceeds_the_limit() {
         let mut police = PingLimit::new(Duration::from_secs(5));
         let at = |second: u64| Instant(second * SECOND);
         assert!([10, 15, 19, 20].into_iter().all(|second| police.ping(at(second), true)));
@@ -144,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_forgives_and_idleness_is_strict() {
+    fn an_answer_allows_the_next_ping_and_idle_connections_may_ping_only_rarely() {
         let mut police = PingLimit::new(Duration::from_secs(5));
         for second in 0..100 {
             police.forgive();

@@ -6,8 +6,8 @@
 //!
 //! Laws: (1) an id is in the index exactly while its stream is open; (2) the last [`RECENT`] closed
 //! streams are known by id, and all others are only known to be closed (RFC 9113, 5.1.1); (3)
-//! visiting all open streams takes time in proportion to their number, whatever it was before, and
-//! a large slab frees the unused slots at its end.
+//! visiting all open streams takes time in proportion to their current number, not to an earlier
+//! peak, and a large slab frees the unused slots at its end.
 //!
 //! Worked example: streams 1 and 3 open in slots 0 and 1; 1 closes; 5 opens in slot 0.
 
@@ -52,17 +52,16 @@ pub(super) struct Stream {
     /// The answer to a request that is not gRPC. It is sent when the request has ended.
     pub(super) foreign: Option<Box<NotGrpc>>,
 
-    /// Whether the request asks for a page. Its body waits in `held`.
+    /// Whether the request is plain HTTP instead of gRPC. Its body waits in `held`.
     pub(super) is_http: bool,
-    /// The head of that request, until it is taken.
+    /// The head of a plain HTTP request, until it is taken.
     pub(super) http_head: Option<Box<HttpHead>>,
-    /// Whether the client has ended its side.
     pub(super) recv_ended: bool,
     /// Bytes that the client may still send before its window is enlarged.
     pub(super) recv_window: i64,
     /// Bytes that were handled since the window was last enlarged.
     pub(super) recv_unreturned: u32,
-    /// The missing part of the client's `content-length`.
+    /// The bytes of the client's `content-length` that have not arrived yet.
     pub(super) recv_promised: Option<u64>,
     /// The bytes of an incomplete message.
     pub(super) inbox: Inbox,
@@ -74,14 +73,15 @@ pub(super) struct Stream {
     /// Bytes of the message in the connection's sum of unfinished requests, until the services get
     /// the call.
     pub(super) counted: usize,
-    /// Bytes of the head and the slot in the same sum, until the stream ends.
+    /// Bytes of the head and the slot in the connection's sum of unfinished requests, until the
+    /// stream ends.
     pub(super) kept: usize,
-    /// The memory that the services hold for the call, beyond that of any call.
+    /// The memory that the services hold for the call, in addition to the fixed amount per call.
     pub(super) of_services: u32,
-    /// Whether the request is large, and has its grant.
+    /// Whether the request exceeds its window, and whether its client may send the rest.
     pub(super) grant: Grant,
     pub(super) parking: Parking,
-    /// Whether the stream's messages use up the connection's credit.
+    /// Whether the stream's messages count against the connection's allowance for slow readers.
     pub(super) uses_credit: bool,
 
     /// Bytes that the client allows us to send.
@@ -91,7 +91,8 @@ pub(super) struct Stream {
     pub(super) queue: VecDeque<Piece>,
     /// The number of bytes in `queue`.
     pub(super) queued: usize,
-    /// Whether the queue has begun, or has lost bytes, since the last check for stalls.
+    /// Whether the queue has become non-empty, or has sent bytes, since the last check for stalled
+    /// streams.
     pub(super) has_moved: bool,
     /// Whether the services have given only some parts of a long message.
     pub(super) is_within_message: bool,
@@ -153,7 +154,7 @@ impl Stream {
         self.parking = Parking::No;
         self.uses_credit = false;
         self.ending = None;
-        // `listed` stays: the list still has the slot.
+        // `listed` is not reset, because the list of streams that can send still has the slot.
     }
 }
 
@@ -187,7 +188,6 @@ pub(super) enum Closed {
     Forgotten,
 }
 
-/// A stream that was closed lately.
 struct Recent {
     id: u32,
     by_us: bool,
@@ -195,11 +195,10 @@ struct Recent {
     charged: bool,
 }
 
-/// All streams of a connection.
 #[derive(Default)]
 pub(super) struct Slab {
     streams: Vec<Stream>,
-    /// Some of these slots may have been removed from the end of `streams`.
+    /// The free slots. Some of them may have been removed from the end of `streams`.
     free: Vec<u32>,
     /// The slots in use. When a slot is freed, the last one takes its place.
     open: Vec<u32>,
@@ -223,7 +222,6 @@ impl Slab {
         self.index.get(&id).copied()
     }
 
-    /// The stream in a slot, if it is open.
     #[inline]
     pub(super) fn get(&mut self, slot: u32) -> Option<&mut Stream> {
         self.streams.get_mut(slot as usize).filter(|stream| stream.id != 0)
@@ -305,7 +303,7 @@ impl Slab {
         self.recent.push_back(Recent { id, by_us, charged: false });
     }
 
-    /// How a stream was closed that is not open.
+    /// How a stream was closed. The stream must not be open.
     pub(super) fn closed(&self, id: u32) -> Closed {
         match self.recent.iter().rev().find(|recent| recent.id == id).map(|recent| recent.by_us) {
             Some(true) => Closed::ByUs,
@@ -339,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_open_once_is_not_walked_nor_kept() {
+    fn closed_streams_are_not_visited_and_their_memory_is_freed() {
         let mut slab = Slab::default();
         let ids = (0..1000).map(|number| 2 * number + 1);
         let slots: Vec<u32> = ids.map(|id| slab.insert(id)).collect();
@@ -359,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_beside_a_lasting_stream_leaves_few_slots_and_each_is_given_once() {
+    fn a_burst_beside_a_long_lived_stream_leaves_few_slots_and_uses_no_slot_twice() {
         let (mut slab, mut ids) = (Slab::default(), (1..).step_by(2));
         slab.insert(ids.next().unwrap());
         for _ in 0..3 {
@@ -377,13 +375,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_costs_about_what_is_counted_for_it() {
+    fn the_size_of_a_stream_is_close_to_the_bytes_counted_for_it() {
         let size = size_of::<Stream>();
         assert!((STREAM_BYTES * 3 / 4..=STREAM_BYTES).contains(&size), "{size}");
     }
 
     #[test]
-    fn recent_ends_are_remembered() {
+    fn recently_closed_streams_are_remembered() {
         let mut slab = Slab::default();
         for id in 0..RECENT as u32 + 1 {
             let slot = slab.insert(2 * id + 1);

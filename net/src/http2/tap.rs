@@ -1,7 +1,7 @@
-//! Follows the calls on a connection between a client and a member, without taking part in it.
+//! Passively observes the calls on a connection between a client and a member.
 //!
 //! Laws:
-//!  1. The bytes of the returned frames are the pushed bytes, in their order.
+//!  1. The returned frames consist of exactly the pushed bytes, in order.
 //!  2. No input causes a panic. Bytes that are not understood, such as TLS, belong to no call.
 //!  3. The memory holds one frame, one header block, and the start of one message of each call.
 //!
@@ -24,10 +24,9 @@ use crate::sniff::PREFACE;
 /// The most bytes that are kept of a message or of a header block.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// Further calls of a connection are not followed.
+/// The most calls of a connection that are observed. Further ones are ignored.
 const CALLS_MAX: usize = 1 << 16;
 
-/// The sender of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Client,
@@ -68,7 +67,8 @@ pub struct Tap {
     calls: BTreeMap<u32, (Method, [Messages; 2])>,
     /// The method of the last request, on a connection to the JSON gateway over HTTP/1.
     gateway_method: Option<Method>,
-    /// The bytes of withheld frames that the member has not got back yet.
+    /// The bytes of frames that were withheld from the client, and not yet returned to the member's
+    /// window.
     withheld_bytes: usize,
 }
 
@@ -93,7 +93,8 @@ impl Frame {
         Frame { bytes, part, message_ends: Vec::new() }
     }
 
-    /// Adds a shorter frame that ends with this many messages. It is empty if the frame has no such message.
+    /// Appends a copy of the frame that is cut after its first `count` messages. Appends nothing if
+    /// `count` is 0 or too large.
     pub fn put_first_messages(&self, count: usize, out: &mut Vec<u8>) {
         let end = count.checked_sub(1).and_then(|last| self.message_ends.get(last));
         if let (Some(end), Some(head)) = (end, self.bytes.first_chunk().map(Head::read)) {
@@ -104,7 +105,7 @@ impl Frame {
     }
 }
 
-/// The place of the data in a DATA frame. The length of the padding precedes it.
+/// The offset of the data in a DATA frame. The length of the padding precedes it.
 fn data_start(head: &Head) -> usize {
     HEAD + usize::from(head.has(PADDED))
 }
@@ -126,8 +127,8 @@ impl Tap {
         }
     }
 
-    /// Adds a frame for the member that returns the withheld bytes to the window of the connection.
-    /// No frame may interrupt a header block.
+    /// Appends a WINDOW_UPDATE for the member that returns the withheld bytes to the connection's
+    /// window. No frame may interrupt a header block.
     pub fn refund(&mut self, out: &mut Vec<u8>) {
         if self.withheld_bytes > 0 && self.directions[Side::Client as usize].header_block.is_empty()
         {
@@ -161,7 +162,8 @@ impl Tap {
         Some(Frame { bytes, part, message_ends })
     }
 
-    /// Relies on a client that writes each request line at once, after the previous answer.
+    /// Observes a call of the JSON gateway. Assumes that the client sends each request line in one
+    /// write, after the previous answer.
     fn gateway_part(&mut self, from: Side, bytes: &[u8]) -> Option<CallPart> {
         let mut words = bytes.split(|byte| b" ?".contains(byte));
         if from == Side::Client && matches!(words.next(), Some(b"POST" | b"GET")) {
@@ -202,7 +204,7 @@ impl Tap {
         Some(CallPart { stream, method: self.calls.remove(&stream)?.0, content })
     }
 
-    /// Notes a new call, or returns the end of one.
+    /// Handles HEADERS: records a new call, or returns the end of a call.
     fn headers(&mut self, from: Side, head: Head, mut payload: &[u8]) -> Option<Content> {
         let direction = &mut self.directions[from as usize];
         if head.kind == Kind::Headers {
@@ -226,7 +228,7 @@ impl Tap {
 }
 
 impl Messages {
-    /// `complete` gets each message, with the place of its end in `whole`.
+    /// Splits data into messages. `complete` gets each message, with the offset of its end in `whole`.
     fn cut(&mut self, whole: &[u8], mut complete: impl FnMut(Vec<u8>, usize)) {
         let mut data = whole;
         while !data.is_empty() {
@@ -239,7 +241,7 @@ impl Messages {
         }
     }
 
-    /// The bytes until the end of the prefix, and from then on until the end of the message.
+    /// The bytes that are missing from the prefix, or from the message once the prefix is complete.
     fn missing_bytes(&self) -> usize {
         let length = self.kept.first_chunk::<PREFIX>().map(|[_, length @ ..]| *length);
         PREFIX + length.map_or(0, u32::from_be_bytes) as usize - self.seen_bytes
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_followed_however_it_is_cut() {
+    fn a_call_is_observed_however_its_bytes_are_split() {
         let request = [
             PREFACE.to_vec(),
             frame(Kind::Headers, 0, b"\x04\x14/etcdserverpb"),

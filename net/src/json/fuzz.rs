@@ -18,7 +18,7 @@ pub fn fuzz_json(data: &[u8]) {
     for path in PATHS {
         let route = Route::find(path).expect("there is such a path");
         for kind in [&route.request, &route.answer] {
-            // This must only end without a panic.
+            // The result is ignored: the call only must not panic.
             drop(to_json(kind, data, &mut Vec::new()));
         }
         let Ok(message) = to_message(&route.request, data) else { continue };

@@ -1,8 +1,8 @@
 //! Converts a long message to JSON while its bytes arrive.
 //!
-//! Law: the JSON is that of [`super::to_json`], however the bytes are cut. Only an incomplete field is
-//! kept between two calls. An incomplete field that is a message is entered instead, so the longest kept
-//! one is a single key or value.
+//! Law: the JSON is that of [`super::to_json`], however the bytes are split. Only an incomplete
+//! field is buffered between two calls. If that field is a message, the conversion descends into
+//! it, so the buffer holds at most one key or value.
 //!
 //! Worked example: the first 100 bytes of a list end within its second pair. They become
 //! `{"header":{…},"kvs":[{…},{"key":"YQ=="`, and the beginning of that pair's value is kept.
@@ -13,10 +13,9 @@ use prost_reflect::{Kind, MessageDescriptor};
 
 use super::write::Object;
 
-/// The longest key of a field, with the number or the length behind it.
+/// The most bytes of a field's tag, together with the varint value or length after it.
 const HEAD_BYTES_MAX: usize = 15;
 
-/// The conversion of one message.
 #[derive(Debug)]
 pub struct JsonPieces {
     /// The messages around the next field, the innermost last.
@@ -28,7 +27,8 @@ pub struct JsonPieces {
 struct Level {
     kind: MessageDescriptor,
     object: Object,
-    /// The bytes of the message that are not converted, without those of an entered field.
+    /// The bytes of the message that are not converted yet, excluding those of the nested message
+    /// that is open.
     left: usize,
 }
 
@@ -102,7 +102,7 @@ struct Head {
 }
 
 impl Head {
-    /// `None` if the bytes end within it, or are malformed.
+    /// Parses the beginning of a field. `None` if the bytes end within it, or are malformed.
     fn of(bytes: &[u8]) -> Option<Head> {
         let mut rest = bytes;
         let (number, wire) = decode_key(&mut rest).ok()?;

@@ -4,8 +4,8 @@
 //! may occur; (3) `null` is the same as a missing field; (4) messages are nested at most
 //! [`DEPTH_MAX`] deep. Values of unknown fields are skipped without recursion.
 //!
-//! An error names the place where a wrong value ends, and etcd's names where it begins. Syntax
-//! errors have other words, too. Go changes these texts on purpose, so nobody relies on them.
+//! An error gives the position where a wrong value ends, whereas etcd gives the position where it begins.
+//! Syntax errors are worded differently, too. Go changes these texts on purpose, so nobody relies on them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -332,7 +332,7 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
     engine.decode(text).ok()
 }
 
-/// The beginning of a client's text, as far as an error repeats it.
+/// The beginning of a client's text, cut to the length that an error message quotes.
 fn shown(text: &str) -> &str {
     const CHARS_MAX: usize = 64;
     text.char_indices().nth(CHARS_MAX).map_or(text, |(end, _)| &text[..end])

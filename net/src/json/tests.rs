@@ -51,7 +51,7 @@ fn bytes_are_base64_of_either_alphabet() {
 }
 
 #[test]
-fn numbers_are_numbers_or_text() {
+fn numbers_are_read_from_json_numbers_or_strings() {
     for (json, limit) in [
         ("5", 5),
         ("\"5\"", 5),
@@ -129,7 +129,7 @@ fn numbers_with_an_exponent_or_a_fraction_are_exact() {
 }
 
 #[test]
-fn a_number_keeps_its_value_wherever_its_point_is() {
+fn a_number_keeps_its_value_wherever_its_decimal_point_is() {
     let mut rng = Rng::new(3);
     for _ in 0..2000 {
         let value = (rng.below(u64::MAX) >> rng.below(64)).max(1);
@@ -146,7 +146,7 @@ fn a_number_keeps_its_value_wherever_its_point_is() {
 }
 
 #[test]
-fn names_have_two_spellings_and_are_given_once() {
+fn a_field_name_has_two_spellings_and_may_occur_only_once() {
     let expected =
         pb::RangeRequest { range_end: "b".into(), keys_only: true, ..Default::default() };
     for json in [r#"{"range_end":"Yg==","keys_only":true}"#, r#"{"rangeEnd":"Yg","keysOnly":true}"#]
@@ -180,7 +180,7 @@ fn enums_are_names_or_numbers() {
 }
 
 #[test]
-fn one_of_several_is_given() {
+fn at_most_one_field_of_a_oneof_is_accepted() {
     let watch = |json: &str| read::<pb::WatchRequest>(json).map(|watch| watch.request_union);
     let cancel =
         pb::watch_request::RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 7 });
@@ -195,7 +195,7 @@ fn one_of_several_is_given() {
 }
 
 #[test]
-fn what_is_no_message_is_refused_with_its_place() {
+fn invalid_json_is_refused_with_its_position() {
     for json in
         ["", "[]", "5", "\"x\"", "null", "{", "{\"key\":}", "{} {}", "{\"key\":\"\\ud800\"}"]
     {
@@ -224,9 +224,9 @@ fn what_is_no_message_is_refused_with_its_place() {
     assert!(invalid.is_err(), "text is UTF-8");
 }
 
-/// The stack is that of the threads which convert large messages.
+/// The test has the stack size of the threads that convert large messages.
 #[test]
-fn depth_has_the_bound_of_grpcs_decoder() {
+fn json_nesting_has_the_same_depth_limit_as_grpcs_decoder() {
     let convert = |levels: usize| {
         let (open, close) = (r#"{"success":[{"request_txn":"#, "}]}");
         let last = r#"{"success":[{"request_put":{"key":"YQ=="}}]}"#;
@@ -297,7 +297,7 @@ fn answers_look_like_etcds() {
 }
 
 #[test]
-fn what_is_no_message_is_not_written() {
+fn malformed_protobuf_is_not_converted_to_json() {
     let range = kind("etcdserverpb.RangeResponse");
     for bytes in [&b"\x0a"[..], b"\x0a\x05ab", b"\x0d1234", b"\x1a\x01a", b"\x0a\x02\x08", b"\xff"]
     {
@@ -325,7 +325,7 @@ fn kinds() -> Vec<MessageDescriptor> {
 }
 
 #[test]
-fn the_gateway_has_no_other_fields() {
+fn all_fields_of_the_gateway_have_supported_types() {
     for field in kinds().iter().flat_map(MessageDescriptor::fields) {
         let is_known = matches!(
             field.kind(),
@@ -417,7 +417,7 @@ fn damaged_messages_become_the_same_json_in_pieces_or_are_refused() {
 }
 
 #[test]
-fn any_message_goes_through_as_through_the_library() {
+fn any_message_is_converted_as_by_prost_reflect() {
     let mut rng = Rng::new(7);
     let styles = [
         SerializeOptions::new().use_proto_field_name(true),
@@ -445,14 +445,14 @@ fn any_message_goes_through_as_through_the_library() {
     }
 }
 
-/// Whether the library refuses a number that we accept: as in etcd, a number in a string may have
+/// Whether prost-reflect refuses a number that we accept: as in etcd, a number in a string may have
 /// an exponent (`"1E2"`).
 fn is_accepted_here_only(error: &str) -> bool {
     error.starts_with("invalid digit found in string")
 }
 
-/// Damaged JSON is refused, or has the same result as in the library, with one exception. Nothing
-/// panics.
+/// Damaged JSON is refused, or has the same result as in prost-reflect, except for exponents in
+/// strings. Nothing panics.
 #[test]
 fn damaged_json_is_read_as_by_the_library_or_refused() {
     let mut rng = Rng::new(11);

@@ -25,7 +25,6 @@ pub fn to_json(
     Ok(())
 }
 
-/// A JSON object that is being written.
 #[derive(Debug)]
 pub(super) struct Object {
     has_fields: bool,
@@ -39,7 +38,7 @@ impl Object {
         Object { has_fields: false, list: None }
     }
 
-    /// Converts the first field of `message`, and moves behind it.
+    /// Converts the first field of `message`, and advances `message` past it.
     pub fn take_field(
         &mut self,
         kind: &MessageDescriptor,

@@ -7,8 +7,8 @@
 //! receive buffer. Smaller data is copied, because a small entry that stays in the log cache for
 //! long must not keep a large buffer in memory.
 //!
-//! An [`Extension`] has no bytes of its own. It travels in a field that its kind of message does not
-//! use, so that older members can read the message. Zero there means that it has none.
+//! An [`Extension`] has no bytes of its own. It travels in a field that its kind of message does
+//! not use, so that older members can read the message. Zero in that field means no extension.
 //!
 //! Worked example: `LeaseAsk{number: 7, id: l5, renew: true}` is 17 bytes: 7 as u64, 5 as i64, 01.
 
@@ -284,7 +284,7 @@ fn refusal_reasons() -> impl Iterator<Item = Rejection> {
     ChangeRefused::REASONS.into_iter().chain([Rejection::Unhealthy])
 }
 
-/// A refusal for a peer before protocol 10, which knows only one reason for too few voters.
+/// Adapts a refusal for a peer before protocol 10, which knows only one reason for too few voters.
 pub(super) fn with_older_reason(mut refused: ChangeRefused) -> Message {
     if refused.why == Rejection::Unhealthy {
         refused.why = Rejection::NotEnoughStarted;
@@ -306,8 +306,8 @@ fn take_refused(fields: &mut Fields) -> Result<ChangeRefused, FrameError> {
     Ok(ChangeRefused { sequence, incarnation, why: why.ok_or(fields.bad("reason"))? })
 }
 
-/// A probe travels as an empty chunk of this file. No offer has so many files, and receivers of every
-/// protocol answer such a chunk with the place that they need.
+/// A probe of a snapshot transfer is sent as an empty chunk with this file number. No snapshot has
+/// so many files, so receivers of every protocol answer with the position that they need next.
 const PROBED_FILE: u32 = u32::MAX;
 
 fn put_transfer(transfer: &Transfer, out: &mut BytesMut) {
@@ -427,7 +427,6 @@ impl Fields {
         Fields { kind: frame.kind, rest: frame.payload.clone() }
     }
 
-    /// The error for an invalid part.
     pub(super) fn bad(&self, what: &'static str) -> FrameError {
         FrameError::Malformed { kind: self.kind, what }
     }
@@ -463,7 +462,7 @@ impl Fields {
         Ok(Position { term, index: Index(self.u64()?) })
     }
 
-    /// Reads the count of parts that have at least `each` bytes.
+    /// Reads a count of items, and checks that enough bytes follow. Each item has at least `each` bytes.
     pub(super) fn count(&mut self, each: usize) -> Result<usize, FrameError> {
         let count = self.u32()? as usize;
         if count > self.rest.len() / each { Err(self.short()) } else { Ok(count) }

@@ -30,7 +30,7 @@ pub enum Kind {
     /// Asks for the members of the cluster. A member that wants to join sends this instead of a
     /// Hello.
     Inquire = 3,
-    /// The answer to `Inquire`, and the last frame.
+    /// The list of members: the answer to `Inquire`, and the last frame of its connection.
     Roster = 4,
     Raft = 16,
     LeaseAsk = 17,
@@ -92,7 +92,7 @@ pub struct Frame {
     pub payload: Bytes,
 }
 
-/// The protocol that bytes seem to have that are not frames.
+/// The likely protocol of bytes that are not frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// The beginning of an HTTP/1 request line: from a browser, a health probe, or a member of
@@ -159,7 +159,6 @@ impl fmt::Display for Seen {
     }
 }
 
-/// The reason why a byte stream does not consist of valid frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrameError {
     /// The first bytes are not [`MAGIC`].
@@ -241,7 +240,6 @@ pub fn write_frame(kind: Kind, out: &mut BytesMut, fill: impl FnOnce(&mut BytesM
     out[start + 12..start + HEADER].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Finds frames in bytes as they arrive.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,
@@ -392,14 +390,14 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_holds_for_the_whole_frame() {
+    fn the_size_limit_applies_to_the_whole_frame() {
         assert!(read(&frame(&[7; 1024 - HEADER])).is_ok_and(|frame| frame.is_some()));
         let error = read(&frame(&[7; 1025 - HEADER])[..HEADER]);
         assert_eq!(error, Err(FrameError::TooLarge { length: 1025, max: 1024 }));
     }
 
     #[test]
-    fn strangers_are_named() {
+    fn other_protocols_are_recognized_by_their_first_bytes() {
         let http = read(b"GET /raft/stream/message/1 HTTP/1.1\r\nHost: x\r\n");
         let line = "GET /raft/stream/message/1 HTTP/1.1".to_string();
         assert_eq!(http, Err(FrameError::NotPeer(Seen::Http(line))));
@@ -411,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_the_last_word() {
+    fn after_an_error_the_reader_returns_only_that_error() {
         let mut reader = FrameReader::new(1024);
         reader.push(b"junk");
         let error = reader.pop();

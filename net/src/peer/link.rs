@@ -31,7 +31,6 @@ use super::member_list::{MemberList, put_texts, take_texts};
 use super::newcomer::{Question, put_listing};
 use super::{FRAME_BYTES_MAX, PROTOCOLS, standing};
 
-/// The end of the connection that a link serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// This side has opened the connection, and sends the first frame.
@@ -53,10 +52,10 @@ pub struct LocalPeer {
 
 #[derive(Clone, Debug)]
 pub struct LinkOptions {
-    /// A dialler states the member that it expects. An acceptor usually accepts any member. It looks
-    /// the peer up in its member list on `Opened`, and calls [`Link::refuse`] if it is missing there.
+    /// The member that a dialler expects. An acceptor usually accepts any member: on `Opened` its owner
+    /// looks the peer up in the member list, and calls [`Link::refuse`] if the peer is missing.
     pub expect: Option<MemberId>,
-    /// The history and the members that this side tells the other.
+    /// The history and the members that this side sends in its Hello.
     pub standing: Standing,
     /// The size limit for frames. All members should use the same one.
     pub frame_max: usize,
@@ -75,7 +74,6 @@ pub enum LinkEvent {
         peer: MemberId,
         /// The information that the other member has sent about itself.
         hello: PeerHello,
-        /// The URLs where the other member can be reached.
         urls: Vec<String>,
     },
     /// A member that wants to join asks for the members of the cluster. The owner answers with
@@ -106,13 +104,14 @@ pub enum Refusal {
     Stopping,
     /// The other member was removed from the cluster permanently.
     Removed,
-    /// The other member has another data directory than the cluster knows for its id.
+    /// The refused member has a different data directory from the one that the cluster knows for its id.
     OtherBirth,
     /// A restore or `--force-new-cluster` has separated the two members.
     OtherHistory,
-    /// Another process answers at the addresses of the other member.
+    /// The refused side may be a clone: another process answers at the addresses of its member id.
     Twin {
-        /// That process has answered since the refused one first called, so both run.
+        /// Whether the other process has answered since the refused one first connected, which
+        /// proves that both run.
         is_proven: bool,
     },
 }
@@ -184,7 +183,7 @@ pub enum LinkError {
     },
     /// A message arrived before the end of the handshake, or a frame of the handshake after it.
     OutOfOrder(Kind),
-    /// A Raft message has a sender or a receiver that is not at this connection.
+    /// The sender or the receiver of a Raft message does not match the ends of this connection.
     Misaddressed { from: MemberId, to: MemberId },
 }
 
@@ -233,7 +232,6 @@ enum Phase {
     Closed,
 }
 
-/// One end of a connection. See the module.
 #[derive(Debug)]
 pub struct Link {
     role: Role,
@@ -295,13 +293,12 @@ impl Link {
         self.met
     }
 
-    /// The run of the process that the link was opened with.
+    /// The incarnation (one run of the process) of the peer that the link was opened with.
     #[doc(hidden)]
     pub fn peer_run(&self) -> Incarnation {
         self.peer_hello.incarnation
     }
 
-    /// What the other side has said about itself.
     #[doc(hidden)]
     pub fn peer_hello(&self) -> PeerHello {
         self.peer_hello
@@ -323,7 +320,8 @@ impl Link {
         self.role
     }
 
-    /// Whether this side has dialled, and the other side has begun to send pings or messages.
+    /// Whether the link carries both directions: this side has dialled, and the other side has
+    /// begun to send pings or messages.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
         self.is_shared
@@ -575,7 +573,6 @@ impl From<FrameError> for LinkError {
     }
 }
 
-/// The fields of a Hello.
 pub(super) struct Greeting {
     oldest: u16,
     newest: u16,

@@ -9,8 +9,8 @@
 //!           ◄───────  Roster, close      (or Refuse, close)
 //! ```
 //!
-//! Worked example: a `MemberListRequest` sends 16 bytes, a frame without payload. The answer has the id of
-//! cluster `c9`, its two present members, and the member that it began with.
+//! Worked example: a `MemberListRequest` sends 16 bytes, a frame without payload. The answer has
+//! the id of cluster `c9`, its two current members, and its founding member.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_core::api::response::Member;
@@ -53,7 +53,7 @@ impl MemberList {
     }
 }
 
-/// The side that asks.
+/// The side that asks for the list of members.
 #[derive(Debug)]
 pub struct MemberListRequest {
     reader: FrameReader,
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_asks_and_is_told_piece_by_piece() {
+    fn a_joining_member_gets_the_member_list_piece_by_piece() {
         let roster = MemberList {
             cluster: ClusterId(9),
             members: vec![member(1), member(2)],
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_no_roster() {
+    fn other_frames_and_bytes_are_refused_as_a_member_list() {
         let mut hello = BytesMut::new();
         write_frame(Kind::Hello, &mut hello, |_| {});
         assert!(MemberListRequest::default().receive(&hello).is_err());

@@ -1,4 +1,4 @@
-//! The questions of a process without data, and their answers (protocol 7).
+//! The questions that a process without data asks the members, and their answers (protocol 7).
 //!
 //! They are the frames of [`super::member_list`] with further fields. An older member ignores the fields
 //! of the question, and leaves out those of the answer.
@@ -25,7 +25,7 @@ pub enum Question {
     /// Only asks for the members. Both ids in the frame are 0.
     #[default]
     Members,
-    /// Also claims the place of a member.
+    /// Also asks to replace this member.
     Claim { cluster: ClusterId, member: MemberId },
 }
 
@@ -75,12 +75,12 @@ pub(super) fn put_listing(listing: &Listing, out: &mut BytesMut) {
 pub enum Received {
     /// Another process asks for the members.
     Question,
-    /// A member wants to connect to a peer.
+    /// A member has connected and sent its Hello.
     Call {
         cluster: ClusterId,
-        /// The peer that it expects.
+        /// The member that the caller expects to reach.
         to: MemberId,
-        /// Its own peer URLs.
+        /// The caller's peer URLs.
         urls: Vec<String>,
     },
     /// The asked process has never had data.
@@ -106,7 +106,7 @@ impl FirstFrame {
     /// Handles received bytes. Returns the content of the frame once it is complete.
     ///
     /// # Errors
-    /// The bytes are no frame that begins a connection.
+    /// The bytes are not a frame that can begin a connection.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Option<Received>, FrameError> {
         self.0.push(bytes);
         let Some(frame) = self.0.pop()? else { return Ok(None) };
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_names_the_member_that_is_wanted() {
+    fn a_received_hello_names_the_member_that_the_caller_expects() {
         let hello = link(Role::Dialer, Some(MemberId(2))).take_output();
         let urls = vec!["http://a:1".to_owned()];
         let call = Received::Call { cluster: ClusterId(9), to: MemberId(2), urls };

@@ -14,12 +14,13 @@ use holdfast_core::id::MemberId;
 use super::codec::{Fields, put_len};
 use super::frame::FrameError;
 
-/// The flag, the history, the number of members, the contents, and the flag of a clone.
+/// The size of the fixed fields: whether there is a history, the history, the number of members,
+/// what is committed, and whether the sender may be a clone.
 const HEAD_BYTES: usize = 1 + 8 + 8 + 4 + 1 + 1;
 
 const CONTENTS: [Contents; 3] = [Contents::Nothing, Contents::Entries, Contents::Keys];
 
-/// Id, flag and birth.
+/// A member's id, learner flag and birth (random id of its data directory).
 const MEMBER_BYTES: usize = 8 + 1 + 8;
 
 /// Appends the fields, in at most `room` bytes.
@@ -73,7 +74,7 @@ mod tests {
         LocalPeer { cluster, member: MemberId(member), hello, urls: Vec::new() }
     }
 
-    /// The standing that member 1 finds in these bytes.
+    /// The history and the members that member 1 reads from this Hello.
     fn received(hello: &[u8]) -> Option<Standing> {
         let (mut link, mut events) =
             (Link::open(Role::Acceptor, local(1), LinkOptions::to(None)), Vec::new());
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standing_arrives_as_far_as_a_hello_has_room() {
+    fn a_hello_carries_the_history_and_as_many_members_as_fit() {
         for (count, fit) in [(3, 3), (400, 234)] {
             let member = |id| ListedMember { id: MemberId(id), is_learner: id == 2, birth: id + 7 };
             let history = Some(History { restored: 5, forced: 6 });
@@ -104,11 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_of_protocol_4_has_no_standing() {
+    fn a_hello_of_protocol_4_has_no_history_and_no_members() {
         let mut hello = BytesMut::new();
         write_frame(Kind::Hello, &mut hello, |out| {
             out.put_slice(&[1, 0, 4, 0]);
-            // Cluster, sender, receiver, incarnation, last entry and birth; no URLs.
+            // Cluster, sender, receiver, incarnation, last entry and birth (id of the data
+            // directory); no URLs.
             [9, 2, 1, 7, 3, 2, 5].into_iter().for_each(|number| out.put_u64_le(number));
             out.put_u32_le(0);
         });

@@ -34,14 +34,13 @@ impl<Q, A> Rpc<Q, A> {
     }
 }
 
-/// Makes the calls of one client.
 #[derive(Clone, Debug)]
 pub struct Stub {
     grpc: Grpc<Channel>,
     metadata: MetadataMap,
 }
 
-/// A call that has not ended.
+/// The future of a call.
 type Answer<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
 type Messages = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 
@@ -63,7 +62,6 @@ impl Stub {
         Stub { grpc, ..self }
     }
 
-    /// Makes a call with one message and one answer.
     pub async fn unary<Q: Message, A: Message + Default>(
         &self,
         path: &'static str,

@@ -1,10 +1,10 @@
 //! Runs work that would block an event loop on other threads.
 //!
-//! Use it in the place of tokio's `spawn_blocking`, which panics if the system gives no thread.
+//! Use this module instead of tokio's `spawn_blocking`, which panics if no thread can be created.
 //!
 //! Laws:
-//!  1. Work never waits behind other work, because that may hang in a call of the system. The exception
-//!     is a caller that has [`THREADS_MAX`] busy threads.
+//!  1. A job never waits behind another job, which may hang in a system call. The exception is a
+//!     caller that has [`THREADS_MAX`] busy threads.
 //!  2. The threads belong to the calling thread. They end with it, or after [`LINGER`] without work.
 //!
 //! Worked example: the process is at its limit of threads, and a client begins a TLS handshake. No thread
@@ -23,12 +23,12 @@ use tokio::sync::oneshot;
 const THREADS_MAX: usize = 64;
 const LINGER: Duration = Duration::from_secs(10);
 
-/// How long an ending thread waits for the work that it has started.
+/// How long a thread that exits waits for the jobs that it has started.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Does `work` on another thread. If the system gives none, the caller's thread does it.
+/// Runs `work` on another thread. If no thread can be created, the caller's thread runs it.
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (job, done) = job_of(work);
     if let Err((job, _)) = POOL.with(|pool| pool.0.start(job)) {
@@ -41,7 +41,7 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 /// on if the result is dropped.
 ///
 /// # Errors
-/// The system gives no thread.
+/// No thread can be created.
 pub fn start_aside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<impl Future<Output = T>> {
@@ -82,7 +82,7 @@ thread_local! {
     static POOL: Owner = Owner(Arc::default());
 }
 
-/// Ends the threads of a pool when it is dropped (law 2).
+/// Ends the threads of a pool when it is dropped, so that they end with the calling thread (law 2).
 struct Owner(Arc<Pool>);
 
 #[derive(Default)]
@@ -101,7 +101,7 @@ struct State {
 }
 
 impl Pool {
-    /// Returns the job if it needs a new thread, and the system gives none.
+    /// Starts a job. Gives the job back if it needs a new thread, and none can be created.
     fn start(self: &Arc<Pool>, job: Job) -> Result<(), (Job, io::Error)> {
         let mut state = self.lock();
         if state.idle <= state.jobs.len() && state.threads < THREADS_MAX {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_and_numbers_are_resolved() {
+    async fn host_names_and_ip_addresses_are_resolved() {
         assert_eq!(resolve("[::1]:7").await.expect("a number")[0].port(), 7);
         assert!(resolve("localhost:7").await.expect("a name")[0].ip().is_loopback());
         assert!(resolve("localhost").await.is_err(), "the port is missing");

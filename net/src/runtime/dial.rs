@@ -1,4 +1,5 @@
-//! Opens a TCP connection to a name. Its addresses race, as RFC 8305 describes.
+//! Opens a TCP connection to a host name. Its addresses are tried concurrently, as in Happy
+//! Eyeballs (RFC 8305).
 //!
 //! Leaves out the limit on the whole time, which the caller sets. The system's resolver returns the
 //! addresses of both IP versions together, in the order of its preference.
@@ -21,7 +22,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::aside::resolve;
 
-/// The delay that section 5 of the RFC recommends.
+/// The delay between two attempts that section 5 of RFC 8305 recommends.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Connects to `host:port`. With a `source`, the connection leaves from that address.
@@ -43,7 +44,7 @@ async fn attempt(place: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStr
     socket.connect(place).await
 }
 
-/// Runs `attempt` for the addresses, by the laws of the module.
+/// Runs `attempt` for each address, with staggered starts. The first success wins.
 ///
 /// # Errors
 /// All attempts have failed. The error is the one that says most about the other end.
@@ -101,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    /// The port of an address chooses what an attempt does.
+    /// In these tests, the port of an address selects how an attempt behaves.
     const SILENT: u16 = 1;
     const REFUSES: u16 = 2;
     const NO_ROUTE: u16 = 3;
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_addresses_of_one_version_delay_the_other_version_once() {
+    async fn silent_addresses_of_one_ip_version_delay_the_other_version_only_once() {
         let places = [(6, SILENT), (6, SILENT), (6, SILENT), (4, ACCEPTS)];
         assert_eq!(run(&places).await, (Ok(ACCEPTS), vec![(6, 0), (4, 250)]));
     }
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_is_reported_before_a_missing_route() {
+    async fn a_refused_connection_is_reported_in_preference_to_a_missing_route() {
         for places in [[(6, NO_ROUTE), (4, REFUSES)], [(4, REFUSES), (6, NO_ROUTE)]] {
             assert_eq!(run(&places).await.0, Err(ErrorKind::ConnectionRefused));
         }

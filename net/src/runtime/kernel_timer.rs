@@ -22,7 +22,7 @@ use super::Runtime;
 use super::tokio_runtime::TokioRuntime;
 use crate::grpc::{Sleep, Timer};
 
-/// Shorter waits stay with tokio. A busy driver has many, and they seldom cost a second wake-up.
+/// Shorter waits use tokio's timer. A busy driver has many of them, and they seldom cost a second wake-up.
 const WAIT_MIN: Duration = Duration::from_millis(5);
 
 pub(super) struct KernelTimer {

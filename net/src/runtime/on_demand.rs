@@ -1,8 +1,8 @@
 //! A thread that exists only while it has work, so that an idle member has few threads.
 //!
 //! Laws:
-//!  1. One thread at a time takes the orders, in the order in which they were sent.
-//!  2. No order is lost. If the system gives no thread, the sender does the work itself.
+//!  1. One thread at a time takes the orders (jobs), in the sequence in which they were sent.
+//!  2. No order is lost. If no thread can be created, the sender does the work itself.
 //!
 //! Price: the first order after a pause waits for the start of a thread.
 //!
@@ -26,16 +26,17 @@ pub struct OnDemandThread<T> {
     linger: Duration,
     orders: Sender<T>,
     shared: Arc<Shared<T>>,
-    /// Whether the last start has failed.
+    /// Whether the last attempt to start the thread has failed.
     was_refused: bool,
-    /// The last field, because the thread ends when `orders` is dropped.
+    /// Must be the last field: dropping it joins the thread, which ends only when `orders` is dropped.
     thread: Option<OwnedThread>,
 }
 
 struct Shared<T> {
     /// The thread holds this lock for its whole life.
     worker: Mutex<(Receiver<T>, Work<T>)>,
-    /// The thread looks for a last order and clears this flag under one lock (law 2).
+    /// The thread checks for a last order and clears this flag under the same lock, so no order is
+    /// lost (law 2).
     is_running: Mutex<bool>,
 }
 
@@ -52,8 +53,8 @@ impl<T: Send + 'static> OnDemandThread<T> {
     }
 
     /// # Errors
-    /// The system gives no thread, so this call has done the work. Only the first refusal in a row is
-    /// reported.
+    /// No thread could be created, so this call has done the work. Of consecutive failures, only
+    /// the first is reported.
     pub fn send(&mut self, order: T) -> io::Result<()> {
         assert!(!self.shared.worker.is_poisoned(), "the thread {} has panicked", self.name);
         self.orders.send(order).expect("this value holds the receiver, too");

@@ -119,7 +119,6 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// The next connection.
     pub async fn accept(&self) -> io::Result<Socket> {
         match self {
             Listener::Tcp(listener) => Ok(Socket::Tcp(listener.accept().await?.0)),
@@ -152,7 +151,7 @@ pub fn listen(path: &Path) -> io::Result<Listener> {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 std::fs::remove_file(path)?;
             }
-            // A process may listen there that this user may not reach, or that expects datagrams.
+            // The file is kept: its socket may be in use by another user, or for datagrams.
             Err(error) => return Err(error),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -168,7 +167,7 @@ pub struct FileOfSocket(PathBuf);
 
 impl Drop for FileOfSocket {
     fn drop(&mut self) {
-        // After a failure, the next listener removes the file.
+        // If the removal fails, the next listener removes the file.
         let _ = std::fs::remove_file(&self.0);
     }
 }
@@ -180,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_s_file_goes_with_its_listener() {
+    async fn the_file_of_a_socket_is_removed_with_its_listener() {
         let scratch = tempfile::tempdir().expect("a folder");
         let path = scratch.path().join("s");
         let listener = listen(&path).expect("is free");
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_deserted_socket_is_replaced() {
+    async fn only_a_socket_without_a_listener_is_replaced() {
         let scratch = tempfile::tempdir().expect("a folder");
         let path = scratch.path().join("s");
         drop(std::os::unix::net::UnixListener::bind(&path).expect("is free"));

@@ -1,7 +1,7 @@
 //! Threads that end with their owner, so that a stopped member leaves no thread in its process.
 //!
 //! Law: dropping a handle waits for its thread, but for at most [`PATIENCE`]. A thread can hang in
-//! a call of the system, and the process must still be able to exit.
+//! a system call, and the process must still be able to exit.
 //!
 //! Worked example: a struct has the sender of a thread's queue, and an [`OwnedThread`] as its last
 //! field. Dropping the struct closes the queue, the thread's loop ends, and the drop returns.
@@ -26,7 +26,7 @@ impl OwnedThread {
     /// Starts a thread.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be created.
     pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<OwnedThread> {
         let (working, done) = channel();
         let handle = thread::Builder::new().name(name.to_owned()).spawn(move || {
@@ -51,7 +51,7 @@ impl OwnedThread {
 impl Drop for OwnedThread {
     fn drop(&mut self) {
         let done = self.done.get_mut().unwrap_or_else(PoisonError::into_inner);
-        // The thread itself can hold the last reference to its owner.
+        // The thread may hold the last reference to its owner, and must not join itself.
         if let Some(handle) = self.handle.take()
             && handle.thread().id() != thread::current().id()
             && done.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Disconnected)
@@ -72,7 +72,7 @@ impl PeriodicThread {
     /// Starts a thread that calls `work` after each `period`.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be created.
     pub fn spawn(
         name: &str,
         period: Duration,
@@ -87,7 +87,7 @@ impl PeriodicThread {
     /// Starts a thread that calls `work` after `pause`. Each call returns the next pause.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be created.
     pub fn with_pauses(
         name: &str,
         mut pause: Duration,

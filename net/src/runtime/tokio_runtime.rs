@@ -38,14 +38,14 @@ impl TokioRuntime {
         TokioRuntime { origin: std::time::Instant::now(), reuse_port: false, source: None }
     }
 
-    /// The same runtime. With `reuse_port`, other processes may listen on its ports at the same
-    /// time (`--socket-reuse-port`).
+    /// With `reuse_port`, other processes may listen on this runtime's ports at the same time
+    /// (`--socket-reuse-port`).
     pub fn reusing_ports(self, reuse_port: bool) -> TokioRuntime {
         TokioRuntime { reuse_port, ..self }
     }
 
-    /// The same runtime. With a `source`, its TCP connections leave from that address, and only go
-    /// to addresses of the same IP version.
+    /// With a `source`, this runtime's TCP connections leave from that address, and only go to
+    /// addresses of the same IP version.
     #[doc(hidden)]
     pub fn dialling_from(self, source: Option<IpAddr>) -> TokioRuntime {
         TokioRuntime { source, ..self }
@@ -152,15 +152,14 @@ fn has_no_ipv6(error: &io::Error) -> bool {
     matches!(code, Some(rustix::io::Errno::AFNOSUPPORT | rustix::io::Errno::ADDRNOTAVAIL))
 }
 
-/// Sets the options of a new connection. It sends without delay, and probes an idle client. On a
-/// connection within the machine Reno replaces BBR, if that is the system's default. No packet is
-/// lost or queued there, but BBR waits for a timer after each 64 KiB, which takes a fifth of the
-/// CPU of a range of 10,000 keys, and two fifths for a megabyte of pods. Other connections keep the
-/// system's choice.
+/// Sets the options of a new connection: TCP_NODELAY and keepalive. A connection within the machine
+/// also uses Reno if the system's default is BBR. No packet is lost or queued there, but BBR waits
+/// for a timer after each 64 KiB. That takes a fifth of the CPU for a range of 10,000 keys, and two
+/// fifths for a megabyte of pods. Other connections keep the system's choice.
 pub fn prepared(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
-    // Go's periods. Without probes, a quiet watch over HTTP/1 would never end if its client loses
-    // power.
+    // Keepalive with Go's intervals. Without probes, a quiet watch over HTTP/1 would never end if
+    // its client loses power.
     sockopt::set_socket_keepalive(&stream, true)?;
     sockopt::set_tcp_keepidle(&stream, KEEPALIVE)?;
     sockopt::set_tcp_keepintvl(&stream, KEEPALIVE)?;
@@ -204,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_are_probed() {
+    async fn connections_have_tcp_keepalive() {
         let runtime = TokioRuntime::new();
         let mut listener = runtime.listen("127.0.0.1:0").await.expect("a port is free");
         let address = format!("127.0.0.1:{}", port_of(&listener));
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_open_ipv4_address_is_one_of_both_kinds() {
+    async fn the_unspecified_ipv4_address_also_accepts_ipv6() {
         let listener = TokioRuntime::new().listen("0.0.0.0:0").await.expect("a port is free");
         let port = port_of(&listener);
         TcpStream::connect(("127.0.0.1", port)).await.expect("by IPv4");

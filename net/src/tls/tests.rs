@@ -67,7 +67,7 @@ async fn read_all(stream: &mut TlsStream<DuplexStream>, sizes: &[usize]) -> Vec<
 }
 
 #[tokio::test]
-async fn what_goes_in_comes_out_whatever_the_sizes() {
+async fn the_received_bytes_equal_the_sent_ones_whatever_the_sizes() {
     for seed in 0..30 {
         let mut rng = Rng::new(seed);
         let pipe = [700, 5_000, 70_000, 1 << 20][seed as usize % 4];
@@ -93,7 +93,7 @@ async fn what_goes_in_comes_out_whatever_the_sizes() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_one_batch() {
+async fn only_one_batch_is_buffered_for_a_client_that_does_not_read() {
     let [mut client, mut server] = pair(1000).await;
     let large = vec![7; 1 << 20];
     let mut taken = 0;
@@ -112,14 +112,14 @@ async fn a_client_that_does_not_read_holds_one_batch() {
 }
 
 #[tokio::test]
-async fn an_end_without_a_goodbye_is_an_end() {
+async fn a_close_without_close_notify_is_a_normal_end() {
     let [mut client, server] = pair(1000).await;
     drop(server);
     assert_eq!(client.read(&mut [0; 10]).await.expect("no error"), 0);
 }
 
 #[tokio::test]
-async fn nonsense_is_an_error() {
+async fn a_record_that_cannot_be_decrypted_is_an_error() {
     let [client, mut server] = pair(1000).await;
     let (mut raw, _) = client.into_parts();
     raw.write_all(&[0x17, 3, 3, 0, 32, 1, 2, 3]).await.expect("it is read");

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_counts_only_without_a_password() {
+    fn a_clients_hash_is_used_only_if_it_sends_no_password() {
         let name = || "bob".to_owned();
         let op = |password: Option<&str>| {
             let password = password.map(Secret::from);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_without_a_password_brings_none() {
+    fn the_option_no_password_drops_the_password_of_a_new_user() {
         let mut request = pb::AuthUserAddRequest {
             name: "bob".into(),
             password: "x".into(),
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_no_text_are_refused() {
+    fn names_that_are_not_utf8_are_refused() {
         let bytes = Bytes::from_static(b"\x0a\x02\xff\xfe");
         let refused = decode_query(Method::RoleAdd, &bytes, &WireLimits::default());
         assert_eq!(refused.map_err(|status| status.code), Err(Code::Internal));

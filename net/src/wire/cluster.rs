@@ -52,8 +52,8 @@ fn peer_urls(given: &[String]) -> Result<Vec<String>, Rejection> {
     urls.filter(|urls| !urls.is_empty()).ok_or(Rejection::MemberBadUrls)
 }
 
-/// The spelling in which members dial a URL. `None` if it is invalid, because a member that cannot be
-/// reached could cost the cluster its quorum.
+/// Normalizes a peer URL to the form that members dial. `None` if it is invalid, because a member
+/// that cannot be reached could cost the cluster its quorum.
 fn peer_url(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once(':')?;
     let scheme = scheme.to_ascii_lowercase();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_members_urls_are_sorted_and_an_updates_are_not() {
+    fn peer_urls_are_sorted_for_a_new_member_but_not_for_an_update() {
         let urls = vec![" http://b:1".to_owned(), "http://a:1 ".to_owned()];
         let add = pb::MemberAddRequest { peer_ur_ls: urls, is_learner: false };
         let add = decode_member_add(&add.encode_to_vec().into()).expect("good URLs");

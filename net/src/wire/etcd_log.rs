@@ -5,7 +5,7 @@
 //! REQUEST              one field. Its number is the kind: 4 put, 5 delete_range, 6 txn, …
 //! ```
 //!
-//! Before version 3.6, a member published its name with a `PUT` of etcd's old API. Such an entry
+//! Before version 3.6, a member published its name with a `PUT` of etcd's v2 API. Such an entry
 //! consists only of that request.
 //!
 //! Not handled here: entries that change the members.
@@ -49,7 +49,8 @@ pub fn decode_logged(
     let Some((kind, message)) = request else { return Err("it has no request".into()) };
     let header = Header::decode(header).map_err(|cause| cause.to_string())?;
     let who = Identity { user: header.username, auth_revision: header.auth_revision };
-    // Changes of keys are frequent, and their decoder skips nearly all that etcd skips.
+    // Fast path for the frequent key changes: their decoder already skips nearly all fields that
+    // etcd skips.
     if let PUT | DELETE_RANGE | TXN = kind
         && let Ok(op) = change(kind, &message)
     {
@@ -64,8 +65,8 @@ pub fn decode_logged(
         LEASE_REVOKE => {
             let request: pb::LeaseRevokeRequest = decode(message)?;
             let op = Op::LeaseRevoke { id: LeaseId(request.id) };
-            // Without a user, only a lease without keys may be revoked. The revision 1 has this
-            // effect, because it is older than any revision at which authentication is enabled.
+            // Without a user, only a lease without keys may be revoked. `nobody()` has this effect:
+            // its auth revision 1 is older than any at which authentication is enabled.
             let who = if who == Identity::default() { nobody() } else { who };
             Some((who, op))
         }
@@ -155,7 +156,7 @@ pub fn encode_publication(member: MemberId, name: &str, urls: &[String], out: &m
 struct OldRequest {
     #[prost(string, tag = "2")]
     method: String,
-    // Keys and values of that API need not be UTF-8.
+    // Keys and values of the v2 API need not be UTF-8.
     #[prost(bytes = "vec", tag = "3")]
     path: Vec<u8>,
     #[prost(bytes = "vec", tag = "4")]
@@ -280,7 +281,8 @@ fn users(
     }
 }
 
-/// The password hash that etcd stores. `None` if it is damaged, which etcd refuses.
+/// The password hash that etcd stores. `None` if the hash is damaged, in which case etcd refuses
+/// the request.
 fn stored(
     password: String,
     hashed: &str,
@@ -292,7 +294,7 @@ fn stored(
     auth::BASE64.decode(hashed).ok().map(|hash| Secret(hash.into()))
 }
 
-/// Decodes a request of the old API, which is the whole entry or its first field.
+/// Decodes a request of the v2 API, which is the whole entry or its first field.
 fn old_request(entry: &Bytes, field: Bytes) -> Result<Option<Op>, String> {
     let is_whole = field.first().is_some_and(u8::is_ascii_uppercase);
     let request: OldRequest = decode(if is_whole { entry.clone() } else { field })?;
@@ -333,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_of_a_user_keeps_its_name() {
+    fn a_logged_put_keeps_the_name_of_its_user() {
         let put = b"\x22\x06\x0a\x01b\x12\x012\xa2\x06\x07\x08\x05\x12\x03bob";
         let (who, op) = decoded(put).expect("it is sound").expect("it is a change");
         assert_eq!((&who.user[..], who.auth_revision), (&b"bob"[..], 0));
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn old_members_publish_themselves_in_the_old_way() {
+    fn a_v2_put_of_member_attributes_is_decoded_as_a_publication() {
         let request = OldRequest {
             method: "PUT".into(),
             path: "/0/members/a1/attributes".into(),
@@ -378,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn anybody_may_revoke_a_lease_but_only_by_its_keys() {
+    fn a_lease_revocation_without_a_user_gets_an_identity_without_permissions() {
         let message = pb::LeaseRevokeRequest { id: 7 };
         let found = decoded(&request(9, &message, b"")).expect("is sound").expect("is one");
         assert_eq!(found, (nobody(), Op::LeaseRevoke { id: LeaseId(7) }));

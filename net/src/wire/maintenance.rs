@@ -29,8 +29,8 @@ pub(super) fn decode_status(message: &Bytes) -> Result<Query, GrpcStatus> {
 }
 
 /// Decodes an alarm request. For an unknown type of alarm, etcd lists, raises and clears nothing,
-/// and so does Holdfast. An unknown action stops etcd's process. Holdfast refuses it with the text
-/// that etcd has for an unknown action of Downgrade.
+/// and so does Holdfast. An unknown action crashes etcd. Holdfast refuses such an action with
+/// etcd's text for an unknown action of Downgrade.
 pub(super) fn decode_alarm(message: &Bytes) -> Result<Query, GrpcStatus> {
     let request: pb::AlarmRequest = decode(message)?;
     let kind = match AlarmType::try_from(request.alarm) {

@@ -20,7 +20,8 @@ pub(super) static POOL: LazyLock<DescriptorPool> =
 /// prost refuses deeper messages.
 const DEPTH_MAX: usize = 100;
 
-/// The rest of a message of the type with this full name. `None` if the bytes are no message.
+/// The message without its fields of a wrong wire type. `name` is the full name of its type. `None`
+/// if the bytes are not a message.
 pub(super) fn removed(name: &str, message: &[u8]) -> Option<Vec<u8>> {
     filtered(&POOL.get_message_by_name(name)?, message, DEPTH_MAX)
 }

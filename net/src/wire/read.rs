@@ -1,6 +1,6 @@
-//! Decodes the requests of the most frequent calls without prost, which is faster.
+//! Hand-written decoders for the requests of the most frequent calls. They are faster than prost.
 //!
-//! The requests are decoded into prost's structs, so that the checks are the same for both ways.
+//! The requests are decoded into prost's structs, so that the same checks follow both decoders.
 //!
 //! Laws:
 //! 1. As in Go's protobuf, unknown fields, and known fields with another wire type, are skipped. If
@@ -8,8 +8,8 @@
 //!    scalar wins.
 //! 2. Recursion is limited: transactions by [`TXN_DEPTH_MAX`], unknown groups by
 //!    [`GROUP_DEPTH_MAX`].
-//! 3. Keys and values are slices of their message, and keep its memory in use, which other messages
-//!    may share. Requests that are decoded here end with their call. The log's entry is a copy.
+//! 3. Keys and values are slices of their message's buffer, which other messages may share, and keep it in
+//!    memory. Requests that are decoded here live only as long as their call. The log entry is a copy.
 //!
 //! Worked example: [`put_request`] decodes `0a 01 6b 12 01 76` to `PutRequest { key: "k", value:
 //! "v" }`.
@@ -37,10 +37,8 @@ const GROUP_DEPTH_MAX: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
-/// The reason why a transaction cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unreadable {
-    /// The bytes are not a transaction.
     Malformed,
     /// The nesting is deeper than [`TXN_DEPTH_MAX`].
     TooDeep,
@@ -218,9 +216,8 @@ pub(super) fn keep_alive_request(
 pub(super) struct Scope {
     /// Levels below the outermost transaction.
     depth: usize,
-    /// The limit for the operations in a list. Only one operation more is kept, which is enough to
-    /// see that the list is too long. An operation of two bytes takes a hundred times that in
-    /// memory.
+    /// The limit for the operations in a list. At most one operation beyond it is kept, which is enough to
+    /// see that the list is too long. An operation of two bytes takes a hundred times that in memory.
     ops_max: usize,
 }
 
@@ -464,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_skipped_and_what_is_broken_refused() {
+    fn unknown_fields_are_skipped_and_malformed_messages_are_refused() {
         let k = |key: &'static [u8]| Ok(PutRequest { key: key.into(), ..PutRequest::default() });
         let rows: &[(&[u8], Result<PutRequest, Malformed>)] = &[
             (b"", k(b"")),
@@ -504,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_kept_just_long_enough_to_see_that_it_is_too_long() {
+    fn decoding_keeps_only_one_operation_beyond_the_limit() {
         let ops = vec![RequestOp::default(); 1000];
         let sent = TxnRequest { success: ops, ..TxnRequest::default() };
         let read = txn(&Bytes::from(sent.encode_to_vec())).expect("prost wrote it");

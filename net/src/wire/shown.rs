@@ -1,8 +1,8 @@
 //! Shows a request in the log: one line of text in the style of protobuf, with limited length and
 //! without values.
 //!
-//! The line is made from the encoded message, whose end may be missing: a line about a slow call
-//! needs its keys, and a large message is not kept for that. The line ends at invalid bytes.
+//! The line is made from the encoded message, which may be truncated: the log line about a slow
+//! call needs only the keys, so a large message is not kept whole. The line ends at invalid bytes.
 //!
 //! Laws: (1) the line has at most about [`TEXT_BYTES_MAX`] bytes, and at most [`KEY_BYTES_MAX`] of
 //! each key; (2) it has no control characters, because keys are escaped; (3) it contains the sizes
@@ -21,7 +21,6 @@ const TEXT_BYTES_MAX: usize = 2048;
 
 const KEY_BYTES_MAX: usize = 256;
 
-/// The deepest nesting that is shown.
 const DEPTH_MAX: usize = 8;
 
 /// The mark for parts that are left out.
@@ -42,7 +41,7 @@ pub fn describe_request(method: Method, message: &[u8]) -> String {
     text
 }
 
-/// Shows a single key in the same way.
+/// Shows a single key, escaped and shortened like the keys in a request.
 pub fn shown_key(key: &[u8]) -> String {
     let mut text = String::new();
     push_key(&mut text, key, key.len() as u64);
@@ -264,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_text_and_bounded() {
+    fn keys_are_escaped_and_shortened() {
         let key = describe_request(
             Method::Put,
             &put(b"a\tb\x01\xff\"\\\xc3\xa9\xe2\x80\xae", b"").encode_to_vec(),

@@ -98,7 +98,7 @@ impl From<Rejection> for GrpcStatus {
     }
 }
 
-/// The status of a unary call with such a message. The text is that of grpc-go.
+/// The status of a unary call whose message cannot be decoded. The text is that of grpc-go.
 impl From<Malformed> for GrpcStatus {
     fn from(_: Malformed) -> GrpcStatus {
         malformed("grpc: error unmarshalling request")
@@ -109,7 +109,7 @@ impl From<Unreadable> for GrpcStatus {
     fn from(unreadable: Unreadable) -> GrpcStatus {
         match unreadable {
             Unreadable::Malformed => Malformed.into(),
-            // Each level uses up at least one operation of its parent's limit.
+            // Too deep means too many operations: each level uses up at least one of its parent's limit.
             Unreadable::TooDeep => Rejection::TooManyOps.into(),
         }
     }

@@ -2,16 +2,16 @@
 //!
 //! The checks have etcd's order:
 //! 1. Depth first, for each transaction: the number of its operations, the keys of its compares,
-//!    then the operations of `success` and of `failure`. A nested transaction may have as many
-//!    operations as the largest of its parent's three lists leaves of the parent's limit.
+//!    then the operations of `success` and of `failure`. The limit of a nested transaction is its
+//!    parent's limit minus the length of the longest of the parent's three lists.
 //! 2. Then, in `success` and after that in `failure`: two puts of the same key, or a put inside a
 //!    deleted range, at any depth. Only one of the two branches of a nested transaction runs, so
 //!    both may put the same key. Deletes may overlap each other.
 //!
-//! etcd accepts two overlaps that check 2 refuses, because of the order of its checks, and because
-//! it does not treat `"\0"` as an open end. One is a put in a nested transaction before another
-//! nested one that deletes its key, the other a put together with a delete of "all keys from here".
-//! No client can depend on them. Refusing them prevents that a key changes twice at one revision.
+//! Check 2 refuses two overlaps that etcd accepts. The first is a put in a nested transaction, followed by
+//! another nested transaction that deletes its key; etcd misses it because of the order of its checks. The
+//! second is a put together with a delete of "all keys from here"; etcd does not treat `"\0"` as an open
+//! end. No client can depend on them. Refusing them keeps a key from changing twice at one revision.
 //!
 //! Worked example: the limit is 3. A transaction with two operations leaves 1 for each transaction
 //! nested in it.
@@ -62,7 +62,8 @@ pub(super) fn logged(message: &Bytes) -> Result<Txn, GrpcStatus> {
     Ok(txn(request, usize::MAX)?)
 }
 
-/// Check 1. `budget` is the number of operations that each list of this transaction may have.
+/// Converts a transaction, and checks its size, compares and operations (check 1). `budget` is the
+/// most operations that each of its lists may have.
 fn txn(request: pb::TxnRequest, budget: usize) -> Result<Txn, Rejection> {
     let used = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = budget.checked_sub(used).ok_or(Rejection::TooManyOps)?;
@@ -131,7 +132,7 @@ fn compare_result(number: i32) -> CompareResult {
 }
 
 /// Whether a branch has two writes or a nested transaction. Most branches do not, and need no check
-/// 2.
+/// for overlapping writes.
 fn may_overlap(ops: &[TxnOp]) -> bool {
     let mut writes = ops.iter().filter(|op| !matches!(op, TxnOp::Range(_)));
     writes.next().is_some_and(|first| matches!(first, TxnOp::Txn(_)) || writes.next().is_some())
@@ -420,7 +421,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(3000))]
 
         #[test]
-        fn overlap_is_found_exactly_where_some_run_has_it(ops in branch()) {
+        fn an_overlap_is_found_exactly_if_some_execution_has_it(ops in branch()) {
             let overlaps = runs(&ops).iter().any(|run| {
                 (0..run.len()).any(|i| run[..i].iter().any(|earlier| clash(earlier, run[i])))
             });

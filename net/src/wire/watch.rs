@@ -1,7 +1,7 @@
 //! The Watch service: its requests, and the responses that carry events.
 //!
-//! A negative start revision and an empty range are accepted here. The watch hub refuses them with
-//! a message on the stream instead of a status.
+//! A negative start revision and an empty range are accepted here. The code that serves watches
+//! refuses them, with a message on the stream instead of a status.
 //!
 //! Worked example: a create request without a key watches `"\0"`.
 
@@ -23,7 +23,7 @@ use crate::proto::mvccpb::event::EventType;
 
 const EVENTS: u32 = 11;
 
-/// Decodes one message of a Watch stream. `None` is a type that etcd ignores.
+/// Decodes one message of a Watch stream. `None` for a type of request that etcd ignores.
 pub fn decode_watch(message: &Bytes) -> Result<Option<WatchRequest>, GrpcStatus> {
     let request: pb::WatchRequest =
         decode(message).map_err(|read::Malformed| malformed_stream())?;
@@ -54,7 +54,6 @@ fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// Encodes one message of a Watch stream.
 pub fn watch_payload(
     origin: Origin,
     term: Term,
@@ -68,7 +67,6 @@ pub fn watch_payload(
     payload
 }
 
-/// Appends one message of a Watch stream to `out`.
 pub fn encode_watch_response(
     origin: Origin,
     term: Term,

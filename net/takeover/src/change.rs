@@ -1,7 +1,8 @@
-//! Translates changes of the members, by the laws of `entry.rs`.
+//! Translates membership changes between etcd and Holdfast. As in `entry.rs`, a round trip keeps
+//! the bytes.
 //!
-//! etcd numbers an update 2 and a new learner 3. The crate `raft` would take them for a new learner and
-//! a new voter.
+//! In etcd, the change type 2 is an update and 3 is a new learner. In the crate `raft`, 2 is a new
+//! learner and 3 a new voter.
 //!
 //! Worked example: `Promote n7` becomes kind 0 with `{"holdfast":"…","id":7,"isPromote":true}`. etcd
 //! ignores the first key, which has Holdfast's entry in base64.
@@ -71,7 +72,8 @@ pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
     let (kind, mut context) = kind_and_context(change)?;
     context["id"] = member.into();
     context["holdfast"] = STANDARD.encode(data).into();
-    // A leader encodes a forwarded change anew. The etcd that has forwarded it waits for its own id.
+    // A leader re-encodes a forwarded change. The id is kept, because the etcd that has forwarded
+    // the change waits for that id.
     let id = etcd.map_or(FOREIGN_ID, |_| id.sequence);
     Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
 }

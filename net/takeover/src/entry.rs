@@ -1,12 +1,12 @@
 //! Translates the entries of etcd's log into entries of Holdfast, and back.
 //!
 //! Laws:
-//!  1. An entry of etcd returns to etcd with the same bytes. So a leader of Holdfast cannot make two
-//!     etcds differ. The translation keeps the original, unless its command gives these bytes again.
-//!  2. An entry of Holdfast returns from etcd with the same bytes. A field that etcd ignores has the id
-//!     of a change of keys, or the whole entry of any other command.
-//!  3. etcd gets only requests that it knows, because another one ends it at every start. A command
-//!     that changes nothing in etcd travels as a question for the status of authentication.
+//!  1. An entry of etcd returns to etcd with the same bytes, so a Holdfast leader cannot make two etcds
+//!     differ. The translated entry keeps the original bytes, unless encoding its command reproduces them.
+//!  2. An entry of Holdfast returns from etcd with the same bytes. A field that etcd ignores
+//!     carries the request id for a change of keys, and the whole entry for any other command.
+//!  3. etcd gets only requests that it knows, because an unknown one crashes it at every start. A
+//!     command that changes nothing in etcd is sent as an AuthStatus request.
 //!  4. An entry that cannot be translated is stored all the same, as [`TakeoverOp::Unreadable`]. The etcds
 //!     may need this member's acknowledgement.
 //!
@@ -75,7 +75,7 @@ struct Header {
 /// Translates an entry that an etcd of this release has sent.
 ///
 /// # Errors
-/// The entry is too large, or of a kind at which etcd itself ends.
+/// The entry is too large, or of a kind that makes etcd itself exit.
 pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, String> {
     let (kind, translated) = match entry.kind {
         raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Ok(Bytes::new())),
@@ -99,7 +99,7 @@ pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Resul
 /// Translates an entry for an etcd.
 ///
 /// # Errors
-/// The entry is from after the switch.
+/// The entry was written after the switch to Holdfast's own log.
 pub fn to_etcd(entry: &Entry) -> Result<raftpb::Entry, String> {
     let is_normal = entry.kind == EntryKind::Normal;
     let data = match codec::original_of(&entry.data) {
@@ -161,7 +161,8 @@ fn operation(
             let target = set.is_enabled.then(|| version(&set.target)).transpose()?;
             Op::Takeover(TakeoverOp::Downgrade { target })
         }
-        // Since 3.5, only the unused password of a user without one reaches the log without a hash.
+        // No hashing is needed: since 3.5, a plain password is logged only for a `no_password`
+        // user, and is not used.
         _ => match decode_logged(data, &mut |_| Secret::default()) {
             Ok(Some((identity, Op::LeaseGrant { id, ttl }))) => {
                 return Ok((identity, Op::LeaseGrant { id, ttl: ttl.max(flags.lease_ttl_min) }));
@@ -214,8 +215,8 @@ fn encode(command: &Command, entry: &Bytes) -> Bytes {
     out.into()
 }
 
-/// The cluster's own identity in etcd's terms. The user root exists while authentication is on, and
-/// this revision is never too old.
+/// The identity with which etcd applies the cluster's own commands. The user root exists while
+/// authentication is on, and its auth revision here is never too old.
 fn root() -> Identity {
     Identity { user: Bytes::from_static(ROOT.as_bytes()), auth_revision: u64::MAX }
 }

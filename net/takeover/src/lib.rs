@@ -5,9 +5,9 @@
 //!                          └─ raftpb::Entry ── entry ──► Entry with one command
 //! ```
 //!
-//! Members of Holdfast use their own protocol among themselves, also in a mixed cluster. [`steps`] plans
-//! a take-over from each member's [`report`]. `net/takeover/PEER.md` describes what Holdfast adds to
-//! etcd's messages.
+//! Members of Holdfast use their own protocol among themselves, also while the cluster has etcd
+//! members. [`steps`] plans a take-over from each member's [`report`]. `net/takeover/PEER.md`
+//! describes what Holdfast adds to etcd's messages.
 //!
 //! Leaves out HTTP (`server/takeover/src/lib.rs`), snapshots (`server/member/src/takeover.rs`), and the
 //! rules by which etcd applies a command (`core/src/takeover/release.rs`).

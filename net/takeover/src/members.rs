@@ -1,6 +1,7 @@
-//! etcd's JSON forms of the members: the page `/members`, and the old store in a snapshot's message.
+//! etcd's JSON forms of the members: the HTTP endpoint `/members`, and the v2 store in a snapshot's
+//! message.
 //!
-//! Worked example: member 161 is the folder `/0/members/a1` of the old store. Ids have no leading zeros.
+//! Worked example: member 161 is the folder `/0/members/a1` of the v2 store. Ids have no leading zeros.
 
 use holdfast_core::api::membership::{Membership, Version};
 use holdfast_core::api::response::Member;

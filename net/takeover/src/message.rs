@@ -18,7 +18,8 @@ use holdfast_core::takeover::Release;
 use crate::entry::{self, Flags};
 use crate::raftpb;
 
-/// etcd's numbers. A snapshot is missing, because it does not travel as a message.
+/// etcd's numbers for the kinds of messages. Snapshots are not listed, because they do not travel
+/// as ordinary messages.
 const KINDS: [(RaftKind, i32); 13] = [
     (RaftKind::Propose, raftpb::PROPOSE),
     (RaftKind::Append, raftpb::APPEND),
@@ -35,8 +36,8 @@ const KINDS: [(RaftKind, i32); 13] = [
     (RaftKind::RequestPreVoteResponse, 18),
 ];
 
-/// The greeting with which the core learns that an etcd is connected. An etcd gets no files, so it
-/// does not hold back their newest formats.
+/// The Hello that tells the core that an etcd is connected. An etcd gets no Holdfast files, so the
+/// Hello does not prevent the newest file formats.
 pub fn hello_of_etcd() -> PeerHello {
     PeerHello { reads_changes: true, ..PeerHello::default() }
 }

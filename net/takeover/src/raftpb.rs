@@ -15,14 +15,14 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The most entries of a message: more than fit into 1 MiB.
 pub const ENTRIES_MAX: usize = 1 << 18;
 
-/// Kinds of a [`Message`] that the transport treats in a way of their own.
+/// Kinds of a [`Message`] that the transport treats specially.
 pub const PROPOSE: i32 = 2;
 pub const APPEND: i32 = 3;
 pub const SNAPSHOT: i32 = 7;
 pub const HEARTBEAT: i32 = 8;
 
-/// etcd's id for all requests of Holdfast. An etcd answers the client that waits for an entry's id,
-/// and its own ids contain the time.
+/// The request id in etcd's log for all requests of Holdfast. An etcd answers the client that waits
+/// for an entry's id. Its own ids contain the time, so none equals this one.
 pub(crate) const FOREIGN_ID: u64 = 1;
 
 /// Kinds of an [`Entry`].
@@ -70,7 +70,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-/// The description of the database that follows its message.
+/// The description of a snapshot. The database follows after the message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Snapshot {
     #[prost(bytes = "bytes", tag = "1")]
@@ -124,8 +124,9 @@ impl Message {
         prost::Message::decode(bytes).map_err(text)
     }
 
-    /// Adds the commands of `next` to this message, if both propose only commands and stay small.
-    /// Otherwise returns `next`. etcd drops proposals while 4,096 of their messages wait.
+    /// Adds the commands of `next` to this message, if both propose only commands and the result
+    /// stays small. Otherwise returns `next`. Joining matters because etcd drops proposals while
+    /// 4,096 proposal messages are queued.
     pub fn join(&mut self, next: Message) -> Option<Message> {
         let entries = || self.entries.iter().chain(&next.entries);
         let fits = (self.kind, next.kind) == (PROPOSE, PROPOSE)

@@ -1,16 +1,16 @@
 //! What a member of Holdfast tells `ctl takeover`. It travels in the call Status, which learners serve.
 //!
-//! etcd ignores the question, so an answer without a report is from etcd. A report can name keys and
-//! permissions, so a caller without the role root gets [`Withheld`] in its place.
+//! etcd ignores the request for a report, so an answer without a report is from etcd. A report can
+//! name keys and permissions, so a caller without the role root gets [`Withheld`] instead.
 //!
 //! Worked example: the request `80 7d 01` gets the usual status, followed by a [`Report`] in field 2000.
 
 use prost::Message;
 
-/// The target of a Downgrade call that asks for the switch. etcd refuses it as a wrong version.
+/// The target version of a Downgrade call that asks for the switch to Holdfast's own log. etcd
+/// refuses it as a wrong version.
 pub const SWITCH_TARGET: &str = "holdfast";
 
-/// A request for the status.
 #[derive(Clone, PartialEq, Message)]
 pub struct Question {
     #[prost(bool, tag = "2000")]
@@ -42,7 +42,7 @@ pub struct Report {
     /// The comparisons that found all keys equal to an etcd's, by a hash or by ranges.
     #[prost(uint64, tag = "3")]
     pub equal_hashes: u64,
-    /// The revision of the last of them.
+    /// The revision of the last comparison that found all keys equal.
     #[prost(int64, tag = "4")]
     pub equal_revision: i64,
     /// The comparisons that found equal members, leases, users and roles.

@@ -100,7 +100,8 @@ fn auth(op: AuthOp, out: &mut Vec<u8>) {
     match op {
         AuthOp::Enable => field(1000, &(), out),
         AuthOp::Disable => field(1011, &(), out),
-        // An etcd with simple tokens would make a token that anybody can guess from a login for a JWT.
+        // A login for a JWT is sent as a no-op. An etcd with simple tokens would otherwise create a
+        // token that anybody can guess.
         AuthOp::Authenticate { token, .. } if token.0.is_empty() => field(AUTH_STATUS, &(), out),
         AuthOp::Authenticate { user, token, .. } => {
             field(1012, &Login { user: user.into(), token: token.0 }, out)
@@ -112,7 +113,8 @@ fn auth(op: AuthOp, out: &mut Vec<u8>) {
         }
         AuthOp::UserDelete { name } => field(1101, &pb::AuthUserDeleteRequest { name }, out),
         AuthOp::UserChangePassword { name, password } => {
-            // etcd refuses a hash that is not base64, as Holdfast refuses a missing one.
+            // A missing hash is sent as `?`, which is not base64. So etcd refuses the change, as
+            // Holdfast does.
             let (hashed_password, password) = (password.map_or("?".into(), text), String::new());
             field(
                 1103,

@@ -2,17 +2,19 @@
 //!
 //! Laws:
 //!  1. A step changes at most one voter.
-//!  2. A voter is removed only from an even number of voters, which survives no more failures than the
-//!     odd number below it. So a cluster that begins with an even number ends with one voter more.
-//!     Two voters grow to three, unless the operator chooses the one to remove.
-//!  3. Only the removal of a learner is possible with a downgrade, an unhealthy member, or a release before
-//!     3.6. With an alarm, or with a member that has withdrawn, the steps only lead back.
-//!  4. A step forward needs a recent, complete comparison by each member of Holdfast. After a
-//!     difference the steps only lead back.
-//!  5. Holdfast is given the leadership when it has most of the votes.
+//!  2. A voter is removed only when the number of voters is even, because one voter fewer then
+//!     tolerates as many failures. So a cluster that begins with an even number ends with one voter
+//!     more. Two voters grow to three, unless the operator chooses the one to remove.
+//!  3. During a downgrade, or with an unhealthy member or an etcd before 3.6, the only possible
+//!     step is the removal of a learner. With an alarm, or with a member that has stopped serving
+//!     clients, the steps only lead back to etcd.
+//!  4. A step towards Holdfast needs each Holdfast member to have recently compared all its data
+//!     with etcd's. After a difference, the steps only lead back to etcd.
+//!  5. Holdfast is given the leadership when it has a majority of the voters.
 //!
-//! Worked example, three etcds: add h1, promote h1, remove e3, add h2, promote h2, remove e2, let h1
-//! lead, add h3, promote h3, remove e1, switch.
+//! Worked example with the etcds e1 to e3 and the Holdfast members h1 to h3: add h1, promote h1,
+//! remove e3, add h2, promote h2, remove e2, let h1 lead, add h3, promote h3, remove e1, switch to
+//! Holdfast's log.
 
 use holdfast_core::id::MemberId;
 use holdfast_core::takeover::Release;
@@ -79,7 +81,6 @@ impl Seen {
         }
     }
 
-    /// The report of a member of Holdfast.
     pub fn report(&self) -> Option<&Report> {
         if let Condition::Holdfast(report) = &self.condition { Some(report) } else { None }
     }
@@ -94,7 +95,8 @@ impl Seen {
         self.report().map(|report| report.withdrawal.as_str()).filter(|text| !text.is_empty())
     }
 
-    /// Checks what only the way forward needs.
+    /// Fails if the member differs from etcd or serves no clients. Only a step towards Holdfast
+    /// needs this check.
     fn check_trouble(&self) -> Result<(), String> {
         let name = &self.name;
         match (self.difference(), self.withdrawal()) {
@@ -143,8 +145,8 @@ impl Seen {
 }
 
 impl Survey {
-    /// The next step towards a cluster of `goal`. `chosen` is the member that the operator wants the step
-    /// to remove or to let lead, or a learner that the operator is about to start.
+    /// The next step towards a cluster in which all members run `goal`. `chosen` is the operator's
+    /// choice: the member to remove, the next leader, or a learner that is about to start.
     ///
     /// # Errors
     /// No step is possible now. The text says why, and what to do.
@@ -178,7 +180,8 @@ impl Survey {
         }
     }
 
-    /// Checks that the cluster is fit for a step towards `goal` (laws 3 and 4).
+    /// Checks that the cluster is healthy enough for a step towards `goal`, and that the
+    /// comparisons with etcd allow it (laws 3 and 4).
     fn check(&self, goal: Program) -> Result<(), String> {
         if goal == Program::Holdfast {
             self.members.iter().try_for_each(Seen::check_trouble)?;

@@ -76,7 +76,7 @@ impl Reader {
         self.buffer.freeze()
     }
 
-    /// The next whole message. Signs of life are skipped.
+    /// The next whole message. Keepalive messages are skipped.
     pub fn pop(&mut self) -> Result<Option<Message>, String> {
         loop {
             let message = match (self.kind, self.buffer.first()) {
@@ -120,7 +120,7 @@ impl Reader {
         Ok(Some(Message { entries, commit, ..self.next.clone() }))
     }
 
-    /// Takes the item whose length stands at this offset, if all of it has arrived.
+    /// Takes the item whose length prefix is at `offset`, if all of it has arrived.
     fn take(&mut self, offset: usize) -> Result<Option<Bytes>, String> {
         let length = self.number(offset, MESSAGE_BYTES_MAX)?;
         Ok(length.filter(|length| self.buffer.len() >= offset + 8 + length).map(|length| {

@@ -102,7 +102,7 @@ fn unpacked(mut body: &[u8]) -> Vec<Vec<u8>> {
 
 /// Tests a unary call, a long answer, a call with many answers, and a stream in both directions.
 #[test]
-fn who_packs_with_gzip_is_answered_so() {
+fn a_client_that_sends_gzip_gets_gzip_answers() {
     run(async {
         let (_world, mut sender) = connected().await;
         let gzip = [("grpc-encoding", "gzip")];
@@ -174,7 +174,7 @@ fn a_stream_goes_both_ways_and_survives_a_half_close() {
 }
 
 #[test]
-fn of_a_call_that_is_answered_nothing_more_is_told() {
+fn the_services_get_no_events_of_a_call_after_its_last_reply() {
     run(async {
         let (world, mut sender) = connected().await;
         let (response, mut send) = open(&mut sender, KEEP_ALIVE, &[]);
@@ -189,7 +189,7 @@ fn of_a_call_that_is_answered_nothing_more_is_told() {
 }
 
 #[test]
-fn a_client_that_gives_up_is_told_to_the_services_once() {
+fn a_cancelled_call_is_reported_to_the_services_once() {
     run(async {
         let (world, mut sender) = connected().await;
         let unary = ask(&mut sender, RANGE, &[], b"x");

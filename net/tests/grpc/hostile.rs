@@ -36,7 +36,7 @@ fn bad_messages_get_grpcs_errors() {
 }
 
 #[test]
-fn a_bad_call_leaves_the_connection_good() {
+fn a_bad_call_leaves_the_connection_usable() {
     run(async {
         let (world, mut sender) = connected().await;
         let nope = unary(&mut sender, "/etcdserverpb.KV/Nope", &[], b"x").await;
@@ -103,7 +103,7 @@ fn arbitrary_frames_do_no_harm() {
 }
 
 #[test]
-fn a_silent_client_is_left() {
+fn a_client_that_sends_no_preface_times_out() {
     run(async {
         let (world, _io) = start(|options| options.handshake_timeout = Duration::from_secs(2));
         let error = world.server.await.expect("no panic").expect_err("nothing was said");
@@ -175,7 +175,7 @@ fn a_client_that_asks_and_never_reads_is_stopped() {
 
 /// The answers to the calls of one read are many times larger than the output's room.
 #[test]
-fn what_waits_for_room_is_looked_at_when_there_is_some() {
+fn frames_that_wait_for_room_in_the_output_are_handled_later() {
     run(async {
         let (world, mut io) = start(|options| options.output_bytes_max = 1000);
         let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
@@ -208,7 +208,7 @@ fn what_waits_for_room_is_looked_at_when_there_is_some() {
 }
 
 #[test]
-fn a_client_that_is_gone_without_a_word_is_found_out() {
+fn a_client_that_vanishes_is_detected_by_keepalive() {
     run(async {
         let (world, io) = start(|options| {
             let keepalive = options.keepalive.as_mut().expect("it is on");
@@ -266,7 +266,7 @@ impl AsyncWrite for Stuck {
 }
 
 #[test]
-fn a_connection_that_cannot_say_goodbye_is_closed() {
+fn a_connection_whose_shutdown_hangs_is_still_closed() {
     run(async {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let world = start_on(Stuck(server), |_| {});

@@ -13,7 +13,6 @@ use tokio::io::DuplexStream;
 
 use super::world::*;
 
-/// One call of a client.
 #[derive(Clone, Debug)]
 enum Plan {
     /// `Put` echoes this many bytes.
@@ -26,7 +25,7 @@ enum Plan {
     Talk(Vec<usize>),
     /// A keepalive stream that the client cancels after the first answer.
     GiveUp,
-    /// `Range`, which is never answered, until its deadline.
+    /// `Range`, which is never answered, and so ends at its deadline.
     Late,
 }
 
@@ -142,7 +141,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_call_comes_out_as_its_method_says(
+    fn every_call_of_a_random_client_ends_as_its_method_demands(
         client in clients(),
         plans in proptest::collection::vec(plans(), 1..40),
     ) {

@@ -89,7 +89,7 @@ async fn rest() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
-/// Releases the puts until `count` have come, and returns the most that were kept at once.
+/// Answers the held puts until `count` have come, and returns the most that were held at once.
 async fn serve_all(keeper: &Rc<RefCell<Keeper>>, mut count: usize) -> usize {
     let mut most = 0;
     while count > 0 {
@@ -103,7 +103,7 @@ async fn serve_all(keeper: &Rc<RefCell<Keeper>>, mut count: usize) -> usize {
 }
 
 #[test]
-fn large_requests_wait_in_their_clients_and_others_pass_them() {
+fn large_requests_wait_in_their_clients_and_others_overtake_them() {
     run(async {
         let keeper = keeper();
         let mut sender = connect(&keeper).await;
@@ -126,7 +126,7 @@ fn large_requests_wait_in_their_clients_and_others_pass_them() {
 }
 
 #[test]
-fn a_write_gives_up_its_grant_when_its_long_answer_begins() {
+fn a_write_returns_its_memory_grant_when_its_long_answer_begins() {
     run(async {
         let keeper = keeper();
         let mut sender = connect(&keeper).await;
@@ -144,7 +144,7 @@ fn a_write_gives_up_its_grant_when_its_long_answer_begins() {
 }
 
 #[test]
-fn a_client_that_stalls_or_leaves_gives_up_its_grants() {
+fn a_client_that_stalls_or_leaves_loses_its_memory_grants() {
     run(async {
         let keeper = keeper();
         let message = framed(&vec![7; 1_500_000]);
@@ -173,7 +173,7 @@ fn a_client_that_stalls_or_leaves_gives_up_its_grants() {
 }
 
 #[test]
-fn a_client_that_stalls_in_many_requests_leaves_most_grants_to_others() {
+fn a_client_that_stalls_in_many_requests_leaves_most_memory_grants_to_others() {
     run(async {
         let keeper = keeper();
         let message = framed(&vec![7; 300_000]);
@@ -192,7 +192,7 @@ fn a_client_that_stalls_in_many_requests_leaves_most_grants_to_others() {
 }
 
 #[test]
-fn cancelled_large_requests_do_not_use_up_the_turns_of_their_connection() {
+fn cancelled_large_requests_do_not_use_up_the_fair_share_of_their_connection() {
     run(async {
         let keeper = keeper();
         let (mut flood, mut impatient) = (connect(&keeper).await, connect(&keeper).await);
@@ -285,7 +285,8 @@ fn a_connection_whose_calls_are_refused_pauses_and_others_do_not() {
     });
 }
 
-/// Its first renewal may already lie behind the refused calls.
+/// The grant of a lease is enough, because the first renewal may already be queued behind the
+/// refused calls.
 #[test]
 fn a_connection_that_has_granted_a_lease_pauses_for_a_shorter_time() {
     run(async {
@@ -306,10 +307,10 @@ fn a_connection_that_has_granted_a_lease_pauses_for_a_shorter_time() {
     });
 }
 
-/// A server that was paused itself sees the time pass before the calls. The calls may also have ended
-/// at the server already.
+/// Three cases: the calls have waited; the server was paused before it read them; the server has
+/// already ended them.
 #[test]
-fn twenty_thousand_calls_may_be_given_up_at_once() {
+fn twenty_thousand_calls_may_be_cancelled_at_once() {
     run(async {
         for (before, after, are_answered) in [(1, 1_000, false), (1_000, 1, false), (1, 1, true)] {
             let keeper = keeper();
@@ -359,7 +360,7 @@ fn watches_that_nobody_reads_share_one_pool_and_go_on_when_they_are_read() {
 }
 
 #[test]
-fn thousands_of_large_requests_wait_in_their_client_without_their_first_windows() {
+fn thousands_of_large_requests_get_narrow_windows_and_wait_in_their_client() {
     run(async {
         let ceiling = Ceiling::new(usize::MAX);
         let keeper = keeper_below(&ceiling);
@@ -383,7 +384,7 @@ fn thousands_of_large_requests_wait_in_their_client_without_their_first_windows(
 }
 
 #[test]
-fn above_the_ceiling_only_the_connections_that_fill_it_are_refused() {
+fn above_the_memory_ceiling_only_the_connections_that_fill_it_are_refused() {
     run(async {
         let ceiling = Ceiling::new(4 << 20);
         let keeper = keeper_below(&ceiling);
@@ -397,7 +398,7 @@ fn above_the_ceiling_only_the_connections_that_fill_it_are_refused() {
                 rest().await;
             }
         }
-        // All requests would be 112 MiB.
+        // All requests together would take 112 MiB.
         assert!(ceiling.used() < 8 << 20, "{} bytes", ceiling.used());
         let refusal = answer(floods.pop().expect("there are many").0).await;
         assert_eq!((refusal.code, &refusal.message[..]), (2, "etcdserver: too many requests"));
@@ -422,7 +423,7 @@ fn a_client_that_does_not_read_is_reset_only_when_memory_is_scarce() {
 }
 
 #[test]
-fn watches_behind_a_full_socket_are_reset_only_above_the_ceiling() {
+fn watches_behind_a_full_socket_are_reset_only_above_the_memory_ceiling() {
     run(async {
         for (bytes, stalled) in [(usize::MAX, 0), (128 << 10, 100)] {
             let ceiling = Ceiling::new(bytes);
@@ -465,7 +466,7 @@ fn a_client_that_repeats_refused_calls_is_slowed_down_and_keeps_its_connection()
 }
 
 #[test]
-fn unfinished_header_blocks_count_against_the_ceiling() {
+fn unfinished_header_blocks_count_against_the_memory_ceiling() {
     run(async {
         let ceiling = Ceiling::new(1 << 20);
         let (keeper, mut sockets) = (keeper_below(&ceiling), Vec::new());
@@ -476,13 +477,13 @@ fn unfinished_header_blocks_count_against_the_ceiling() {
             serve_on(&keeper, theirs);
             let first = [&holdfast_net::sniff::PREFACE[..], &settings, &headers].concat();
             for bytes in std::iter::once(&first).chain([&continuation; 7]) {
-                // The server ends some of these connections.
+                // Write errors are ignored, because the server ends some of these connections.
                 drop(tokio::io::AsyncWriteExt::write_all(&mut ours, bytes).await);
                 rest().await;
             }
             sockets.push(ours);
         }
-        // All blocks would be 12.5 MiB.
+        // All header blocks together would take 12.5 MiB.
         assert!((1 << 20..2 << 20).contains(&ceiling.used()), "{} bytes", ceiling.used());
     });
 }

@@ -35,7 +35,6 @@ impl Timer for Clock {
     }
 }
 
-/// The services. See the module.
 pub struct Script {
     streams: Rc<Streams>,
     pub events: Vec<FromClient>,
@@ -154,13 +153,13 @@ pub fn start(change: impl FnOnce(&mut GrpcOptions)) -> (World, DuplexStream) {
     start_wide(256 << 10, change)
 }
 
-/// The same over a connection that holds at most `pipe` bytes.
+/// Like `start`, over a connection that buffers at most `pipe` bytes.
 pub fn start_wide(pipe: usize, change: impl FnOnce(&mut GrpcOptions)) -> (World, DuplexStream) {
     let (client, server) = tokio::io::duplex(pipe);
     (start_on(server, change), client)
 }
 
-/// The same on any connection.
+/// Like `start`, on any connection.
 pub fn start_on(
     io: impl AsyncRead + AsyncWrite + Unpin + 'static,
     change: impl FnOnce(&mut GrpcOptions),
@@ -187,7 +186,8 @@ pub fn start_on(
 pub async fn client(io: DuplexStream) -> SendRequest<Bytes> {
     let (sender, connection) = h2::client::Builder::new()
         .initial_max_send_streams(1000)
-        // The client ignores answers that cross its resets only while it remembers their streams.
+        // The client ignores answers that were in flight during its resets only while it remembers
+        // their streams.
         .max_concurrent_reset_streams(100_000)
         .reset_stream_duration(Duration::from_secs(3600))
         // This is larger than a stream's window, so that one slow stream does not use up the
@@ -263,7 +263,6 @@ pub fn ask(
     response
 }
 
-/// The answer to a unary call.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Answer {
     pub http: u16,

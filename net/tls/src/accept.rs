@@ -1,8 +1,8 @@
 //! TLS handshakes with clients and members that connect, and the log lines about failed ones.
 //!
 //! Laws: (1) a handshake fails after [`PATIENCE`], whatever the other side does; (2) log lines
-//! about rejected connections are limited, because anybody who reaches the port can cause them
-//! without end; the next line says how many were left out.
+//! about rejected connections are rate-limited, because anybody who reaches the port can cause any
+//! number of them; the next line says how many were left out.
 //!
 //! Worked example: curl connects without a certificate to a port that demands one. It gets the
 //! alert `certificate required`, and the log has `rejected connection on client endpoint` with
@@ -25,10 +25,9 @@ use crate::{Credentials, Side, remote};
 /// How long a handshake may take (etcd's bound).
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A TLS session after a successful handshake. The certificate of the other side, if one was
-/// demanded, is accepted.
+/// A TLS session after a successful handshake. If a certificate was demanded from the other side,
+/// it has been accepted.
 pub struct Session {
-    /// The state of the session in rustls.
     pub connection: Box<Connection>,
     /// The protocol that ALPN has chosen, if any.
     pub speaks: Option<Speaks>,
@@ -36,7 +35,6 @@ pub struct Session {
     pub user: Option<Arc<str>>,
 }
 
-/// A protocol that ALPN can choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speaks {
     /// `h2`: gRPC.
@@ -125,18 +123,18 @@ fn session(handshake: Handshake) -> Option<Session> {
     Some(Session { connection, speaks, user: user.map(Arc::from) })
 }
 
-/// Limits log lines (law 2).
+/// Rate-limits the log lines about rejected connections (law 2).
 #[derive(Debug, Default)]
 pub struct LogLimit(Mutex<LineBudget>);
 
 #[derive(Debug, Default)]
 struct LineBudget {
-    /// The time up to which lines are used up, at one line a second.
+    /// The time up to which the budget is spent. Each line spends one second.
     spent: Option<Instant>,
     left_out: u64,
 }
 
-/// The number of seconds in this duration is the number of lines that may be written at once.
+/// The burst: as many lines may be written at once as this duration has seconds.
 const BURST: Duration = Duration::from_secs(20);
 
 impl LogLimit {
@@ -195,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_limited_and_what_is_left_out_is_counted() {
+    fn log_lines_are_rate_limited_and_the_dropped_ones_are_counted() {
         let (complaints, start) = (LogLimit::default(), Instant::now());
         let burst = (0..100).filter(|_| complaints.take(start).is_some()).count();
         assert_eq!(burst, 20);

@@ -25,11 +25,11 @@ use crate::{KeyFiles, TlsOptions, secrets};
 /// Larger than any list of revoked certificates.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// A file can change twice within one tick of the file system's clock. So a file that changed this
-/// short a time ago is read again.
+/// A file can change twice within one tick of the file system's clock. So a file that has changed
+/// within this time is read again.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// Detects that a file was replaced or rewritten.
+/// The metadata of a file that shows whether it was replaced or rewritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
     file: Option<(u64, u64, u64)>,
@@ -77,7 +77,7 @@ pub struct Material {
 /// A certificate with its chain, and its key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The member's own first.
+    /// The member's own certificate comes first.
     pub chain: Vec<CertificateDer<'static>>,
     /// In PKCS#1, SEC1 or PKCS#8.
     pub key: PrivateKeyDer<'static>,
@@ -87,7 +87,7 @@ impl Material {
     /// Reads all files of the options.
     ///
     /// # Errors
-    /// Law 2.
+    /// A file is unusable. The error names the file, its flag, and what it must hold (law 2).
     pub fn read(options: &TlsOptions) -> Result<Material, String> {
         let flag = |name: &str| options.side.flag(name);
         let own = options.own.as_ref();
@@ -114,7 +114,7 @@ impl Identity {
     /// Reads both files. The names of the flags are for error messages.
     ///
     /// # Errors
-    /// Law 2.
+    /// A file is unusable. The error names the file, its flag, and what it must hold (law 2).
     pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, String> {
         let chain = certificates(&files.certificate, cert_flag)?;
         let place = format!("{key_flag} {}", secrets::file(&files.key));
@@ -139,13 +139,13 @@ impl Identity {
 /// The certificates of a PEM file, at least one. Damaged blocks are skipped, as in Go.
 ///
 /// # Errors
-/// Law 2.
+/// The file is unreadable or has no certificate. The error names the file and its flag (law 2).
 pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     authorities(path, flag, true).map(|(found, _)| found)
 }
 
-/// The same, and whether the file ends within a block. That is an error unless `may_be_cut`,
-/// because a program may still be writing the rest.
+/// Like `certificates`, and also returns whether the file ends within a block. That is an error
+/// unless `may_be_cut`, because a program may still be writing the rest.
 pub(crate) fn authorities(
     path: &Path,
     flag: &str,
@@ -169,7 +169,7 @@ pub(crate) fn authorities(
 }
 
 /// Whether a block is a certificate and nothing else. OpenSSL's `TRUSTED CERTIFICATE` has settings
-/// behind the certificate, and these can forbid to trust it.
+/// after the certificate, which can forbid trusting it.
 fn is_certificate(block: &Pem) -> bool {
     let is_alone = || Any::from_der(block.contents()).is_ok_and(|(rest, _)| rest.is_empty());
     block.tag() == "CERTIFICATE" || (block.tag().ends_with(" CERTIFICATE") && is_alone())
@@ -180,10 +180,10 @@ pub(crate) fn damaged_blocks(path: &Path) -> usize {
     Blocks::of(&bytes_of(path, "").unwrap_or_default()).damaged
 }
 
-/// Lists of revoked certificates in DER, and an error if their file also has a damaged one.
+/// Certificate revocation lists in DER, and an error if their file also has a damaged list.
 type Lists = (Vec<Vec<u8>>, Result<(), String>);
 
-/// All lists of a PEM file, or the only one of a DER file.
+/// All revocation lists of a PEM file, or the only one of a DER file.
 fn lists(path: &Path, flag: &str) -> Result<Lists, String> {
     let bytes = bytes_of(path, flag)?;
     let blocks = Blocks::of(&bytes);
@@ -195,32 +195,33 @@ fn lists(path: &Path, flag: &str) -> Result<Lists, String> {
     })
 }
 
-/// The serial numbers of revoked certificates, as they follow a file.
+/// The serial numbers of revoked certificates, kept up to date with a CRL file.
 #[derive(Default)]
 pub(crate) struct Revoked {
     pub serials: Arc<BTreeSet<Vec<u8>>>,
-    /// The lists that have last replaced all serial numbers.
+    /// The revocation lists of the last complete file, which replaced all serial numbers.
     lists: Vec<Vec<u8>>,
-    /// Whether `serials` has numbers from other lists, too.
+    /// Whether `serials` also has numbers from a later, incomplete file.
     has_more: bool,
 }
 
 impl Revoked {
-    /// The numbers in these lists.
+    /// Collects the serial numbers of these revocation lists.
     ///
     /// # Errors
-    /// One of them is damaged.
+    /// One of the lists is damaged.
     pub fn of(lists: Vec<Vec<u8>>, flag: &str) -> Result<Revoked, String> {
         let (serials, damage) = all_serials(&lists, flag);
         damage.map(|()| Revoked { serials: Arc::new(serials), lists, has_more: false })
     }
 
-    /// Reads the file. Each list in it that can be read revokes its certificates. A revocation ends
-    /// only by a whole file. A file that has just lost a list may be cut between two lists, so it
-    /// counts as whole only when it has rested for [`SETTLED`].
+    /// Reads the CRL file. Each readable list in it revokes its certificates. Only a complete file
+    /// can lift a revocation. A file with fewer lists than before may be half written, so it counts
+    /// as complete only after it has been unchanged for [`SETTLED`].
     ///
     /// # Errors
-    /// Law 2. No revocation has ended then.
+    /// The file is unreadable or damaged; the error names it and its flag (law 2). No revocation is
+    /// lifted then.
     pub fn read(&mut self, path: &Path, flag: &str) -> Result<(), String> {
         let (lists, damage) = lists(path, flag)?;
         if lists == self.lists && !self.has_more {
@@ -239,7 +240,7 @@ impl Revoked {
     }
 }
 
-/// The serial numbers in the lists that can be read, and the error of the first other list.
+/// The serial numbers in the readable lists, and the error of the first unreadable list.
 fn all_serials(lists: &[Vec<u8>], flag: &str) -> (BTreeSet<Vec<u8>>, Result<(), String>) {
     let (mut found, mut damage) = (BTreeSet::new(), Ok(()));
     for list in lists {

@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use crate::Credentials;
 use crate::verify::NOT_ALLOWED;
 
-/// Bytes read for one step; less than rustls can hold in decrypted form.
+/// The most bytes that are read for one step. This is less than rustls can buffer in decrypted form.
 const READ_BYTES: usize = 4096;
 
 #[derive(Clone, Debug)]
@@ -198,7 +198,7 @@ fn feed(connection: &mut Connection, mut came: &[u8]) -> Result<(), Error> {
 /// Go's message for a first record that is not TLS.
 pub(crate) const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 
-/// Go's message for common errors, since people search for it; otherwise that of rustls.
+/// Go's text for a common error, since people search for that text. Other errors keep the text of rustls.
 pub fn in_go_s_words(error: &Error, connection: &Connection, is_first: bool) -> String {
     match error {
         Error::InvalidMessage(_) if is_first => NOT_TLS.to_owned(),

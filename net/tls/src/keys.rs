@@ -44,14 +44,13 @@ pub enum Hash {
     Sha512,
 }
 
-/// A kind of signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
     /// RSA with the padding of PKCS#1 1.5.
     RsaPkcs1(Hash),
     /// RSA with PSS, and a salt that is as long as the hash.
     RsaPss(Hash),
-    /// The same, but a signature with a salt of any length is valid.
+    /// RSA with PSS, and a salt of any length.
     RsaPssAnySalt(Hash),
     /// ECDSA, with the two numbers in DER.
     Ecdsa(Hash),
@@ -101,8 +100,8 @@ pub struct PublicKey {
 }
 
 impl PublicKey {
-    /// Reads a key for this scheme from a SubjectPublicKeyInfo, a certificate, or PKCS#1. The scheme
-    /// decides the kind of the key, so its algorithm may be written in any way.
+    /// Reads a key for this scheme from a SubjectPublicKeyInfo, a certificate, or PKCS#1. The
+    /// scheme decides the kind of the key, so the algorithm identifier in `der` is ignored.
     pub fn for_scheme(der: &[u8], scheme: Scheme) -> Option<PublicKey> {
         let (kind, _) = KINDS.into_iter().find(|(kind, _)| kind.fits(scheme))?;
         let bytes = parts(info_in(der)).map_or(der, |(_, bytes)| bytes);
@@ -114,7 +113,7 @@ impl PublicKey {
         parts(info).and_then(|(algorithm, bytes)| PublicKey::of_parts(algorithm, bytes))
     }
 
-    /// The same from the content of its algorithm, and the bytes of its key.
+    /// Like `of_info`, from the content of the algorithm identifier and the bytes of the key.
     pub(crate) fn of_parts(algorithm: &[u8], bytes: &[u8]) -> Option<PublicKey> {
         let (kind, _) = KINDS.into_iter().find(|(_, id)| **id == *algorithm)?;
         PublicKey::of_bytes(kind, bytes)
@@ -222,7 +221,7 @@ fn parts(info: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((algorithm.data, bytes))
 }
 
-/// The algorithm of AWS-LC that checks such signatures of such a key.
+/// The algorithm of AWS-LC that verifies signatures for this kind of key and this scheme.
 fn algorithm(kind: Kind, scheme: Scheme) -> Option<&'static dyn VerificationAlgorithm> {
     use Hash::{Sha256, Sha384, Sha512};
     use Scheme::{Ecdsa, EcdsaFixed, RsaPkcs1, RsaPss, RsaPssAnySalt};

@@ -14,8 +14,8 @@
 //! Laws: (1) unusable files never replace usable ones; the log and a metric report them; (2) a
 //! change of files does not affect existing connections; (3) TLS sessions are never resumed, so
 //! each new connection is checked against the current files; (4) each certificate with its key, the
-//! authorities and the revoked certificates are taken separately, so no unusable file holds back a
-//! withdrawal of trust.
+//! authorities and the revocation lists are reloaded independently, so one unusable file does not
+//! delay the removal of an authority or a revocation.
 //!
 //! Worked example: a rotation writes the new certificate, then its key. A handshake in between
 //! finds a certificate and a key that do not belong together. It uses the old ones, and the log
@@ -109,7 +109,7 @@ pub struct TlsOptions {
     pub revoked: Option<PathBuf>,
     /// `--client-cert-auth`: clients must send a certificate. Its common name is their user name.
     pub cert_auth: bool,
-    /// The valid certificates that are accepted.
+    /// Which of the valid certificates are accepted, by their names.
     pub allowed: Allowed,
     /// Whether a certificate must be valid for the address that its holder connects from.
     pub checks_address: bool,
@@ -134,7 +134,6 @@ impl TlsOptions {
     }
 }
 
-/// The server configurations of a port.
 #[derive(Clone)]
 struct Servers {
     any: Arc<ServerConfig>,
@@ -158,7 +157,8 @@ struct Ready {
 
 /// The last known state of the files.
 struct State {
-    /// The stamps of the files; empty while a file may change without its stamp showing it.
+    /// The metadata by which changes of the files are detected. Empty while a file is so new that a
+    /// further change might not show.
     seen: Vec<Stamp>,
     /// The certificates and keys in use.
     material: Material,
@@ -173,8 +173,8 @@ struct State {
 }
 
 impl State {
-    /// Takes each part that is usable (law 4). Returns whether one has changed, and the errors of
-    /// the others.
+    /// Reloads each usable part independently: certificates with keys, authorities, revocation
+    /// lists (law 4). Returns whether any part has changed, and the errors of the unusable ones.
     fn read(&mut self, options: &TlsOptions) -> (bool, Vec<String>) {
         let Material { own, outgoing, trusted, .. } = &mut self.material;
         let (mut has_changed, mut results) = (false, Vec::new());
@@ -211,7 +211,6 @@ impl State {
 /// Counters of one kind of connection, for metrics.
 #[derive(Debug, Default)]
 pub struct Tallies {
-    /// Refused handshakes.
     pub rejected: AtomicU64,
     /// Times that changed files were loaded.
     pub reloads: AtomicU64,
@@ -267,7 +266,8 @@ impl MemberTls {
     }
 }
 
-/// Certificates, keys and trusted authorities for one kind of connection. They follow the files.
+/// Certificates, keys and trusted authorities for one kind of connection. They are reloaded when
+/// their files change.
 pub struct Credentials {
     options: TlsOptions,
     /// Whether certificates of other members are accepted unchecked: `--peer-auto-tls`.
@@ -350,7 +350,7 @@ impl Credentials {
         Credentials::watch_all(&[self])
     }
 
-    /// The same with one thread for all.
+    /// Like `watch`, with one thread for all these credentials.
     fn watch_all(all: &[&Arc<Credentials>]) -> std::io::Result<()> {
         if all.is_empty() {
             return Ok(());
@@ -373,8 +373,8 @@ impl Credentials {
         &self.options
     }
 
-    /// Reads the files again if they have changed, or if they were unusable the last time (law 1),
-    /// since a disk error can be temporary.
+    /// Reads the files again if they have changed. Also retries files that were unusable the last
+    /// time (law 1), since a disk error can be temporary.
     fn look(&self) -> Ready {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = files::stamps(&self.options);
@@ -448,13 +448,14 @@ impl Credentials {
     }
 }
 
-/// The stamps, or none if a file has only just changed. It is then read again at the next look.
+/// Returns `stamps`, or an empty list if a file has only just changed. The files are then read
+/// again at the next check.
 fn settled(stamps: Vec<Stamp>) -> Vec<Stamp> {
     if stamps.iter().any(Stamp::is_fresh) { Vec::new() } else { stamps }
 }
 
 /// Warns about damaged certificates, and about trusted ones that are not valid at this time. A
-/// client that is refused for these reasons cannot see them.
+/// client that is refused because of them cannot see that cause.
 fn tell_of_trust(options: &TlsOptions, material: &Material) {
     let chains = options.own.iter().chain(&options.outgoing).map(|files| &files.certificate);
     for path in chains.chain(&options.trusted_ca) {

@@ -72,7 +72,7 @@ fn covers(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// The valid certificates that are accepted, by their names.
+/// Which of the valid certificates are accepted, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Allowed {
     #[default]
@@ -93,7 +93,7 @@ impl Allowed {
         Allowed::of(&common_names, &hosts)
     }
 
-    /// The same for lists. An empty name allows nobody.
+    /// Like `parse`, for lists that are already split. An empty name allows nobody.
     ///
     /// # Errors
     /// etcd's message if both lists have names.
@@ -111,7 +111,6 @@ impl Allowed {
         }
     }
 
-    /// Whether this certificate is accepted.
     pub fn has(&self, names: &Names) -> bool {
         match self {
             Allowed::All => true,
@@ -146,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_tells_its_names() {
+    fn the_names_of_a_certificate_are_parsed() {
         let names = certificate("bob", &["a.example", "10.0.0.1", "::1"]);
         assert_eq!(
             (&names.common_name[..], &names.hosts[..]),
@@ -208,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_let_in_whom_they_name() {
+    fn an_allow_list_accepts_only_the_names_that_it_lists() {
         let names = certificate("m1", &["a.example", "10.0.0.1"]);
         for (common_names, hosts, fits) in [
             ("", "", true),

@@ -16,23 +16,21 @@ pub use pem::Pem;
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
 
-/// The ends of a line and of a block, and the byte order marks.
+/// What may directly precede BEGIN: the end of a line or of a block, or a byte order mark.
 const BEFORE_BEGIN: [&[u8]; 6] =
     [b"\n", b"\r", b"-----", b"\xEF\xBB\xBF", b"\xFF\xFE", b"\xFE\xFF"];
 
-/// The content of a PEM file.
 #[derive(Default)]
 pub struct Blocks {
     /// The blocks that can be read, in their order.
     pub whole: Vec<Pem>,
-    /// The number of the other blocks.
+    /// The number of blocks that cannot be read.
     pub damaged: usize,
     /// Whether the file ends within a block.
     pub(crate) is_cut: bool,
 }
 
 impl Blocks {
-    /// Reads the bytes of a file.
     pub fn of(file: &[u8]) -> Blocks {
         Blocks::read(file, |before| {
             let blanks = before.iter().rev().take_while(|byte| b" \t".contains(byte)).count();
@@ -41,7 +39,8 @@ impl Blocks {
         })
     }
 
-    /// The same without law 3, for a file that has one key.
+    /// Like `of`, but also takes a block with other text before BEGIN on its line (unlike law 3).
+    /// This is for a file with one key.
     pub fn anywhere(file: &[u8]) -> Blocks {
         Blocks::read(file, |_| true)
     }
@@ -83,8 +82,8 @@ fn narrowed(file: &[u8]) -> Cow<'_, [u8]> {
 }
 
 fn block(text: &[u8]) -> Option<Pem> {
-    // The crate takes all lines before an empty line for headers. So empty lines are dropped if the
-    // block has no headers.
+    // The crate `pem` treats all lines before an empty line as headers. So empty lines are dropped
+    // if the block has no headers.
     pem::parse(text).ok().or_else(|| {
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
         pem::parse(lines.collect::<Vec<_>>().join(&b'\n')).ok()

@@ -1,15 +1,15 @@
 //! Checks whether a member's certificate is valid for the address that the member connects from, by
 //! etcd's rules.
 //!
-//! A certificate without names is valid for any address. One with only addresses is valid for
-//! these. One with host names is also valid for an address if a host name resolves to it, or if the
-//! address resolves to one of the host names.
+//! A certificate without names is valid for any address. A certificate with only IP addresses is
+//! valid for those. A certificate with host names is also valid for an address if a host name
+//! resolves to the address, or if the address resolves to one of the host names.
 //!
 //! The signatures are checked before. A check can wait for name servers, so it must not run on the
 //! driver's thread.
 //!
-//! Without the feature `dns`, an address has only the first of its names in DNS. So the check accepts
-//! fewer certificates, and never more.
+//! Without the feature `dns`, a reverse lookup returns only the first name of an address. So the
+//! check accepts fewer certificates, and never more.
 //!
 //! Worked example: a certificate for `*.etcd.svc.cluster.local` is accepted from a pod whose
 //! address resolves to `m1.etcd.svc.cluster.local`.
@@ -35,7 +35,8 @@ pub struct System;
 
 impl Resolver for System {
     fn names_of(&self, address: IpAddr) -> Vec<String> {
-        // The C library returns only the first name. It shows whether the system knows any.
+        // The C library returns only the first name. If it has none, the system knows no name for
+        // the address.
         let Ok(first) = dns_lookup::lookup_addr(&address) else { return Vec::new() };
         let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
         let mut names = names_in_hosts(&String::from_utf8_lossy(&hosts), address);
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_for_where_it_comes_from() {
+    fn a_certificate_must_be_valid_for_the_address_that_it_comes_from() {
         let [one, two, three] = [1, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
         for (hosts, addresses, from, fits) in [
             (&[][..], &[][..], three, true),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn all_names_in_a_hosts_file_count() {
+    fn all_names_of_an_address_in_a_hosts_file_are_found() {
         let hosts =
             "# 10.0.0.1 no\n10.0.0.1\tm1 m1.kv # pod\r\n10.0.0.11 m11\nnonsense\n10.0.0.1 web";
         assert_eq!(names_in_hosts(hosts, [10, 0, 0, 1].into()), ["m1", "m1.kv", "web"]);
@@ -168,7 +169,7 @@ mod tests {
 
     #[cfg(feature = "dns")]
     #[test]
-    fn all_names_in_dns_count() {
+    fn all_names_of_an_address_in_dns_are_found() {
         use domain::base::iana::Rcode;
         use domain::base::{Message, MessageBuilder, Name};
         use domain::rdata::Ptr;
@@ -198,7 +199,7 @@ mod tests {
 
     #[cfg(feature = "dns")]
     #[test]
-    fn refusals_are_etcd_s_sentences() {
+    fn refusals_have_etcds_error_texts() {
         let names = |hosts: &[&str]| Names {
             hosts: hosts.iter().map(ToString::to_string).collect(),
             addresses: vec![IpAddr::from([10, 0, 0, 1])],

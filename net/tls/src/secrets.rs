@@ -2,9 +2,10 @@
 //!
 //! Parsers never quote the content of a secret file. But an operator can give a secret where
 //! something else is expected, and errors quote wrong values. So every line of the log and every
-//! error of a tool passes through [`hidden`], which knows secrets by their form.
+//! error of a tool passes through [`hidden`], which recognizes secrets by their form.
 //!
-//! Leaves out the answers of the tools: they print what is stored, and that may be a key.
+//! The normal output of the tools is not filtered: they print what is stored, even if that is a
+//! private key.
 //!
 //! Worked example: `--key-file "$(cat a.key)"` gives the error
 //! `--key-file [hidden]: cannot be read: …`.
@@ -53,7 +54,7 @@ pub fn is_secret_name(name: &str) -> bool {
     ["pas", "pw", "secret", "token", "jwt", "cred", "auth"].iter().any(|part| name.contains(part))
 }
 
-/// The value of a flag or variable, for a message. A user keeps the name and loses the password.
+/// The value of a flag or variable, for a message. Of `user:password`, only the user is shown.
 pub fn value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     match value.split_once(':') {
         _ if value.is_empty() => value.into(),
@@ -74,7 +75,7 @@ pub fn argument(text: &str) -> String {
     }
 }
 
-/// The arguments of a member without its password, for the pages that show them to any client.
+/// The arguments of a member without its password, for the HTTP endpoints that show them to any client.
 pub fn command_line(words: impl Iterator<Item = OsString>) -> impl Iterator<Item = String> {
     let mut is_password = false;
     words.map(move |word| {
@@ -106,7 +107,7 @@ fn pem_key(text: &str) -> Option<Range<usize>> {
     })
 }
 
-/// A secret that is one long word, or several lines of them, and that its beginning reveals.
+/// Finds a secret by its known prefix. The secret is one long word, or several lines of such words.
 fn encoded(text: &str) -> Option<Range<usize>> {
     let is_part = |it: char| is_base64(it) || matches!(it, '-' | '_' | '.');
     let is_long = |rest: &str| {
@@ -178,7 +179,7 @@ fn is_host(text: &str) -> bool {
     is_address || rest.starts_with(|it: char| it.is_alphabetic() || it == '[')
 }
 
-/// The bytes at the beginning of a text whose characters all fit.
+/// The length in bytes of the longest prefix of `text` whose characters all satisfy `fits`.
 fn run(text: &str, fits: impl Fn(char) -> bool) -> usize {
     text.len() - text.trim_start_matches(fits).len()
 }
@@ -187,7 +188,8 @@ fn is_base64(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '+' | '/' | '=')
 }
 
-/// An identity of age, a JSON web token, PEM in base64, and DER in base64 for keys of all sizes.
+/// The prefixes of secrets: a private key of the tool `age`, a JSON web token, PEM in base64, and
+/// DER in base64 for keys of all sizes.
 const BEGINNINGS: [&str; 10] = [
     "AGE-SECRET-KEY-1",
     "age-secret-key-1",
@@ -201,7 +203,7 @@ const BEGINNINGS: [&str; 10] = [
     "MC4CAQ",
 ];
 
-/// Shorter than each of these secrets, and than a line of PEM.
+/// The least length of a word that counts as a secret. All known secrets, and a line of PEM, are longer.
 const WORD_CHARS_MIN: usize = 40;
 
 #[cfg(test)]
@@ -211,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_known_by_their_form() {
+    fn secrets_are_recognized_by_their_form() {
         let line = "Ab1+".repeat(16);
         for (text, shown) in [
             (
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn other_messages_stay_as_they_are() {
+    fn messages_without_secrets_stay_unchanged() {
         for text in [
             "http://a:2380 has applied 10@4, last:11@4.",
             "unix://@abstract and ann@example.org",
@@ -257,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_loses_its_password() {
+    fn the_password_is_hidden_in_a_command_line() {
         let words = ["--discovery-password", "a", "--name=b", "-discovery-password=c"];
         let shown: Vec<_> = command_line(words.map(OsString::from).into_iter()).collect();
         assert_eq!(shown, [words[0], HIDDEN, words[2], "-discovery-password=[hidden]"]);

@@ -15,7 +15,6 @@ use rustls::{CipherSuite, SupportedProtocolVersion, version};
 
 use crate::keys::Loader;
 
-/// The versions and cipher suites that a member accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     /// Oldest first; at least one.
@@ -50,7 +49,7 @@ impl Protocol {
         Protocol::of(oldest, newest, &suites.split(',').collect::<Vec<_>>(), warnings)
     }
 
-    /// The same for a list of suites.
+    /// Like `parse`, but takes the suites as a list.
     ///
     /// # Errors
     /// etcd's message, with the valid names.
@@ -90,7 +89,6 @@ impl Protocol {
         Arc::new(provider)
     }
 
-    /// The versions in the form that rustls takes.
     pub fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let of = |version: &Version| match version {
             Version::Tls12 => &version::TLS12,
@@ -177,7 +175,7 @@ const SUITES: [(&str, CipherSuite); 8] = [
     ),
 ];
 
-/// The suites of TLS 1.3 (law 1).
+/// The suites of TLS 1.3, which are always enabled (law 1).
 const WITHOUT_CHOICE: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
@@ -227,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn weak_ones_are_passed_over_while_others_are_left() {
+    fn weak_suites_are_skipped_as_long_as_another_suite_is_left() {
         let both = "TLS_RSA_WITH_AES_128_CBC_SHA, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
         let (protocol, warnings) = parse("", "", both).expect("one is left");
         assert_eq!(protocol.suites.map(|suites| suites.len()), Some(1));
@@ -240,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_a_range() {
+    fn min_and_max_version_must_form_a_range() {
         use Version::{Tls12, Tls13};
         for (oldest, newest, versions) in [
             ("", "", &[Tls12, Tls13][..]),

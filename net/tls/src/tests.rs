@@ -74,7 +74,7 @@ fn counts(credentials: &Credentials) -> (u64, u64, bool) {
 }
 
 #[test]
-fn a_rotation_is_taken_when_it_is_whole() {
+fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
     let (folder, authority) = (Folder::new("rotation"), Authority::new("ca"));
     authority.write(&folder.path().join("ca.crt"));
     let old = authority.issue(folder.path(), "a", &["a"]);
@@ -99,7 +99,7 @@ fn a_rotation_is_taken_when_it_is_whole() {
 
 /// The changed files could not be read at first, and do not change again.
 #[test]
-fn files_are_read_again_after_an_error_that_passes() {
+fn files_are_read_again_after_a_transient_error() {
     let (folder, authority) = (Folder::new("passing"), Authority::new("ca"));
     authority.write(&folder.path().join("ca.crt"));
     authority.issue(folder.path(), "a", &["a"]);
@@ -121,7 +121,7 @@ fn files_are_read_again_after_an_error_that_passes() {
 }
 
 #[test]
-fn what_files_hold_is_checked_at_the_start() {
+fn the_content_of_the_files_is_checked_at_the_start() {
     let (folder, authority) = (Folder::new("wrong"), Authority::new("ca"));
     let (certificate, key) = authority.make("a", &["a"], 7);
     let (_, other_key) = authority.make("a", &["a"], 8);
@@ -156,8 +156,8 @@ fn what_files_hold_is_checked_at_the_start() {
     assert!(error.contains("--trusted-ca-file /nowhere/ca: cannot be read"), "{error}");
 }
 
-/// etcd 3.7.1 has made one certificate with `--auto-tls`, for servers only. OpenSSL has made the
-/// other one, which an authority has signed with SHA-256.
+/// etcd 3.7.1 made one certificate with `--auto-tls`, for servers only. OpenSSL made the other
+/// certificate, which an authority signed with SHA-256.
 #[test]
 fn keys_may_use_the_curve_p521() {
     let folder = Folder::new("p521");
@@ -221,7 +221,7 @@ fn all_lists_of_revoked_certificates_in_a_file_count() {
 
 /// The trusted certificate may also sign others, as those of `openssl req -x509` may.
 #[test]
-fn a_trusted_certificate_can_be_shown_for_its_purposes_only() {
+fn a_trusted_certificate_can_be_presented_only_for_its_key_usages() {
     let (folder, authority) = (Folder::new("purposes"), Authority::new("ca"));
     authority.issue(folder.path(), "a", &["a"]);
     let files = authority.issue(folder.path(), "own", &["own"]);
@@ -250,7 +250,7 @@ fn a_trusted_certificate_can_be_shown_for_its_purposes_only() {
 }
 
 #[test]
-fn a_trusted_certificate_that_is_no_authority_signs_nobody() {
+fn a_certificate_signed_by_a_trusted_non_authority_is_refused() {
     let (folder, authority) = (Folder::new("nobody"), Authority::new("ca"));
     authority.issue(folder.path(), "a", &["a"]);
     authority.write(&folder.path().join("ca.crt"));
@@ -278,7 +278,7 @@ fn a_trusted_certificate_that_is_no_authority_signs_nobody() {
 
 /// The authority expires while the process runs, without a change of its file.
 #[test]
-fn an_authority_that_has_ended_lets_nobody_in() {
+fn certificates_of_an_expired_authority_are_refused() {
     let (folder, authority) = (Folder::new("ended"), Authority::new("ca"));
     authority.issue(folder.path(), "a", &["a"]);
     let [signer, own] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
@@ -306,7 +306,7 @@ fn in_pem(kind: &str, der: &[u8]) -> String {
     ::pem::encode(&::pem::Pem::new(kind, der)).replace('\r', "")
 }
 
-/// Makes a handshake in memory. The error is that of the side that ends it.
+/// Makes a handshake in memory. Returns the error of the side that aborts the handshake.
 fn shake(client: &Credentials, server: &Credentials, host: &str) -> Result<(), String> {
     let name = ServerName::try_from(host.to_owned()).expect("a host");
     let client = client.dialled(name).expect("a client's credentials");
@@ -394,7 +394,7 @@ fn keys_are_exchanged_with_ml_kem_or_x25519_if_the_client_can() {
 }
 
 #[test]
-fn a_certificate_of_its_own_is_made_once() {
+fn an_auto_tls_certificate_is_generated_only_once() {
     let folder = Folder::new("own");
     let options = TlsOptions { own: None, auto: true, ..folder.options() };
     let first = folder.open(options.clone()).expect("the folder can be written");
@@ -404,7 +404,7 @@ fn a_certificate_of_its_own_is_made_once() {
     assert!(!first.options.demands_certificate(), "as in etcd");
     let second = folder.open(options.clone()).expect("the files are there");
     assert_eq!(serial(&first), serial(&second));
-    // A crash while it was written may have left an empty file.
+    // A crash while the certificate was written may have left an empty file.
     let before = serial(&first);
     folder.write("fixtures/client/cert.pem", "");
     let third = folder.open(options).expect("both files are made anew");

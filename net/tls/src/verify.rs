@@ -98,7 +98,7 @@ pub(crate) fn trust_changes(material: &Material) -> i64 {
 /// The server certificates that a client accepts.
 #[derive(Debug)]
 pub enum Trust {
-    /// Certificates that one of these has signed, and these themselves.
+    /// These certificates, and those that one of them has signed.
     These(Trusted),
     /// All certificates, unchecked.
     All,
@@ -116,7 +116,7 @@ type Serials = Arc<BTreeSet<Vec<u8>>>;
 pub struct TrustedFile {
     path: PathBuf,
     flag: String,
-    /// The last usable content, and whether it ends within a block.
+    /// The last usable content, and whether it ends in the middle of a PEM block.
     last: Mutex<(Arc<Trusted>, bool)>,
 }
 
@@ -177,7 +177,6 @@ impl Trusted {
         files::of_the_system().map(Trusted::usable)
     }
 
-    /// Trusts those of these certificates that can be read.
     fn usable(named: Vec<CertificateDer<'static>>) -> Trusted {
         let certificates = named.iter().filter_map(|der| Certificate::of(der).ok()).collect();
         Trusted { certificates, allowed: Allowed::All, revoked: Arc::default() }
@@ -256,7 +255,7 @@ fn server(
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     if options.side == Side::Clients {
-        // HTTP/2 comes first, because gRPC needs it, and it serves pages, too.
+        // HTTP/2 comes first, because gRPC needs it, and it serves plain HTTP requests, too.
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     }
     Ok(Arc::new(config))
@@ -338,15 +337,15 @@ fn unfit(files: Option<&KeyFiles>, [cert, key]: &[String; 2], error: &Error) -> 
     }
 }
 
-/// Checks the certificates of clients and members that connect.
 #[derive(Debug)]
 struct ClientCertificateCheck {
     trusted: Trusted,
-    /// The subjects of the trusted certificates. A client with several certificates chooses by them.
+    /// The subjects of the trusted certificates. They help a client to choose among its certificates.
     hints: Vec<DistinguishedName>,
 }
 
-/// The most bytes of hints that fit into a message of the handshake. No hints allow any certificate.
+/// The most bytes of hints that fit into a handshake message. An empty list of hints allows any
+/// certificate.
 const HINT_BYTES_MAX: usize = 60_000;
 
 impl ClientCertificateCheck {
@@ -448,7 +447,6 @@ impl ClientCertVerifier for ClientCertificateCheck {
     handshake_signatures!();
 }
 
-/// Checks the certificates of servers that this process connects to.
 #[derive(Debug)]
 struct ServerCertificateCheck(Trust);
 
@@ -466,7 +464,7 @@ impl ServerCertVerifier for ServerCertificateCheck {
             Trust::File(file) => &*file.current(),
             Trust::All => return Ok(ServerCertVerified::assertion()),
         };
-        // The name comes last, so that a caller may take a wrong name for an otherwise valid chain.
+        // The name is checked last, so an error about the name implies that the chain is otherwise valid.
         let sent = trusted.verify(certificate, chain, Purpose::Server, now)?;
         let names = &sent[0].names;
         if !names.is_for(&name.to_str()) {
@@ -489,7 +487,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_damaged_certificate_of_the_system_is_passed_over() {
+    fn a_damaged_certificate_of_the_system_is_skipped() {
         let key = KeyPair::generate().expect("a key");
         let good = CertificateParams::default().self_signed(&key).expect("signs itself");
         let good = good.der().clone();

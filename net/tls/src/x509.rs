@@ -29,10 +29,10 @@ use std::collections::BTreeSet;
 
 pub(crate) use certificate::Certificate;
 
-/// Go's limit for law 4.
+/// The most issuers that a search tries, as in Go (law 4).
 const CANDIDATES_MAX: usize = 100;
 
-/// What the holder of a certificate wants to be.
+/// The role in which the holder uses a certificate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Server,
@@ -55,7 +55,6 @@ impl From<String> for Distrust {
     }
 }
 
-/// One check of a certificate.
 pub(crate) struct Verifier<'a> {
     pub trusted: &'a [Certificate],
     /// The further certificates that the other side has sent.
@@ -187,9 +186,9 @@ impl Search<'_> {
     }
 }
 
-/// Reads any bytes as a mail address and a URI, as a PEM file and as a row of values in DER, and
-/// each value as a key and as a certificate. The certificates are checked as a chain, with and
-/// without their signatures, because a fuzzer cannot make valid signatures.
+/// Fuzzes the parsers. Reads the bytes as a mail address, a URI, a PEM file and a sequence of DER
+/// values, and each value as a key and as a certificate. The certificates are checked as a chain,
+/// with and without their signatures, because a fuzzer cannot make valid signatures.
 #[cfg(feature = "test-aids")]
 pub fn fuzz_certificates(data: &[u8]) {
     use x509_parser::asn1_rs::{Any, FromDer};

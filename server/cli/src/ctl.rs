@@ -74,7 +74,6 @@ fn run(args: &[Vec<u8>], env: Vec<Variable>) -> Result<(), Exit> {
 /// A parsed command with its environment, before it connects.
 #[derive(Debug)]
 pub struct Session {
-    /// The command line.
     pub invocation: Invocation,
     pub env: Vec<Variable>,
 }
@@ -109,7 +108,6 @@ fn perform(session: Session) -> Result<(), Exit> {
     result
 }
 
-/// The completion script for the shell among the operands.
 fn completion(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
     let [shell] = operands else {
         let text = format!("accepts 1 arg(s), received {}", operands.len());

@@ -17,15 +17,12 @@ use crate::{ctl, etcdutl};
 /// A program and its arguments. The server reads the arguments of the process itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// A member of a cluster.
     Server,
     /// etcd's client, `etcdctl`.
     Ctl(Vec<OsString>),
     /// etcd's tool for files, `etcdutl`.
     Util(Vec<OsString>),
-    /// A proxy, such as `gateway`.
     Proxy(Proxy, Vec<OsString>),
-    /// A temporary cluster for tests.
     TestCluster(Vec<OsString>),
 }
 
@@ -117,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_word_chooses_under_any_other_name() {
+    fn the_first_argument_selects_the_program_unless_the_file_name_is_a_tool() {
         for name in ["holdfast", "/opt/etcd", "etcd-v3.7.1", "holdfast.old", ""] {
             assert_eq!(chosen(name.as_ref(), &[]), Program::Server, "{name}");
             assert_eq!(chosen(name.as_ref(), &args(&["--name", "ctl"])), Program::Server, "{name}");

@@ -49,7 +49,6 @@ pub fn requested(program: &OsStr, args: &[OsString]) -> Option<Vec<OsString>> {
     }
 }
 
-/// Why a command has failed, and the exit code.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     code: i32,
@@ -87,7 +86,6 @@ pub fn main(args: &[OsString]) -> i32 {
     }
 }
 
-/// The text to print, or the failure.
 fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     let program = std::iter::once(OsString::from(NAME));
     let spelled = go_line::for_clap(&DESCRIPTION, args).map_err(command::with_usage)?;
@@ -132,8 +130,8 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     Ok(text.into_bytes())
 }
 
-/// Answers `help` with an unknown command, which is no error in etcdutl. The answer is the page of
-/// the known words before that command, or a notice on the standard error.
+/// Answers `help` with an unknown command, which is no error in etcdutl. The answer is the help
+/// text for the known words before that command, or a notice on the standard error.
 fn nearest_help(args: &[OsString]) -> Result<Vec<u8>, Failure> {
     for end in (2..args.len()).rev() {
         let words = std::iter::once(OsStr::new(NAME)).chain(args[..end].iter().map(AsRef::as_ref));

@@ -1,11 +1,11 @@
-//! Lets the commands that clap describes take the command lines of a Go program.
+//! Lets commands that are defined with clap accept the command-line syntax of Go programs.
 //!
-//! The flags of clap's description are parsed as those of `ctl` are ([`Flags`]). clap then gets the same line
-//! in its own spelling. So each new flag has Go's forms, too.
+//! The flags that clap defines are first parsed like those of `ctl` ([`Flags`]). The line is then
+//! rewritten in clap's syntax. So each new flag accepts Go's notations, too.
 //!
-//! Laws: 1. a switch may have a value; 2. a number may have a prefix and underscores; 3. a flag may stand
-//! before its command, and its last value counts; 4. an empty `--data-dir` or `--wal-dir` counts as
-//! not given.
+//! Laws: 1. a boolean flag may have a value; 2. a number may have a base prefix and underscores; 3.
+//! a flag may stand before its command, and its last value counts; 4. an empty `--data-dir` or
+//! `--wal-dir` counts as not given.
 //!
 //! Worked example: `--rev 0x10 hash a.db` becomes `hashkv --rev=16 -- a.db`.
 
@@ -23,7 +23,8 @@ use crate::ctl::flags::{Flag, FlagError, Flags, Kind, first_word};
 /// numbers, so `--to-revision 010` still means 10.
 const OCTAL: [&str; 2] = ["rev", "bump-revision"];
 
-/// The arguments for clap, without the program's name. Those with an unknown command are returned unchanged.
+/// The arguments for clap, without the program's name. A line with an unknown command is returned
+/// unchanged.
 ///
 /// # Errors
 /// A flag is unknown, or its value is malformed.

@@ -4,8 +4,8 @@
 //! `relay/connection.rs` applies them to the bytes.
 //!
 //! Laws:
-//!  1. A client sees nothing that a real network and a slow member could not show it. A connection
-//!     that has lost a byte of a call delivers no later byte of that call.
+//!  1. A client sees only what a real network and a slow member could cause. A connection that has
+//!     lost a byte of a call delivers no later byte of that call.
 //!  2. A fault ends when its future ends or is dropped.
 //!
 //! Worked example: after [`Relay::lose_answer`], a put reaches its member and is committed. The relay
@@ -29,7 +29,7 @@ pub struct Relay {
     /// Wakes its waiters in a fixed order, which tokio's `watch` does not.
     changed: Notify,
     requested: Notify,
-    /// Lets the connections return the bytes of withheld frames to their windows.
+    /// Tells the connections to return the bytes of withheld frames to their flow-control windows.
     withheld: Notify,
     lost_answer: Notify,
     broken_stream: Notify,
@@ -49,17 +49,16 @@ struct State {
     /// The open connections that no fault has ended, by their numbers.
     connections: BTreeMap<u64, Connection>,
     last_connection: u64,
-    /// The connections up to this number carry nothing any more.
+    /// The connections with numbers up to this one are dead, and forward nothing.
     last_dead: u64,
-    /// The number of dead connections whose client has not noticed that.
+    /// The number of dead connections whose clients still consider them open.
     half_open: usize,
     holds: Vec<Hold>,
     /// The number of answers to writes that pass before one is lost.
     loses_answer_after: Option<u64>,
-    /// For each coming break, the number of messages of streams that pass before it.
+    /// For each planned break, the number of stream messages that pass before it.
     breaks_streams_after: VecDeque<usize>,
     has_written: bool,
-    /// The times to live of the granted leases.
     ttls: BTreeSet<Duration>,
 }
 
@@ -79,15 +78,15 @@ enum Hold {
     Answers,
     /// All bytes to and from this member, which arrive afterwards.
     Member(usize),
-    /// All bytes of the connections whose number modulo 64 has its bit set. They break afterwards.
+    /// All bytes of each connection whose bit (number modulo 64) is set. These connections break
+    /// afterwards.
     Cut(u64),
     /// The answers of watches. Their connections break afterwards.
     Events,
-    /// The news that the connections up to this number are dead.
+    /// The signal to clients that the connections up to this number are dead.
     End(u64),
 }
 
-/// Changes the state when it is dropped.
 struct AtDrop<'a, F: Fn(&mut State)>(&'a Relay, F);
 
 impl Relay {
@@ -106,8 +105,8 @@ impl Relay {
         self.lost_answer.notified().await;
     }
 
-    /// Lets this number of messages of streams pass, and breaks the connection that brings the next one.
-    /// The count begins after the breaks that were ordered earlier.
+    /// Lets this number of stream messages pass, and breaks the connection that carries the next
+    /// one. The count begins after the breaks that were ordered earlier.
     pub fn break_stream(&self, after: usize) {
         self.lock().breaks_streams_after.push_back(after);
     }
@@ -117,19 +116,17 @@ impl Relay {
         self.broken_stream.notified().await;
     }
 
-    /// Takes [`Relay::lose_answer`] and [`Relay::break_stream`] back.
+    /// Cancels [`Relay::lose_answer`] and [`Relay::break_stream`].
     pub fn keep_answers(&self) {
         let mut state = self.lock();
         state.loses_answer_after = None;
         state.breaks_streams_after.clear();
     }
 
-    /// Delays all bytes until this time has passed.
     pub async fn pause(&self, lasts: Duration) {
         self.hold(Hold::Pause, sleep(lasts)).await;
     }
 
-    /// Delays the bytes of the members until this time has passed.
     pub async fn delay_answers(&self, lasts: Duration) {
         self.hold(Hold::Answers, sleep(lasts)).await;
     }
@@ -145,8 +142,8 @@ impl Relay {
         self.hold(Hold::Cut(share), sleep(lasts)).await;
     }
 
-    /// Silences the present connections for ever. After this time, a connection breaks as soon as its
-    /// client has sent something. A connection without an open call breaks at once then, because
+    /// Silences the present connections for ever. After `lasts`, each breaks as soon as its client
+    /// has sent something. A connection without an open call breaks right after `lasts`, because
     /// its next call could only fail.
     pub async fn leave_half_open(&self, lasts: Duration) {
         let last = self.lock().last_connection;
@@ -154,7 +151,6 @@ impl Relay {
         self.hold(Hold::End(last), sleep(lasts)).await;
     }
 
-    /// Whether a client has not noticed the end of a connection.
     pub fn has_half_open(&self) -> bool {
         self.lock().half_open > 0
     }
@@ -194,7 +190,7 @@ impl Relay {
         self.lock().ttls.range(..=limit).next_back().copied().unwrap_or_default()
     }
 
-    /// Whether the clients do what a fault of this kind disturbs.
+    /// Whether the clients have traffic that a fault of this kind would disturb.
     pub fn is_exposed_to(&self, kind: Kind) -> bool {
         let state = self.lock();
         state.connections.values().any(|connection| match kind {

@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 
-/// A lease ends at most this long after its time to live, if the leader stays.
+/// A lease expires at most this long after its TTL, unless the leader changes.
 const EXPIRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A write is committed, and the connection breaks before its answer. A blind retry counts twice.
+    /// A write is committed, and the connection breaks before its answer. A blind retry applies it twice.
     LoseAnswer,
     /// Open calls fail, and the next leader extends all leases.
     KillLeader,
     /// A client hears nothing, and then finds its connections broken. Its lease may be gone.
     CutOff,
-    /// A client stands still, and then acts on answers that are out of date.
+    /// A client is paused, and then acts on answers that are out of date.
     Pause,
     /// A watch falls behind, breaks, and finds its revision compacted.
     CompactDuringReconnect,
     /// Every connection is refused for a while.
     RestartAll,
-    /// One member stops in order, as in a rolling upgrade. Its streams end.
+    /// One member shuts down gracefully, as in a rolling upgrade. Its streams end.
     RestartMember,
-    /// One member stands still. Then it carries out calls that their clients have given up.
+    /// One member is paused. Then it carries out calls that their clients have given up.
     FreezeMember,
     /// One member reaches no peer. It answers serializable reads from its old state.
     IsolateMember,
-    /// Requests arrive, and their answers are late. A call that has timed out has happened.
+    /// Requests arrive, but their answers are late. So a call takes effect although it times out.
     DelayAnswers,
     /// Connections die, and a client that only listens never learns that.
     LeaveHalfOpen,
@@ -80,7 +80,7 @@ impl Kind {
         matches!(self, Kind::LoseAnswer | Kind::BreakStream)
     }
 
-    /// Whether a client can wait for the end of the fault until its timeouts strike.
+    /// Whether the fault may last until a client's timeouts expire.
     fn may_last_long(self) -> bool {
         use Kind::*;
         [CutOff, Pause, RestartAll, FreezeMember, IsolateMember, DelayAnswers].contains(&self)
@@ -108,14 +108,14 @@ impl Planned {
         }
     }
 
-    /// The same fault, which outlasts `limit` only to outlast a lease.
+    /// The same fault, shortened to `limit`. It lasts longer only if it must outlast a lease.
     #[must_use]
     pub fn at_most(self, limit: Duration) -> Planned {
         Planned { lasts: self.lasts.min(limit), ..self }
     }
 }
 
-/// For each of up to three breaks in a row, the number of messages of streams that pass before it. A
+/// Draws up to three breaks in a row, each as the number of stream messages that pass before it. A
 /// later break hits the stream that resumes after the earlier one.
 pub fn stream_breaks(rng: &mut Rng) -> Vec<usize> {
     (0..rng.between(1, 3)).map(|_| [0, 1, 1, 1, 2, 3, 5][rng.below(7) as usize]).collect()
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_round_has_every_kind_in_the_order_of_its_seed() {
+    fn each_round_has_every_kind_of_fault_in_an_order_set_by_the_seed() {
         let kinds = |seed| Vec::from_iter(schedule(seed).take(39).map(|fault| fault.kind));
         assert_eq!(kinds(1), kinds(1));
         assert_ne!(kinds(1), kinds(2));

@@ -30,7 +30,7 @@ pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| fault(discovery, error.to_string()))?;
     let found = runtime.block_on(completed(config));
-    // The system's resolver may still look up a name, and may take long.
+    // The wait is limited, because the system's resolver may still be busy with a slow lookup.
     runtime.shutdown_timeout(Duration::from_millis(100));
     found
 }

@@ -3,12 +3,12 @@
 //! The driver's thread accepts clients. It hands each HTTP/2 connection to the further edge with the fewest
 //! connections, with the bytes read so far. An edge's thread starts with its first connection, and stays.
 //!
-//! The driver's thread keeps no such connection once the member is ready. A connection cannot move later,
-//! and a quiet one may become the one that carries all pods of Kubernetes.
+//! Once the member is ready, the driver's thread keeps no HTTP/2 connection. The reason: a connection
+//! cannot move later, and a quiet one may come to carry the traffic for all pods of Kubernetes.
 //!
 //! Price: each write crosses threads twice.
 //!
-//! Leaves out what a thread does ([`holdfast_member::further_edge`]).
+//! [`holdfast_member::further_edge`] has the work of each thread.
 //!
 //! Laws: (1) a thread that panics ends the process, with a message; (2) dropping [`EdgeThreads`]
 //! ends the threads and waits for them; (3) the queue to a thread is bounded. If it is full, the
@@ -45,21 +45,19 @@ use tracing::{info, warn};
 /// busy.
 const CHOSEN_MAX: usize = 8;
 
-/// Maximum number of orders in the queue to a thread.
 const ORDERS_MAX: usize = 1024;
 
-/// The longest time that metrics wait for a thread.
+/// How long the collection of metrics waits for a thread.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The number of threads for this many cores, if the flag is not set. On two cores there are none,
 /// because a handover to another thread costs more there than it gains. Otherwise half of the cores
-/// get a thread, and at least two. The others are for the driver, the kernel's part of each request, checkpoints
-/// and hashes.
+/// get a thread, and at least two. The other cores are for the driver, the kernel's part of each
+/// request, checkpoints and hashes.
 pub fn chosen(cores: usize) -> usize {
     if cores <= 2 { 0 } else { (cores / 2).clamp(2, CHOSEN_MAX) }
 }
 
-/// The cores that this process may use.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }
@@ -73,7 +71,7 @@ enum Order {
 
 struct Thread {
     mailboxes: Arc<EdgeMailboxes>,
-    /// `None` if the thread has started with the member.
+    /// The edge for a thread that starts on demand. `None` if the thread has started with the member.
     dormant: Option<DormantEdge>,
     running: OnceCell<Running>,
 }
@@ -83,7 +81,6 @@ struct Running {
     handle: JoinHandle<()>,
 }
 
-/// The fault that ends the process, and its notification.
 #[derive(Default)]
 struct Failure {
     fault: Mutex<Option<Fault>>,
@@ -98,10 +95,10 @@ pub struct EdgeThreads {
 }
 
 impl EdgeThreads {
-    /// Starts a thread for each seed. `runtime` has the member's clock.
+    /// Starts a thread for each `EdgeSeed`. `runtime` has the member's clock.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// A thread cannot be started.
     pub fn start(seeds: Vec<EdgeSeed>, runtime: TokioRuntime) -> Result<EdgeThreads, Fault> {
         let mut all = EdgeThreads::new(seeds.len(), runtime);
         for seed in seeds {
@@ -160,7 +157,7 @@ impl EdgeThreads {
         thread.running.get()
     }
 
-    /// Calls `seed` only when nothing can fail any more.
+    /// Starts the thread of an edge. Calls `seed` only after the last step that can fail.
     fn spawn(
         &self,
         number: usize,
@@ -200,7 +197,6 @@ impl EdgeThreads {
         self.threads.iter().map(|thread| thread.mailboxes.connections()).sum()
     }
 
-    /// The call counters of each thread.
     pub fn tallies(&self) -> impl Iterator<Item = &Arc<CallStatistics>> {
         self.threads.iter().map(|thread| thread.mailboxes.tallies())
     }
@@ -313,7 +309,7 @@ async fn obey(
     }
 }
 
-/// Reports a panic of its thread. If panics abort the process, it has no effect.
+/// Reports a panic of the thread that owns this guard. Has no effect if panics abort the process.
 struct PanicGuard {
     failure: Arc<Failure>,
     edge: usize,
@@ -341,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_panics_is_told_of() {
+    fn a_panic_of_a_thread_is_reported() {
         let all = EdgeThreads::new(0, TokioRuntime::new());
         let guard = PanicGuard { failure: all.failure.clone(), edge: 3 };
         let thread = std::thread::spawn(move || {

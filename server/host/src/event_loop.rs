@@ -20,8 +20,9 @@ pub(crate) fn new() -> std::io::Result<Runtime> {
     Ok(runtime)
 }
 
-/// Each page of the allocator belongs to one thread, and only that thread can free it. The allocator does so while
-/// the thread allocates. So after a burst, an idle thread would keep the pages that other threads have emptied.
+/// Each memory page of the allocator belongs to one thread. Only that thread can free the page, and
+/// does so while it allocates. So after a burst, an idle thread would keep the pages that other
+/// threads have emptied.
 async fn collect_periodically(collect: fn()) {
     loop {
         collect();

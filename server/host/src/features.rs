@@ -69,9 +69,9 @@ mod tests {
 
     use super::*;
 
-    /// Run it with `--no-default-features`, too.
+    /// Run this test with `--no-default-features`, too.
     #[test]
-    fn only_a_setting_without_its_feature_is_refused() {
+    fn a_setting_is_refused_only_if_its_cargo_feature_is_missing() {
         for (flag, feature, is_accepted) in [
             ("--archive-url=archive", "archive", cfg!(feature = "archive")),
             ("--discovery-srv=a.test", "dns", cfg!(feature = "dns")),

@@ -1,9 +1,8 @@
 //! Starts a member with a checked configuration.
 //!
 //! [`run`] is the only way in which a member starts on a real machine. The simulator runs the same
-//! start on a simulated [`machine`]. The start changes nothing that belongs to the whole process.
-//! A program that owns its process calls the functions for that itself: [`prepare_process`],
-//! [`announce_readiness`] and [`report`].
+//! start on a simulated [`machine`]. The start changes no process-wide state. For that, a program
+//! that owns its process calls [`prepare_process`], [`announce_readiness`] and [`report`].
 //!
 //! Worked example: a member opens its directory on the thread `start`, recovers, and reports
 //! through its [`Control`] that it is ready. An order through the same `Control` stops it.
@@ -73,7 +72,7 @@ pub mod supervisor;
 #[doc(hidden)]
 pub use old_paths::{serve, takeover};
 
-/// The settings of a member that no flag has.
+/// The settings of a member for which there is no flag.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct Hosting {
@@ -96,7 +95,7 @@ pub fn prepare_process(config: &Config) -> Result<(), Fault> {
 }
 
 /// Runs a member on the current event loop, until an order through `control` or a fault ends it.
-/// All tasks of the member have ended when the future has.
+/// All tasks of the member have ended when the future completes.
 ///
 /// The future is boxed, because each crate that polled it would compile the whole member again.
 ///
@@ -164,11 +163,11 @@ fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
     is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
 }
 
-/// Does `work`, whose result holds only for this directory. A volume may be mounted late, so the
-/// directory is watched meanwhile, and checked at the end.
+/// Does `work`, whose result is valid only for the present data directory. A volume may be mounted
+/// late, so the directory is watched meanwhile, and checked at the end.
 ///
 /// # Errors
-/// That of `work`, or the fault of [`changed`].
+/// The error of `work`, or the fault of [`changed`].
 async fn while_unchanged<T>(
     config: &Config,
     directory: &impl Directory,
@@ -186,16 +185,17 @@ async fn while_unchanged<T>(
     }
 }
 
-/// The fault of a start whose findings are about another directory than the present one.
+/// The fault of a start during which the data directory has changed.
 fn changed(config: &Config, seen: String) -> Fault {
     let what = "cannot start while the data directory changes";
     Fault::of(FaultKind::DirectoryChanged, what, config.data_dir.display().to_string(), seen)
 }
 
-/// How often a start begins again. A file system whose inode numbers change would never let it end.
+/// The most retries of a start. Without a limit, a file system with unstable inode numbers would
+/// cause endless retries.
 const CHANGES_MAX: usize = 16;
 
-/// The time between two looks at the data directory while a start waits.
+/// The time between two checks of the data directory while a start waits.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Logs the facts about the configuration that etcd logs, and the settings that have no effect.
@@ -267,7 +267,7 @@ impl<M: Machine> Opened<M> {
     }
 
     /// Opens the data directory. May wait for another process that uses it, and for answers of
-    /// peers. `loss` is the fault by which the member knows that it has lost its identity.
+    /// peers. `loss` is the fault that has shown the member that it has lost its identity.
     async fn new(
         machine: M,
         runtime: &M::Runtime,
@@ -327,7 +327,7 @@ async fn run_member<M: Machine>(
     opened: Opened<M>,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
-    // The directory stays locked until the note below is written, so that the next process finds it.
+    // The directory stays locked until it is marked below, so that the next process finds the mark.
     let Opened { directory, is_new, tls, identity } = opened;
     let member = member_config(config, directory.disk(), identity, tls)?;
     control.set_id(member.boot.member);
@@ -345,7 +345,8 @@ async fn run_member<M: Machine>(
             warn!(%error, "it could not be noted that the new data may not be used");
         }
     }
-    // The fault is about the opened files. It must not make the member give up other ones.
+    // If the directory was swapped, the fault is about the old files. The member must not give up
+    // the new ones.
     match (ended.is_err() && !control.was_ready()).then(|| directory.disk().misplacement()) {
         Some(Some(seen)) => Err(changed(config, seen).into()),
         _ => ended,
@@ -450,7 +451,7 @@ pub fn connections_max() -> usize {
     Shares::current().connections()
 }
 
-/// The quota in force, if there is one, and the one that Status shows. By default it leaves a fifth
+/// Returns the enforced quota, if any, and the quota that Status shows. The default leaves a fifth
 /// of the file system to the log, to records that compaction has not removed yet, and to other
 /// files. Some file systems, such as ramfs and many of FUSE, report no size.
 fn quota(given: i64, space: std::io::Result<DiskSpace>) -> (Option<u64>, i64) {
@@ -548,7 +549,7 @@ pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
     Ok(supervisor::on_own_event_loop(found)?? == Some(join::founder(&config)))
 }
 
-/// What the files of a member without a superblock show.
+/// What the files of a member without a superblock show about its earlier runs.
 ///
 /// # Errors
 /// Data files exist without a log. A first start creates the log before them, so the log is lost.
@@ -599,8 +600,8 @@ pub fn report(fault: &Fault, log: &Logging) -> i32 {
         false => error!(target: logging::FATAL, error, place, "{}", fault.what),
     }
     log.flush(FLUSH);
-    // The reason is given at every --log-level. At a terminal a plain sentence follows the log's
-    // line.
+    // The reason is printed whatever `--log-level` is. At a terminal, a plain sentence follows the
+    // log line.
     if !tracing::enabled!(tracing::Level::ERROR) || std::io::stderr().is_terminal() {
         let fields = [("error", &*fault.cause), ("place", &*fault.place)];
         logging::report_end(&fault.to_string(), &fault.what, &fields);

@@ -2,7 +2,7 @@
 //!
 //! A bound on the input is not enough: two bytes of it can become a map of 600 bytes.
 
-/// The default limit of a request is 1.5 MiB.
+/// Well above the default limit of a request, which is 1.5 MiB.
 pub(crate) const INPUT_BYTES_MAX: usize = 4 << 20;
 pub(crate) const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// The depth to which unknown fields are read as messages. Known messages need no such bound,
@@ -12,7 +12,6 @@ pub(crate) const UNKNOWN_DEPTH_MAX: usize = 12;
 pub(crate) const MAP_COST: usize = 6;
 const COST_MAX: usize = 400_000;
 
-/// The reason why an object is not shown completely.
 #[derive(Clone, Copy)]
 pub(crate) enum Flaw {
     Damaged,

@@ -111,7 +111,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Decodes a value that is a message in protobuf. Some of these are no objects in JSON.
+    /// Decodes a value that is a message in protobuf. Some messages, such as times, are not objects
+    /// in JSON.
     fn nested(&mut self, bytes: &[u8], type_name: &str) -> Option<Value> {
         let fields = self.split(bytes);
         let instant = |format| {

@@ -54,7 +54,7 @@ pub(crate) fn is_name(text: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-/// A DNS name, a slash and a DNS label.
+/// The length of a DNS name, a slash and a DNS label.
 const NAME_BYTES_MAX: usize = 253 + 1 + 63;
 
 static MESSAGES: LazyLock<BTreeMap<&str, Vec<Field>>> = LazyLock::new(|| {
@@ -95,7 +95,7 @@ fn field(line: &'static str) -> Option<Field> {
 mod tests {
     use super::*;
 
-    /// The decoder's recursion relies on this.
+    /// The decoder's recursion ends only because the schema has no cycle.
     #[test]
     fn the_schema_is_complete_and_has_no_cycle() {
         fn check(name: &str, depth: usize) {

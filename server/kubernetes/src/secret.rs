@@ -112,7 +112,8 @@ fn hide_embedded(object: &mut Map<String, Value>) -> bool {
     found
 }
 
-/// Keeps the keys of a map if they are well-formed. A key with a wrong length contains its value.
+/// Hides the values of a map. Malformed keys are hidden, too: a key with a damaged length may
+/// contain its value.
 fn hide_entries(value: &mut Value) -> bool {
     match value {
         Value::Object(entries) if entries.keys().all(|key| schema::is_name(key)) => {

@@ -13,7 +13,7 @@ use crate::limits::{Flaw, OUTPUT_BYTES_MAX};
 
 const DAMAGED: &str = "# This object is damaged. Parts of it may be missing or wrong.\n";
 const TOO_LARGE: &str = "# This object is too large to show completely.\n";
-/// YAML allows 1,024 characters for a key without `?`, and an escape has at most 4 for a byte.
+/// YAML allows 1,024 characters for a key without `?`, and escaping turns a byte into at most 4.
 const SIMPLE_KEY_BYTES_MAX: usize = 250;
 
 pub(crate) fn document(object: &Map<String, Value>, mut flaw: Option<Flaw>) -> String {
@@ -142,7 +142,7 @@ fn needs_escape(character: char) -> bool {
         | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
-/// A block cannot escape anything, and nobody would see a space at the end of its lines.
+/// Whether the text can be a block scalar. A block has no escapes, and would hide trailing spaces.
 fn fits_block(text: &str) -> bool {
     text.contains('\n')
         && !text.trim_ascii().is_empty()

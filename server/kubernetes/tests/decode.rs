@@ -59,7 +59,7 @@ fn recorded_objects_look_as_in_kubectl() {
 }
 
 #[test]
-fn other_values_are_no_objects() {
+fn values_that_are_not_kubernetes_objects_are_not_decoded() {
     let json = [r#"{"apiVersion":"v1","data":{}}"#, r#"{"apiVersion":"v1","kind":"Pod"}"#];
     for value in ["", "k8s", "k8s:enc:aescbc:v1:key:x", "{", "[]"].iter().chain(&json) {
         assert_eq!(decode(value.as_bytes(), Secrets::Hidden), None, "{value}");
@@ -111,7 +111,7 @@ fn secrets_are_hidden_in_every_form() {
 }
 
 #[test]
-fn no_cut_and_no_flipped_bit_reveals_a_secret() {
+fn no_truncation_and_no_flipped_bit_reveals_a_secret() {
     let json = br#"{"apiVersion":"v1","data":{"a":"aHVudGVy"},"kind":"Secret","metadata":{}}"#;
     // A value that is cut before `start` has no secret left.
     for (secret, start) in [(SECRET, 4), (json, 26)] {

@@ -29,7 +29,6 @@ use crate::driver::Driver;
 
 /// Stores the objects of an archive. No method blocks.
 pub trait ArchiveStore {
-    /// The wall clock.
     fn time(&self) -> Time;
 
     /// Begins to carry out an order. `state` returns the content for a snapshot.
@@ -41,13 +40,11 @@ pub trait ArchiveStore {
 
 pub struct ArchiveConfig {
     pub depot: Box<dyn ArchiveStore>,
-    /// How long the objects are kept, and up to which size.
     pub retention: Retention,
     /// How often objects are written, and how large they become.
     pub pace: Pace,
 }
 
-/// A member's connection to its archive.
 pub struct Archive {
     archiver: Archiver,
     store: Box<dyn ArchiveStore>,
@@ -203,7 +200,7 @@ impl Archive {
         self.archiver.counts()
     }
 
-    /// How long the archive has lacked data that this member must write.
+    /// How long the archive has been missing data that this member must write.
     pub fn lag(&self, now: Instant) -> Duration {
         self.archiver.lacks_since().map_or(Duration::ZERO, |since| now.since(since))
     }

@@ -23,7 +23,7 @@ pub enum Credential {
     #[default]
     None,
     Token(Token),
-    /// The common name of its connection's certificate.
+    /// The common name in the client certificate of the connection.
     Certificate(Arc<str>),
     /// The call comes from within the process.
     System,
@@ -36,8 +36,8 @@ pub struct Caller {
 }
 
 impl Credential {
-    /// From a call's metadata. A token takes precedence over the certificate, as in etcd, even if
-    /// the token is invalid.
+    /// Reads the credential from a call's metadata. A token takes precedence over the certificate,
+    /// as in etcd, even if the token is invalid.
     pub fn of(metadata: Metadata) -> Credential {
         match (metadata.token, metadata.certified_user) {
             (Some(token), _) => Credential::token(token),
@@ -61,7 +61,6 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The flags for authentication, and limits.
 #[derive(Clone, Debug)]
 pub struct AuthOptions {
     /// `--bcrypt-cost`: each step doubles the work of a hash.

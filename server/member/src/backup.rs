@@ -51,7 +51,6 @@ const PIECES_MAX: usize = 32;
 /// Records and bytes between two checks whether the client is still there.
 const STEP: (usize, usize) = (4096, 1 << 20);
 
-/// A message, and whether it is the last.
 type Message = (Bytes, bool);
 
 /// The message for a piece. As in etcd, it has no header.
@@ -62,7 +61,6 @@ fn message(piece: making::Piece) -> Message {
     (response.encode_to_vec().into(), is_last)
 }
 
-/// A snapshot that is being sent.
 pub enum Backup {
     OnEdge(Box<Making>),
     OnThread(Beside),
@@ -76,7 +74,6 @@ pub struct Beside {
 
 #[derive(Default)]
 struct Shared {
-    /// Number of pieces in the queue.
     waiting: AtomicUsize,
     is_unwanted: AtomicBool,
 }
@@ -115,7 +112,6 @@ impl Backup {
         }
     }
 
-    /// Whether [`Backup::next`] has work.
     pub fn is_ready(&self) -> bool {
         match self {
             Backup::OnEdge(making) => making.pause().is_zero(),
@@ -206,7 +202,7 @@ fn make(
         };
         let Some(piece) = piece else { continue };
         let is_last = piece.as_ref().map_or(true, |(_, last)| *last);
-        // Counted first, because the edge may take the piece before this thread goes on.
+        // The piece is counted before it is sent, because the edge may take it before this thread goes on.
         shared.waiting.fetch_add(1, Ordering::AcqRel);
         if give.send(piece).is_err() {
             return;
@@ -218,7 +214,7 @@ fn make(
     }
 }
 
-/// A permit for one of these threads.
+/// A permit for one of the limited threads that make snapshots.
 struct Permit;
 
 static TAKEN: AtomicUsize = AtomicUsize::new(0);

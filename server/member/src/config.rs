@@ -32,7 +32,6 @@ const POOL_BYTES_MIN: usize = 4 << 20;
 
 #[derive(Clone)]
 pub struct MemberConfig {
-    /// The settings of the state machine, the log and the engine.
     pub boot: BootConfig,
     pub name: String,
     /// `--data-dir`, for messages.
@@ -46,10 +45,9 @@ pub struct MemberConfig {
     pub client_urls: Vec<String>,
     /// The addresses to listen on for clients, as `host:port`, with `https://` before it for TLS.
     pub listen_clients: Vec<String>,
-    /// The addresses to listen on for peers, in the same form.
+    /// The addresses to listen on for peers, in the form of `listen_clients`.
     pub listen_peers: Vec<String>,
     pub tls: MemberTls,
-    /// Bounds and periods of client connections.
     pub connections: Http2Options,
     pub connections_max: usize,
     /// `--watch-progress-notify-interval`
@@ -57,7 +55,6 @@ pub struct MemberConfig {
     /// The quota that Status reports.
     pub quota: i64,
     pub auto_compaction: Option<AutoCompaction>,
-    /// The hashes to compare with other members.
     pub hash_checks: HashChecks,
     /// The hashes of the last compactions, shared by all edges.
     pub compaction_hashes: CompactionHashes,
@@ -98,7 +95,8 @@ pub(crate) fn edge_config(
         hub: HubOptions {
             progress_interval: config.progress_interval,
             fragment_bytes: limits.message_bytes_max(),
-            // A small budget shrinks both. The log may keep as much again for previous pairs.
+            // The watch log shrinks with the log cache on a small budget. It may keep as much again
+            // for previous pairs.
             log_bytes: limits.log_cache_bytes / 2,
             ageing_period: limits.ageing_period,
             seed: config.boot.seed ^ number as u64,
@@ -117,7 +115,6 @@ pub(crate) fn edge_config(
     }
 }
 
-/// The table of calls for edge `number`.
 pub(crate) fn streams(config: &MemberConfig, number: u8) -> Streams {
     let (streams, pool) = (Streams::new(number, STREAM_BYTES_MAX), pool_bytes(config));
     streams.sharing_memory(pool, pool).below(config.ceiling.clone())
@@ -131,7 +128,8 @@ pub(crate) fn write_memory(config: &MemberConfig) -> WriteMemory {
     WriteMemory::new(pool * edges, granted.saturating_mul(2 * edges))
 }
 
-/// An edge's part of a pool. The first edge does not count beside further ones, which get its connections.
+/// An edge's part of a pool. If there are further edges, the first edge is not counted, because
+/// they get its connections.
 fn pool_bytes(config: &MemberConfig) -> usize {
     let all = config.pool_bytes.min(config.boot.limits.queued_bytes_max / 2);
     (all / config.further_edges.max(1)).max(POOL_BYTES_MIN)

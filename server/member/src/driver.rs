@@ -7,16 +7,16 @@
 //! collects the inbox and carries out the orders.
 //!
 //! Price: consensus waits while the driver's thread does other work.
-//!  * The thread reads old events for watchers from the system's page cache, after another thread has
-//!    loaded them. Within the budget of the first edge, it reads the data of the hashes that members
-//!    compare if a flag asks for that. It reads the data of `ctl snapshot save` if no other thread does
+//!  * The driver's thread reads old events for watchers from the system's page cache, after another thread
+//!    has loaded them. If a flag makes the members compare hashes, it reads the data for these, within the
+//!    budget of the first edge. It reads the data of `ctl snapshot save` if no other thread does
 //!    ([`crate::backup`]). A hash reads all data, and a saved snapshot reads all data twice.
-//!  * The thread starts other threads when they get their first work. If the system refuses one, the
-//!    thread does the first edge's long reads and password hashes itself.
-//!  * Some work is never divided into slices: decompressing one request, the leader's list of all
-//!    leases (at most once a turn), an entry of puts and single deletes that fits into one slice,
-//!    finding the watchers of up to 4,096 events, encoding one response, and loading all leases
-//!    when a member becomes the leader.
+//!  * The driver's thread starts other threads when they get their first work. If a thread cannot
+//!    be started, the driver's thread does the first edge's long reads and password hashes itself.
+//!  * Some work is never spread over several turns: decompressing one request, the leader's list of
+//!    all leases (at most once a turn), an entry of puts and single deletes that fits into one
+//!    turn's budget, finding the watchers of up to 4,096 events, encoding one response, and loading
+//!    all leases when a member becomes the leader.
 //!
 //! Worked example, a put on one member: turn 1 steps `Request` and `Drained` and orders the log
 //! write; turn 2 steps `Synced` and `Drained`, and returns the new state and the reply.
@@ -72,7 +72,6 @@ const LOAD: Token = Token { owner: Owner::Fetch, number: u64::MAX };
 /// end of the log is noted.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The shortest time between two warnings about failed checkpoints.
 const CHECKPOINT_WARNING_PAUSE: Duration = Duration::from_secs(30);
 
 /// One member: its core, log and storage engine.
@@ -102,7 +101,6 @@ pub struct Driver {
     failure: Option<(Fault, Instant)>,
     /// The core has ordered a checkpoint that the engine could not begin, or that the disk has failed.
     postponed: bool,
-    /// The earliest time for the next warning about a failed checkpoint.
     next_checkpoint_warning: Instant,
     room: room::Room,
     restored: bool,
@@ -154,8 +152,8 @@ impl Driver {
         driver
     }
 
-    /// One turn: passes the whole inbox to the core, and leaves in [`Driver::output`] what follows
-    /// from it. `now` is the time on this member's monotonic clock.
+    /// Runs one turn: passes the whole inbox to the core, and leaves the results in
+    /// [`Driver::output`]. `now` is the time on this member's monotonic clock.
     ///
     /// # Errors
     /// The first fault of the disk or the state. Drop the driver then: its results cannot be
@@ -199,8 +197,8 @@ impl Driver {
         failure.map_or(Ok(()), |(fault, _)| Err(fault))
     }
 
-    /// The disk has failed. A leader hands over first, for at most an election timeout. Its log
-    /// acknowledges nothing meanwhile if the failure is the log's.
+    /// Handles a failure of the disk. A leader first hands over its leadership, for at most an
+    /// election timeout. If the log has failed, it acknowledges nothing meanwhile.
     fn fail(&mut self, now: Instant, fault: Fault) -> Result<(), Fault> {
         if self.failure.is_none() {
             self.step(now, Input::DiskFailed(fault.clone()));
@@ -243,7 +241,6 @@ impl Driver {
         }
     }
 
-    /// The member's introduction when a connection to a peer opens.
     pub fn hello(&self) -> PeerHello {
         PeerHello {
             incarnation: self.incarnation,
@@ -255,7 +252,6 @@ impl Driver {
         }
     }
 
-    /// The member's consensus and state machine, for inspection.
     pub fn node(&self) -> &Node {
         &self.node
     }
@@ -312,12 +308,11 @@ impl Driver {
             }
             DriverInput::Expelled(PeerRefusal::Removed) => self.step(now, Input::Removed),
             DriverInput::Expelled(PeerRefusal::Reborn) => return Err(node::reborn(self.member)),
-            DriverInput::Expelled(PeerRefusal::Unknown | PeerRefusal::Twin) => {} // neither is for good
+            DriverInput::Expelled(PeerRefusal::Unknown | PeerRefusal::Twin) => {} // neither refusal is permanent
         }
         Ok(())
     }
 
-    /// Passes a peer's message to the storage engine or to the core.
     fn receive(&mut self, now: Instant, from: MemberId, message: Message) -> Result<(), Fault> {
         match message {
             Message::Transfer(_) | Message::Repair(_) if !self.node.listens_to(from) => {}
@@ -361,14 +356,13 @@ impl Driver {
         Ok(())
     }
 
-    /// Passes the engine's events to the core.
     fn pass_engine_events(&mut self, now: Instant, events: Vec<EngineEvent>) -> Result<(), Fault> {
         for event in events {
             match event {
                 EngineEvent::Checkpointed { at } => {
-                    // Publishes the same state again, which reads from the new files. So the old
-                    // files and the memory that they replace are freed with the last old snapshot,
-                    // even on an idle member.
+                    // Publishes the same state again, as a snapshot that reads from the new files.
+                    // So even an idle member frees the replaced files and memory when the last old
+                    // snapshot is dropped.
                     let snapshot = self.engine.snapshot();
                     let (events, tokens) = (Vec::new(), Vec::new());
                     let state = Publication { snapshot, events, tokens, restored: false };
@@ -379,8 +373,8 @@ impl Driver {
                 }
                 EngineEvent::CheckpointFailed { cause, is_disk_failing } => {
                     self.warn_of_checkpoint(now, &cause);
-                    // The core would take the disk for full, and would refuse
-                    // writes. So the checkpoint is repeated until it succeeds or the member stops.
+                    // If the core heard of this failure, it would assume a full disk and refuse
+                    // writes. So the checkpoint is retried until it succeeds or the member stops.
                     self.postponed = is_disk_failing;
                     if !self.postponed {
                         self.step(now, Input::CheckpointFailed);
@@ -420,10 +414,10 @@ impl Driver {
         }
     }
 
-    /// Tells the core when the log cannot grow, and when it can again. While it cannot, the core
-    /// refuses writes that need space. It must know at once: the rest of the current segment is
-    /// reserved for deletes, and fast writers fill it within a fraction of a second. A superblock
-    /// that has no room counts, too: no checkpoint ends before it is written.
+    /// Tells the core when the log cannot grow, and when it can again. Meanwhile the core refuses
+    /// writes that need space. The core must know at once: the rest of the current segment is
+    /// reserved for deletes, and fast writers fill it within a fraction of a second. A lack of room
+    /// for the superblock counts, too, because no checkpoint can complete without it.
     fn observe_space(&mut self, now: Instant) {
         while let Some(event) = self.wal.take_event() {
             self.output.warnings.push(event.to_string());
@@ -473,7 +467,8 @@ impl Driver {
                     append.entries.iter().for_each(|entry| self.senders.appended(entry));
                     self.wal.append(append, &mut self.ops);
                 }
-                // A second sender would interrupt the first.
+                // No further snapshot is requested while one arrives, because a second sender would
+                // interrupt the first.
                 Effect::Send { message: Message::Repair(Repair::AskState { .. }), .. }
                     if self.engine.is_receiving() => {}
                 Effect::Send { to, mut message } => {
@@ -502,7 +497,8 @@ impl Driver {
     fn housekeep(&mut self, now: Instant, effect: Effect) -> Result<(), Fault> {
         match effect {
             Effect::Checkpoint { meta, reclaim } => {
-                // Recovery takes a log and a witness that end before the checkpoint for older copies.
+                // Records the end of the log first. If the log and this record ended before the
+                // checkpoint, recovery would mistake them for older copies.
                 self.wal.witness(&mut self.ops);
                 self.postponed = !self.engine.begin_checkpoint(meta, reclaim, &mut self.ops);
             }
@@ -526,7 +522,8 @@ impl Driver {
                     let warning = format!("cannot check or remove data/old-copy: {error}");
                     self.output.warnings.push(warning);
                 }
-                // A start with a damaged log asks the checkpoint whether there are peers to wait for.
+                // A start with a damaged log learns from the checkpoint whether there are peers, so
+                // that must be current.
                 let (saved, _) = self.engine.checkpoint();
                 let was_alone = saved.voters == [self.member] && saved.learners.is_empty();
                 if was_alone != membership.members.keys().eq([&self.member]) {
@@ -550,8 +547,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Orders the disk operations gathered so far. They come before the messages that follow from
-    /// them.
+    /// Emits the disk operations gathered so far. They must precede the messages that depend on them.
     fn order_disk(&mut self) {
         self.log_care.hold_back(&mut self.ops);
         let ops = self.ops.drain(..);

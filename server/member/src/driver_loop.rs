@@ -39,7 +39,6 @@ use crate::telemetry::observer::{Observer, TurnTimes};
 /// The start time and the size in bytes of each log write in flight.
 type LogWrites = BTreeMap<Token, (Instant, u64)>;
 
-/// Whether the input is a client's write.
 fn is_command(input: &DriverInput) -> bool {
     matches!(input, DriverInput::Request(Request { ask: Ask::Propose(_), .. }))
 }
@@ -57,7 +56,7 @@ pub trait Surroundings {
     /// Observes the answers, before the edges take them.
     fn observe_replies(&mut self, _replies: &[Reply]) {}
 
-    /// Lends the edge on the driver's thread.
+    /// Calls `route` with the edge on the driver's thread.
     fn with_first_edge<T>(&mut self, route: impl FnOnce(&mut Edge) -> T) -> T;
 
     /// Observes the rest of the output, and the warnings of the first edge.
@@ -66,7 +65,7 @@ pub trait Surroundings {
     /// Sends the answers and the watch events of the first edge to its clients.
     fn send_answers(&mut self);
 
-    /// Lends the archive, if the member has one.
+    /// Calls `advance` with the archive, if the member has one.
     fn with_archive(&mut self, advance: impl FnOnce(&mut Archive));
 }
 
@@ -98,11 +97,9 @@ pub fn may_archive(driver: &Driver) -> bool {
     driver.node().may(Duty::Archive)
 }
 
-/// The parts of a member around its driver.
 pub struct DriverLoop<R: Runtime> {
     /// The gRPC services of this thread.
     pub sessions: Rc<RefCell<EdgeServices>>,
-    /// The mailboxes of the edges on other threads.
     pub further: Vec<Arc<EdgeMailboxes>>,
     pub peers: Rc<Peers>,
     pub disk: Rc<dyn DiskQueue>,
@@ -112,9 +109,9 @@ pub struct DriverLoop<R: Runtime> {
     pub observer: Rc<dyn Observer>,
     /// Receives all applied entries.
     pub archive: Option<Rc<RefCell<Archive>>>,
-    /// The clock and the scheduler of tasks.
     pub runtime: R,
-    /// A stopping member sets this, and the loop advances it after each turn.
+    /// The progress of the last step of a stop. A stopping member sets it, and the loop advances it
+    /// after each turn.
     pub log_end: Rc<Cell<LogEnd>>,
     /// Decides whether new client connections are greeted.
     #[doc(hidden)]
@@ -202,8 +199,8 @@ impl<R: Runtime> DriverLoop<R> {
         driver.deadline().min(self.sessions.borrow().deadline()).min(archive)
     }
 
-    /// Works on later turns while the loop would otherwise wait. Between two pieces the
-    /// connections write their answers, and new requests go first.
+    /// Does work of later turns while the loop would otherwise wait. Between two pieces of that
+    /// work, the connections write their answers, and new requests take priority.
     async fn look_ahead(&self, driver: &mut Driver) -> Result<(), Fault> {
         while driver.looks_ahead() && self.deadline(driver) > self.runtime.now() {
             tokio::select! {
@@ -223,7 +220,7 @@ impl<R: Runtime> DriverLoop<R> {
     async fn wait(&self, timer: &mut LoopTimer, clock: &dyn Timer, deadline: Instant) {
         let now = self.runtime.now();
         if deadline <= now {
-            // Connections and peers run between two turns.
+            // Yields, so that the tasks of connections and peers run between two turns.
             return tokio::task::yield_now().await;
         }
         tokio::select! {
@@ -234,7 +231,6 @@ impl<R: Runtime> DriverLoop<R> {
     }
 }
 
-/// The loop at the end of one turn.
 struct LoopTurn<'a, R: Runtime> {
     parts: &'a DriverLoop<R>,
     writes: &'a mut LogWrites,

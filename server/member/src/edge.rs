@@ -29,15 +29,14 @@
 //!     in a write's answer are read from the snapshot that was published with its result.
 //!  3. The keys of a lease are read from a snapshot at least as new as the leader's answer about
 //!     the lease.
-//!  4. The number of waiting calls is bounded. The waiting reads are limited to the number of
-//!     pending commands that the limits allow, and so are all other waiting calls. The edge refuses
-//!     more.
+//!  4. The number of waiting calls is bounded. Reads have one bound and all other calls another,
+//!     each equal to the limit on pending commands. The edge refuses further calls.
 //!  5. The first edge shares the driver's thread. Between two turns of the driver, all its calls
 //!     and watches together read at most what the limits say, and an eighth more while hashes are
 //!     computed. Each kind of work may exceed its share by one value, or by one revision for a
 //!     watcher.
 //!
-//! Leaves out: bytes and connections.
+//! The edge does not handle bytes or connections.
 
 mod access;
 mod calls;
@@ -112,7 +111,7 @@ pub struct CallQuery {
 /// How a query has reached the edge. The default is for a query from inside the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Arrival {
-    /// Connections share the capacity for writes equally.
+    /// The query's connection. All connections get equal shares of the capacity for writes.
     pub connection: ConnectionId,
     /// The length of the decompressed message. The query's keys and values keep all of it in memory.
     pub message_bytes: usize,
@@ -178,10 +177,10 @@ impl Edge {
         Intake { arrival, ..self.intake() }.ask(asked, inbox);
     }
 
-    /// Takes the write that cleans up after a Lock or Campaign. This write does not wait
-    /// for its turn. A cancelled Lock call deletes its key, and its client may call again at another
-    /// edge. If the deletion came after that call, two clients could hold the lock. Not waiting makes
-    /// this race short, but does not rule it out.
+    /// Takes the write that cleans up after a Lock or Campaign. This write skips the admission
+    /// queue. A cancelled Lock call deletes its key, and its client may call again at another edge.
+    /// If the deletion came after that call, two clients could hold the lock. Skipping the queue
+    /// makes this race short, but does not rule it out.
     pub(crate) fn clean_up(
         &mut self,
         now: Instant,
@@ -206,7 +205,7 @@ impl Edge {
         self.calls.requests.send_unawaited(Identity::default(), Ask::TransferLeadership, inbox);
     }
 
-    /// Cancels a call whose one query has no answer yet.
+    /// Cancels a call whose query is not answered yet.
     pub fn cancel(&mut self, call: StreamId) {
         self.calls.cancel(call);
     }
@@ -243,7 +242,7 @@ impl Edge {
         self.continuation().replied(id, result);
     }
 
-    /// Ends the driver's turn.
+    /// Takes the status and the facts at the end of a turn of the driver.
     pub fn turned(&mut self, status: Status, facts: &[Fact]) {
         if self.state.status().offers_rescue && !status.offers_rescue {
             self.access.end_rescue();
@@ -269,8 +268,8 @@ impl Edge {
         self.inspection.compute_hashes(now, &self.state, &mut self.calls.requests);
     }
 
-    /// When the edge has work without a turn of the driver. At once while reads or watches wait for
-    /// their next piece, or while events wait for the driver.
+    /// The next time at which the edge has work, even if the driver has none. It is now if reads or
+    /// watches wait for their next piece, or if events wait for the driver.
     pub fn deadline(&self) -> Instant {
         let calls = self.calls.deadline().min(self.access.vault.deadline());
         let own = self.compactor.deadline().min(self.inspection.deadline());
@@ -295,13 +294,13 @@ impl Edge {
     }
 }
 
-/// Watch streams.
 impl Edge {
     /// Opens a watch stream. The id must be new.
     pub(crate) fn open_watch(&mut self, now: Instant, stream: WatchStreamId) {
         self.watches.hub.open(stream, now);
         if (self.calls.reads.takes_pieces)(StreamId(stream.0)) {
-            // Many streams get the same revision at once, and their responses take no memory for answers.
+            // The threshold is lower for watches: many streams get the same revision at once, and
+            // their responses do not count against the memory for answers.
             self.watches.hub.send_in_pieces(stream, self.config.limits.whole_answer_bytes_max / 4);
         }
     }
@@ -348,7 +347,6 @@ impl Edge {
         self.watches.hub.is_congested(stream)
     }
 
-    /// Queues the periodic reports of progress that are due.
     pub(crate) fn tick_watches(&mut self, now: Instant) {
         self.watches.hub.tick(now);
     }
@@ -370,7 +368,7 @@ impl Edge {
         bytes: usize,
         out: &mut Vec<WatchResponse>,
     ) -> Result<(), Fault> {
-        // A page of history gets a quarter of the budget, and its bytes count twice.
+        // A batch of past events gets a quarter of the budget, and its bytes count twice.
         let share = Budget::new(usize::MAX, bytes.saturating_mul(4));
         let (watches, state) = (&mut self.watches, &self.state);
         let poll = |budget: &mut Budget| watches.poll(stream, state, budget, out);
@@ -379,7 +377,7 @@ impl Edge {
         polled
     }
 
-    /// The connection of a stream has room again, so [`Edge::next_watch`] may name the stream.
+    /// Notes that a stream's connection has room again, so [`Edge::next_watch`] may return the stream.
     pub(crate) fn resume_watch(&mut self, stream: WatchStreamId) {
         self.watches.hub.resume(stream);
     }
@@ -393,8 +391,8 @@ impl Edge {
         self.calls.stream_budget()
     }
 
-    /// The watch hub, and the snapshot that it reads from. Requests that go to the hub directly
-    /// pass no check of permissions.
+    /// The hub (registry of all watchers), and the snapshot that it reads from. Requests that go to
+    /// the hub directly bypass the check of permissions.
     pub fn watches(&mut self) -> (&mut Hub, &Snapshot) {
         (&mut self.watches.hub, self.state.snapshot())
     }
@@ -402,24 +400,24 @@ impl Edge {
 
 /// Long messages, which are sent in pieces.
 impl Edge {
-    /// The calls and watch streams that `takes_pieces` selects get long messages with unread parts.
+    /// Selects the calls and watch streams whose long messages are read and sent piece by piece.
     pub(crate) fn send_in_pieces(&mut self, takes_pieces: fn(StreamId) -> bool) {
         self.calls.reads.takes_pieces = takes_pieces;
     }
 
-    /// The state of an answer with unread pairs. Take it with the answer.
+    /// The snapshot from which the rest of a long answer is read. Take it together with the answer.
     pub(crate) fn take_source(&mut self, call: StreamId) -> Option<SharedView> {
         Some(Arc::new(self.calls.reads.long_sources.remove(&call)?))
     }
 
-    /// The state of a watch response with unread events. Take it right after the poll.
+    /// The snapshot from which the rest of a long watch response is read. Take it right after the poll.
     pub(crate) fn source_of(&self, events: &Unread) -> SharedView {
         let kept = events.revision().and_then(|at| self.watches.hub.compacted_state(at));
         kept.unwrap_or_else(|| Arc::new(self.snapshot().clone()))
     }
 
-    /// Begins the next piece of a stream's long message. It has at most about `room`.
-    /// [`Edge::take_pieces`] returns it, and a failure is the stream's answer.
+    /// Begins to read the next piece of a stream's long message, of at most about `room`.
+    /// [`Edge::take_pieces`] returns the piece. A failure becomes the stream's answer.
     pub(crate) fn read_piece(
         &mut self,
         call: StreamId,
@@ -434,12 +432,12 @@ impl Edge {
         self.calls.reads.read_piece(call, rest, view, bytes_max.min(room), self.state.source());
     }
 
-    /// Cancels a watcher whose long revision has a damaged value.
+    /// Cancels a watcher because a revision that is sent in pieces has a damaged value.
     pub(crate) fn cancel_damaged(&mut self, stream: WatchStreamId, watcher: i64) {
         self.watches.hub.cancel_stuck(stream, Some(watcher), watches::DAMAGED);
     }
 
-    /// The most memory that long messages should keep in old states.
+    /// The most memory that long messages should pin by holding old snapshots.
     pub(crate) fn old_states_bytes_max(&self) -> u64 {
         self.config.limits.unsaved_bytes_max
     }
@@ -450,7 +448,6 @@ impl Edge {
     }
 }
 
-/// Comparisons of hashes.
 impl Edge {
     /// Compares this member's hash with its peers' once, before it serves clients.
     /// [`Edge::take_conclusion`] gives the result.
@@ -469,9 +466,7 @@ impl Edge {
     }
 }
 
-/// What the edge shows of itself.
 impl Edge {
-    /// The state as last published.
     pub fn snapshot(&self) -> &Snapshot {
         self.state.snapshot()
     }
@@ -480,18 +475,16 @@ impl Edge {
         self.state.status()
     }
 
-    /// The quota that Status reports.
     pub fn quota(&self) -> i64 {
         self.config.quota
     }
 
-    /// How long a call waits for the repair of a damaged value.
     pub(crate) fn repair_patience(&self) -> Duration {
         repair_patience(&self.config)
     }
 
-    /// The name of the caller. Empty if it has none, or while authentication is off. The call
-    /// prolongs a token that was valid at the time that the edge was last given.
+    /// The name of the caller. Empty if it has none, or while authentication is off. This extends
+    /// the life of a token that is valid at the edge's latest known time.
     pub fn user(&mut self, by: &Credential) -> Bytes {
         self.access.identify(by).map_or_else(|_| Bytes::new(), |identity| identity.user)
     }
@@ -515,7 +508,6 @@ impl Edge {
         self.calls.requests.times_of(call)
     }
 
-    /// Number of complete answers that were not taken.
     pub fn answers_waiting(&self) -> usize {
         self.calls.answers_len()
     }
@@ -542,7 +534,7 @@ impl Edge {
         self.wake.clone()
     }
 
-    /// Takes the answer of the call that was just asked, if the edge has refused it for overload.
+    /// Takes the answer of the call that was just submitted, if the edge has refused it for overload.
     pub(crate) fn take_overloaded(&mut self, call: StreamId) -> bool {
         self.calls.take_overloaded(call)
     }
@@ -553,7 +545,6 @@ impl Edge {
         4 * self.config.writes.small_bytes_max()
     }
 
-    /// The delays of writes, for metrics.
     pub(crate) fn delays(&self) -> Delays {
         self.calls.delays()
     }
@@ -575,7 +566,6 @@ pub struct EdgeCounts {
 }
 
 impl EdgeCounts {
-    /// The sum of the counters of two edges.
     pub fn with(self, other: EdgeCounts) -> EdgeCounts {
         EdgeCounts {
             watched: self.watched.with(other.watched),

@@ -1,9 +1,9 @@
-//! Runs a further edge: its services and streams, and the two mailboxes between its thread and the
-//! driver's.
+//! Runs a further edge (an edge on a thread of its own): its services and streams, and the two
+//! mailboxes between its thread and the driver's.
 //!
-//! All requests that arrive in one turn of the connections go to the driver as one batch. The
-//! results of a turn of the driver come back as one, too ([`crate::router`]). No request crosses
-//! the threads alone.
+//! All requests that arrive in one poll of the connections go to the driver as one batch. The
+//! results of a turn of the driver also come back as one batch ([`crate::router`]). No request
+//! crosses the threads alone.
 //!
 //! Leaves out threads, sockets and how a connection arrives here (`holdfast-host`). In a
 //! simulated network the same edge is a task beside the driver's.
@@ -13,8 +13,8 @@
 //!     work.
 //!  2. An edge empties its mailbox before it handles a client's message. So it never serves an
 //!     older state than another client of this member has seen (law 2 of the router).
-//!  3. The mailbox to the driver holds at most as many requests as may be pending, and one batch.
-//!     Further requests wait in the edge, and then new ones are refused.
+//!  3. The driver's mailbox holds at most the limit of pending requests, plus one batch. Further
+//!     requests wait in the edge, which then refuses new ones.
 //!  4. A [`DormantEdge`] gets no results and holds no state. It begins between two turns of the driver,
 //!     with the first edge's state, and gets the results of all later turns.
 //!
@@ -87,7 +87,6 @@ impl EdgeMailboxes {
         inbox.append(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Wakes the edge.
     pub fn ring(&self) {
         self.bell.notify_one();
     }
@@ -99,7 +98,7 @@ impl EdgeMailboxes {
         self.ring();
     }
 
-    /// Number of the edge's connections, including those on their way to it.
+    /// Number of the edge's connections, including those that are being handed to its thread.
     pub fn connections(&self) -> usize {
         self.connections.load(Ordering::Acquire)
     }
@@ -146,7 +145,6 @@ impl MailboxAccess for Arc<EdgeMailboxes> {
 pub struct Counted(Arc<EdgeMailboxes>);
 
 impl Counted {
-    /// Counts one more connection.
     pub fn new(mailboxes: &Arc<EdgeMailboxes>) -> Counted {
         mailboxes.connections.fetch_add(1, Ordering::AcqRel);
         Counted(mailboxes.clone())
@@ -166,7 +164,8 @@ pub struct EdgeSeed {
     pub mailboxes: Arc<EdgeMailboxes>,
     settings: EdgeSettings,
     snapshot: Snapshot,
-    /// `None` if `snapshot` is from before the member's first turn.
+    /// What an edge has learned from earlier turns. `None` if `snapshot` is from before the
+    /// member's first turn.
     past: Option<EdgePast>,
 }
 
@@ -244,7 +243,7 @@ pub struct FurtherEdge<R: Runtime> {
     mailboxes: Arc<EdgeMailboxes>,
     results: RefCell<MailboxContent>,
     options: GrpcOptions,
-    /// Takes requests for pages to the driver's thread.
+    /// Sends HTTP requests to the driver's thread.
     http_requests: UnboundedSender<HttpRequest>,
     spans: Option<Rc<Spans>>,
     runtime: R,
@@ -329,13 +328,12 @@ impl<R: Runtime> FurtherEdge<R> {
         }
     }
 
-    /// The counters of this edge, for metrics.
     pub fn counts(&self) -> ServiceCounts {
         self.services.borrow().counts()
     }
 
-    /// Hands out the results that are ready. Returns when there is work without an event, and
-    /// whether a new state may give the edge work.
+    /// Delivers the results that are ready. Returns the edge's next deadline, and whether a new
+    /// state may give the edge work.
     fn deliver(&self) -> (Instant, bool) {
         let mut services = self.services.borrow_mut();
         services.deliver();
@@ -360,7 +358,7 @@ impl<R: Runtime> FurtherEdge<R> {
     async fn wait(&self, timer: &mut LoopTimer, deadline: Instant, attentive: bool) {
         let now = self.runtime.now();
         if !self.mailboxes.rest(attentive) || deadline <= now {
-            // Connections run between two turns of the edge.
+            // Yield, so that the connections run between two iterations of the edge's loop.
             return tokio::task::yield_now().await;
         }
         tokio::select! {
@@ -371,7 +369,7 @@ impl<R: Runtime> FurtherEdge<R> {
     }
 }
 
-/// The services of an edge as its connections call them (law 2).
+/// Wraps an edge's services for its connections: empties the mailbox before each client message (law 2).
 struct Listening<R: Runtime>(Rc<FurtherEdge<R>>);
 
 impl<R: Runtime> Services for Listening<R> {

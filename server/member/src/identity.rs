@@ -4,8 +4,8 @@
 //! token. The cluster's id is made in the same way from the ids of its initial members. So all
 //! members that start with the same list find the same ids without asking each other.
 //!
-//! Worked example: with no flags at all the member is `8e9e05c52164694d` and the cluster
-//! `cdf818194e3a8c32`, the two ids of a hundred tutorials.
+//! Worked example: without flags, the member is `8e9e05c52164694d` and the cluster
+//! `cdf818194e3a8c32`, as in etcd's tutorials.
 
 use std::fmt;
 use std::fs::File;
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_urls_and_members_does_not_matter() {
+    fn ids_do_not_depend_on_the_order_of_urls_and_members() {
         let urls = ["http://10.0.0.1:2380", "http://10.0.0.2:2380"];
         let backwards = urls.iter().rev().copied();
         assert_eq!(member_id(urls, "t"), member_id(backwards, "t"));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_drawn_differs() {
+    fn random_numbers_and_incarnations_differ_between_calls() {
         assert_ne!(random().expect("reads"), random().expect("reads"));
         assert_ne!(incarnation().expect("reads"), incarnation().expect("reads"));
     }

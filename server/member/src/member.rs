@@ -48,14 +48,14 @@ use crate::telemetry::spans::{Spans, Traced};
 /// an attempt, which would otherwise be noticed only after a whole request timeout.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
-/// How long a member that is ready to serve waits for the cluster's version and for the record of
-/// its birth, and how often it checks. The version of a new cluster is decided right after its
-/// first members have started.
+/// How long a ready member waits for the cluster's version and for the commit of its birth (random
+/// id of the data directory), and how often it checks. A new cluster decides its version right
+/// after its first members have started.
 const VERSION_PATIENCE: Duration = Duration::from_secs(5);
 const VERSION_LOOK: Duration = Duration::from_millis(5);
 
-/// The pause after each connection at a peer URL while new ones displace older ones. It gives a
-/// member the time to identify itself.
+/// The pause after each accepted peer connection while new connections evict older unidentified
+/// ones. It gives a real member time to identify itself.
 const CROWDED_PAUSE: Duration = Duration::from_millis(1);
 
 pub struct Member<R: Runtime> {
@@ -85,7 +85,8 @@ pub struct Member<R: Runtime> {
     pub config: Rc<MemberConfig>,
     observer: Rc<dyn Observer>,
     disk: Arc<dyn Disk>,
-    /// Whether the data directory has a birth. One with superblock 1 has none.
+    /// Whether the data directory has a birth (its random id). A directory with superblock version
+    /// 1 has none.
     has_birth: bool,
     pub archive: Option<Rc<RefCell<Archive>>>,
     /// Set when the member stops. The driver's task looks at it in each turn.
@@ -187,7 +188,7 @@ impl<R: Runtime> Member<R> {
         self.seeds.take()
     }
 
-    /// The limit for a listener of this member. Each connection takes one of `places`.
+    /// The connection limit of a listener. Each connection takes one permit of `places`.
     #[doc(hidden)]
     pub fn limit(&self, kind: &'static str, places: Arc<Semaphore>) -> ConnectionLimit {
         ConnectionLimit::new(kind, places, Some(self.disk.clone()))
@@ -208,7 +209,7 @@ impl<R: Runtime> Member<R> {
         };
         let end = DriverEnd { fault: self.fault.clone(), stopped: self.stopped.clone() };
         self.runtime.spawn(async move {
-            // A local variable is dropped while a panic unwinds.
+            // Makes `end` a local variable, so that it is dropped when a panic unwinds.
             let end = end;
             end.report(driver_loop.run(driver).await);
         });
@@ -225,10 +226,11 @@ impl<R: Runtime> Member<R> {
             let mut listener = self.listen(address_of(place), "--listen-peer-urls").await?;
             let (runtime, peers) = (self.runtime.clone(), self.peers.clone());
             let secure = is_secure(place);
-            // The peers limit their connections themselves.
+            // `Peers` has its own limits for connections.
             let mut limit = self.limit("peer", Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
             self.runtime.spawn(async move {
-                // Each connection holds a copy until its task runs, and the peers count it.
+                // Counts the connections that `peers` does not count yet: each holds a clone until
+                // its task runs.
                 let uncounted = Rc::new(());
                 loop {
                     let (stream, _) = limit.accept(&runtime, &mut listener).await;
@@ -292,19 +294,17 @@ impl<R: Runtime> Member<R> {
         Ok(())
     }
 
-    /// Whether the member serves the calls of clients.
     #[doc(hidden)]
     pub fn readiness(&self) -> Readiness {
         self.ready.clone()
     }
 
-    /// Stops accepting client connections.
     pub fn close(&self) {
         self.closed.send_replace(true);
     }
 
-    /// Refuses to serve if the member's data differ from its peers'. Peers that cannot be reached
-    /// are given up after the time of a request.
+    /// Refuses to serve if the member's data differ from its peers'. Unreachable peers are skipped
+    /// after the request timeout.
     async fn compare_with_peers(&self) -> Result<(), Fault> {
         let checked = self.sessions.borrow_mut().check_initially();
         let place = &self.config.data_dir;
@@ -327,8 +327,9 @@ impl<R: Runtime> Member<R> {
         }
     }
 
-    /// A learner of a mixed cluster loads its data first. Until then it counts as not started, so it
-    /// can start again with an empty data directory.
+    /// Publishes the member's attributes. A learner in a cluster with etcd members first waits
+    /// until its data is loaded. Until then it counts as not started, so it can start again with an
+    /// empty data directory.
     async fn publish(&self) {
         let is_loading = || {
             let sessions = self.sessions.borrow();
@@ -341,7 +342,8 @@ impl<R: Runtime> Member<R> {
         }
         loop {
             let status = self.sessions.borrow().view().status();
-            // A supervisor ends a member that never becomes ready, and the etcds may need its vote.
+            // A stalled member becomes ready without publishing. Otherwise a supervisor would kill
+            // it, and the etcd members may need its vote.
             if status.withdrawal == Some(Withdrawal::Finding(Finding::Stalled)) {
                 return;
             }
@@ -361,9 +363,9 @@ impl<R: Runtime> Member<R> {
         }
     }
 
-    /// Waits for the cluster's version. Clients may ask for it first, and some cannot work without
-    /// it. Also waits until this member's birth is committed, because only that record lets the
-    /// others refuse this member after a reset.
+    /// Waits for the cluster's version, because some clients ask for it first and need it. Also
+    /// waits until this member's birth (random id of the data directory) is committed. Only that
+    /// record lets the peers refuse this member after it has lost its data.
     async fn await_start_records(&self) {
         let until = self.runtime.now() + VERSION_PATIENCE;
         let is_open = || {
@@ -432,7 +434,7 @@ impl Drop for DriverEnd {
     }
 }
 
-/// Logs what recovery has done. The driver reports damage, as a fact.
+/// Logs what recovery has done, except for damage, which the driver reports.
 fn warn_of(notes: &[RecoveryNote], observer: &dyn Observer) {
     let others = notes.iter().filter(|note| !matches!(note, RecoveryNote::Damaged { .. }));
     others.for_each(|note| observer.warn(&note.to_string()));
@@ -462,8 +464,8 @@ fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fau
     }
 }
 
-/// Whether a name is free for a member. A successor has no name yet, and its state may still list the
-/// member that it replaces. That one has the successor's pending URLs.
+/// Whether the member `own` may use `name`. A member that replaces another has no name yet, and its state
+/// may still list the replaced member. The replaced member is recognized by the new member's pending URLs.
 fn may_be_called(own: &core::Member, name: &str, members: &[core::Member]) -> bool {
     let is_own = |url: &String| own.peer_urls.iter().any(|it| PeerUrl::decode(it).as_flag() == url);
     let is_replaced =

@@ -10,9 +10,9 @@
 //!
 //! The set of peers changes while the member runs ([`Peers::update`]). A peer that this member's
 //! state does not list yet is accepted, too, and is dialled at the URLs that it names: after a long
-//! absence all the others may be new. A peer that was removed, has lost its data or has another
-//! history is refused, and is told the reason. The core learns of every handshake and every refusal,
-//! and decides whether this member must stop.
+//! absence, all peers may be new. A peer that was removed, has lost its data or has another history
+//! is refused, and is told the reason. The core learns of every handshake and every refusal, and
+//! decides whether this member must stop.
 //!
 //! The limits in this file are constants, so the simulator does not vary them.
 
@@ -69,7 +69,6 @@ pub use tally::{PeerTally, Shipments};
 /// Maximum number of bytes in the queue for one peer. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// The pause between two attempts to reach a peer.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// A connection is dead if its other end has been silent for this long (etcd: 5 s without a byte).
@@ -80,8 +79,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// within [`SILENCE`].
 const STRANGERS_MAX: usize = 64;
 
-/// Maximum number of accepted connections from each member. A broken one may linger beside its
-/// successors.
+/// Maximum number of accepted connections per member. A broken connection may stay open beside newer ones.
 const ACCEPTED_EACH: usize = 8;
 
 /// Maximum number of bytes in one write to a peer. A write may end after any part of them.
@@ -109,15 +107,14 @@ struct Queue {
     ring: Notify,
     places: RefCell<Places>,
     clones: RefCell<Clones>,
-    /// Whether the peer was removed.
     gone: Cell<bool>,
     /// The open connections that the peer has dialled, the oldest first.
     callers: RefCell<Vec<Rc<Caller>>>,
     /// Whether the peer sends over the connection that this member has dialled.
     is_shared: Cell<bool>,
-    /// The route that the core was told last.
+    /// The route that was last reported to the core.
     route: Cell<Route>,
-    /// The process that this member has sent to last.
+    /// The peer's process to which this member has last sent messages.
     last_run: Cell<Option<Incarnation>>,
     /// Notified when the peer has dialled, which shows that it is running.
     has_dialled: Notify,
@@ -129,11 +126,11 @@ struct Queue {
 /// that will work only later.
 #[derive(Default)]
 struct Places {
-    /// Those in the replicated state.
+    /// The addresses in the replicated state.
     listed: Vec<String>,
-    /// Those named by the peer, or by the members that this member asked before its first start.
+    /// The addresses named by the peer, or by the members that this member asked before its first start.
     told: Vec<String>,
-    /// The one that has worked last.
+    /// The address that has worked last.
     reached: Option<String>,
 }
 
@@ -157,12 +154,11 @@ pub struct Peers {
     /// The members that the cluster began with, for members that join.
     genesis: RefCell<Vec<Member>>,
     inbox: RefCell<Vec<DriverInput>>,
-    /// The requests of processes without data, until the next turn.
+    /// Requests of processes without data to replace a member. They wait here for the next turn.
     claims: RefCell<Vec<Claim>>,
     /// Number of accepted connections of members.
     accepted: Cell<usize>,
     strangers: Strangers,
-    /// Answers HTTP requests.
     http_requests: OnceCell<Box<dyn PeerHttpHandler>>,
     etcd: OnceCell<Rc<dyn EtcdLinks>>,
     wake: Rc<dyn Fn()>,
@@ -171,15 +167,16 @@ pub struct Peers {
     observer: Rc<dyn Observer>,
     /// The last warnings about each peer.
     complained: RefCell<BTreeMap<MemberId, Vec<String>>>,
-    /// The time up to which the rate limit of warnings about accepted connections is used up.
+    /// The state of the rate limit for warnings about accepted connections: its budget is spent up
+    /// to this time.
     next_complaint: Cell<Instant>,
     /// All messages are lost while this number is not zero. Only the owner of a test cluster raises it.
     isolations: OnceCell<Arc<AtomicUsize>>,
 }
 
 impl Peers {
-    /// No peers yet: see [`Peers::update`]. `wake` is called when an event waits in the inbox. The
-    /// observer gets a warning when a connection is refused or damaged.
+    /// Starts without peers: [`Peers::update`] adds them. `wake` is called when an event waits in
+    /// the inbox. The observer gets a warning when a connection is refused or damaged.
     pub fn new(
         local: LocalPeer,
         genesis: Vec<Member>,
@@ -211,13 +208,13 @@ impl Peers {
         self.local.borrow_mut().hello = hello;
     }
 
-    /// Lowers the number of accepted connections whose other end has not identified itself.
+    /// Lowers the limit for accepted connections whose other end has not identified itself.
     #[doc(hidden)]
     pub fn limit_strangers(&self, max: usize) {
         self.strangers.max.set(max.min(STRANGERS_MAX));
     }
 
-    /// Loses all messages to and from the peers while this number is not zero.
+    /// Drops all messages to and from the peers while `isolations` is not zero.
     #[doc(hidden)]
     pub fn isolate_while(&self, isolations: Arc<AtomicUsize>) {
         self.isolations.get_or_init(|| isolations);
@@ -252,7 +249,6 @@ impl Peers {
         queue.ring.notify_one();
     }
 
-    /// Moves the messages and events of peers to `inbox`.
     pub fn collect(&self, inbox: &mut Vec<DriverInput>) {
         inbox.append(&mut self.inbox.borrow_mut());
     }
@@ -298,7 +294,8 @@ impl Peers {
         self.report_route(peer, queue);
     }
 
-    /// Cleans up after the connection for this member's messages. Returns whether it was open.
+    /// Cleans up when the connection that carries this member's messages has ended. Returns whether
+    /// it was open.
     fn hang_up(&self, peer: MemberId, queue: &Queue) -> bool {
         if !queue.connected.replace(false) {
             return false;
@@ -379,7 +376,7 @@ impl Peers {
                 && let Some(peer) = link.peer()
             {
                 stranger.leave();
-                // Members have a limit of their own, so that others cannot use it up.
+                // Members have a separate limit, so that unidentified connections cannot use it up.
                 match Permit::take(&self.accepted, ACCEPTED_EACH * self.queues.borrow().len()) {
                     Some(of_member) => _permit = Some(of_member),
                     None => {
@@ -387,7 +384,8 @@ impl Peers {
                         closed = true;
                     }
                 }
-                // Two members that refuse each other must not dial in turns without a pause.
+                // A refused connection is not registered, because that would trigger a dial. Two
+                // members that refuse each other would then redial without a pause.
                 known = (!closed).then(|| Call::new(self, peer, &link, security));
             }
             let output = link.take_output();
@@ -405,7 +403,7 @@ impl Peers {
         }
     }
 
-    /// Warns of a silent connection. The HTTP client of etcd opens spare ones, and may never use them.
+    /// Warns of a silent connection. etcd's HTTP client opens extra connections that it may never use.
     fn fell_silent(&self, runtime: &impl Runtime, link: &Link, is_unused: bool) {
         if !is_unused || !self.has_etcd() {
             self.complain_limited(runtime, link.met(), FELL_SILENT);
@@ -438,7 +436,7 @@ impl Peers {
                     self.answer_inquiry(link, security == Security::Certified);
                     closed = true;
                 }
-                // A removed peer may send nothing but pings. It stops sooner if it is refused.
+                // A removed peer may send only pings. Refusing a ping makes that peer stop sooner.
                 LinkEvent::Alive if link.peer().is_some_and(|peer| self.is_removed(peer)) => {
                     link.refuse(Refusal::Removed);
                     closed = true;
@@ -505,7 +503,6 @@ impl Peers {
     }
 }
 
-/// A permit for an accepted connection, returned when it is dropped.
 struct Permit<'a>(&'a Cell<usize>);
 
 impl Permit<'_> {

@@ -6,19 +6,19 @@
 //!             └► plain: the first bytes ──────────────────────────────► HTTP/1: the gate
 //! ```
 //!
-//! With TLS, each request of HTTP/2 goes to the services if it is gRPC, and otherwise to the gate.
-//! Without TLS, HTTP/2 serves only gRPC. Both are as in etcd.
+//! With TLS, each HTTP/2 request goes to the services if it is gRPC, and otherwise to the HTTP
+//! handler. Without TLS, HTTP/2 serves only gRPC. Both are as in etcd.
 //!
-//! Laws: (1) a port serves the schemes of its URLs, `http`, `https` or both. If a client without
-//! TLS connects to a port for TLS only, the log says so, and a client of HTTP/1 gets an error that
-//! it can read; (2) the first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain
-//! connections nothing; (4) an HTTP/2 connection gets no byte before the member is ready, as in etcd,
-//! unless it asks for a page. So clients with several endpoints do not choose this member, and probes
-//! get an answer; (5) a member that is fenced or has withdrawn (`core/src/node/members/health.rs`) greets a
-//! connection only when a call arrives. Go's gRPC sends no call before the greeting, and so takes the
-//! member for dead. `holdfast ctl` sends one. (6) A member that does not greet delays TLS handshakes,
-//! because a gateway cannot see that the greeting is missing within TLS. The delay is short, because the
-//! client may be a probe.
+//! Laws: (1) a port serves the schemes of its URLs, `http`, `https` or both. If a client without TLS
+//! connects to a port for TLS only, the log says so, and an HTTP/1 client gets a readable error; (2) the
+//! first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain connections nothing; (4) an HTTP/2
+//! connection gets no byte before the member is ready, as in etcd, unless it sends an HTTP request other
+//! than gRPC. So clients with several endpoints do not choose this member, and probes get an answer; (5) a
+//! fenced or withdrawn member (one that cannot follow the log, `core/src/node/members/health.rs`) sends
+//! its HTTP/2 preface only when a call arrives. Go's gRPC sends no call before that preface, and so takes
+//! the member for dead. `holdfast ctl` does send a call; (6) a member that withholds its preface also
+//! delays TLS handshakes, because a gateway cannot see within TLS that the preface is missing. The delay
+//! is short, because the client may be a probe.
 //!
 //! Worked example: `--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2379` is one port.
 //! `16 03` begins a handshake there, `PRI * HTTP/2.0` is gRPC in the clear.
@@ -70,8 +70,8 @@ pub struct Accepted<IO> {
 
 /// Distributes client connections over the further edges.
 pub trait Spread<IO> {
-    /// Takes a connection, or returns it for the first edge, which has `own` connections at
-    /// present.
+    /// Hands a connection to a further edge, or returns it for the first edge. `own` is the first
+    /// edge's number of connections.
     fn give(&self, own: usize, accepted: Accepted<IO>) -> Option<Accepted<IO>>;
 }
 
@@ -90,12 +90,13 @@ pub trait HttpHandler<IO> {
 /// The longest wait for the first bytes of a connection.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The delay of law 6. It is longer than the gateway's wait (`server/cli/src/proxy/tcp/opening.rs`), and shorter
-/// than the second that a probe of Kubernetes has by default.
+/// The delay of TLS handshakes while the member takes no clients (law 6). It is longer than the
+/// gateway's timeout (`server/cli/src/proxy/tcp/opening.rs`), and shorter than the default timeout
+/// of a Kubernetes probe, one second.
 const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
 
-/// No more is read from a gRPC connection before the member is ready. HTTP/2 lets a client send 64 KiB
-/// of messages without an answer.
+/// The most bytes that are read from a gRPC connection before the member is ready. HTTP/2 lets a
+/// client send 64 KiB of messages without an answer.
 const EARLY_BYTES_MAX: usize = 128 << 10;
 
 /// The answer of Go's server to HTTP on a port for HTTPS.
@@ -131,7 +132,6 @@ impl ClientPort {
     }
 }
 
-/// Receives the client connections of a member.
 #[doc(hidden)]
 pub struct ConnectionAcceptor<R: Runtime> {
     pub runtime: R,
@@ -141,7 +141,6 @@ pub struct ConnectionAcceptor<R: Runtime> {
     pub handler: Rc<dyn HttpHandler<R::Stream>>,
     pub spread: Rc<dyn Spread<R::Stream>>,
     pub credentials: Option<Arc<Credentials>>,
-    /// Whether gRPC may be served.
     pub ready: Readiness,
 }
 
@@ -217,9 +216,9 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         }
     }
 
-    /// Waits until gRPC may be served, or for a request that gets an answer before (laws 4 and 5).
-    /// Returns `first` and the bytes that have arrived meanwhile. `None`
-    /// if the client has gone, so that its connection does not keep a place.
+    /// Waits until gRPC may be served, or until a request arrives that is answered even before that
+    /// (laws 4 and 5). Returns `first` and the bytes that have arrived meanwhile. Returns `None` if
+    /// the client has gone, which frees its connection permit.
     async fn await_ready(
         &self,
         io: &mut (impl AsyncRead + Unpin),
@@ -319,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_of_one_port_are_one_door() {
+    fn urls_with_the_same_address_become_one_client_port() {
         let places = ["a:1", "https://a:1", "https://b:1", "c:1"].map(str::to_owned);
         let door =
             |address: &str, plain, secure| ClientPort { address: address.into(), plain, secure };

@@ -59,8 +59,8 @@ fn missing_sum(file: &(impl ReadAt + ?Sized), path: &Path) -> String {
     format!("snapshot missing hash: {path} {fault}. Copy it again, or use another snapshot")
 }
 
-/// The message for an error of [`check_sum`]. For a wrong checksum it begins as etcdutl's does,
-/// with the bytes of both sums in decimal numbers.
+/// The message for an error of [`check_sum`]. For a wrong checksum it begins like etcdutl's
+/// message, with the bytes of both checksums in decimal.
 #[doc(hidden)]
 pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> String {
     let path = path.display();
@@ -173,7 +173,7 @@ pub struct NewState<'a> {
     pub bump: Option<u64>,
 }
 
-/// Records between two reports of progress.
+/// The number of records between two progress reports.
 const REPORT_EACH: u64 = 4096;
 
 impl NewState<'_> {

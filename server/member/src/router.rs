@@ -14,14 +14,14 @@
 //!     turn. The router first *stages* them in every mailbox, where no edge can take them. Then it
 //!     releases them with one flag that all mailboxes share. So whatever one client has seen in an
 //!     answer or an event, every other client can read, whichever thread serves it.
-//!  3. A mailbox is bounded, however long its edge does not look. Answers are bounded by the edge's
-//!     own requests, states by the answers between them, and events and token changes by
+//!  3. A mailbox is bounded, however long its edge does not read it. Answers are bounded by the
+//!     edge's own requests, states by the answers between them, and events and token changes by
 //!     [`MailboxBounds`]. If events are left out, the edge reads them from the store. If token
 //!     changes are left out, the edge forgets all tokens that it knew.
-//!  4. An edge is woken at most once until it looks. It is not woken for results that can wait,
-//!     such as a state while nobody watches. Token changes cannot wait, because a token's time to
-//!     live starts when the edge learns of the token. A state with other files cannot wait either,
-//!     because the edge's old state keeps the old files on the disk.
+//!  4. An edge is woken at most once until it reads its mailbox. It is not woken for results that
+//!     can wait, such as a state while nobody watches. Token changes cannot wait, because a token's
+//!     time to live starts when the edge learns of the token. A state with other files cannot wait
+//!     either, because the edge's old state keeps the old files on the disk.
 //!
 //! Worked example: a client of edge 1 puts a key, and nobody watches at edge 2. The turn that
 //! applies the put stages the state in both mailboxes, and releases it. Then it adds the answer to
@@ -41,19 +41,19 @@ use holdfast_core::time::Instant;
 use crate::driver::{Publication, Reply};
 use crate::edge::{Edge, EdgeConfig};
 
-/// Number of unseen states after which an edge is woken even if nobody watches there. The old state
-/// that it reads from keeps memory that newer states have freed.
+/// Number of unread states after which an edge is woken even if it has no watchers. The edge's old
+/// state holds memory that newer states have freed.
 const STATES_UNSEEN_MAX: usize = 64;
 
-/// Bytes that a waiting state counts beside its events, because it keeps memory that newer states
-/// have freed.
+/// The bytes charged for each queued state beside its events, because the state holds memory that
+/// newer states have freed.
 const STATE_BYTES: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MailboxBounds {
-    /// Bytes of events. The edge's watch hub keeps no more either.
+    /// Maximum bytes of events: as many as the edge keeps for its watchers.
     pub events_bytes_max: usize,
-    /// Number of token changes. The edge keeps no more tokens either.
+    /// Maximum number of token changes: as many as the edge keeps tokens.
     pub tokens_max: usize,
 }
 
@@ -73,9 +73,10 @@ enum Item {
     Reply(Reply),
 }
 
-/// A result of the driver's present turn that the edge may not have yet (law 2).
+/// A result of the driver's current turn that stays hidden from the edge until all mailboxes have
+/// it (law 2).
 enum Staged {
-    /// A state with its events, and the bytes of these.
+    /// A state with its events, and their size in bytes.
     State(Arc<Publication>, usize),
     /// A state without its events, because nobody watches at the edge.
     Bare(Publication),
@@ -119,15 +120,14 @@ pub struct Mailbox {
     staged: Vec<Staged>,
     /// Whether the router is still staging. All mailboxes of a member share this flag.
     is_staging: Arc<AtomicBool>,
-    /// Bytes of the waiting states that have events, number of token changes, and number of states
-    /// since the edge last looked.
+    /// The bytes of the queued states with events, the number of token changes, and the number of
+    /// states since the edge last read the mailbox.
     events_bytes: usize,
     tokens: usize,
     states: usize,
-    /// The last status.
     told: Status,
     attentive: bool,
-    /// `due`: the edge has something to do. `woken`: it was woken since it last looked.
+    /// `due`: the edge has something to do. `woken`: the edge was woken since it last read the mailbox.
     due: bool,
     woken: bool,
 }
@@ -149,8 +149,8 @@ impl Mailbox {
         }
     }
 
-    /// Moves the content to `into`, which must be empty and lends its memory. What the router has
-    /// not released yet stays.
+    /// Moves the content to `into`, which must be empty and whose buffers are reused. Staged
+    /// results stay until the router releases them.
     pub fn take(&mut self, into: &mut MailboxContent) {
         self.admit();
         std::mem::swap(&mut self.content, into);
@@ -169,7 +169,7 @@ impl Mailbox {
         !(self.due || attentive && self.states > 0)
     }
 
-    /// Whether to wake the owner (law 4).
+    /// Whether to wake the edge: it has work, and was not woken yet (law 4).
     fn must_wake(&mut self) -> bool {
         let wake = self.due && !self.woken;
         self.woken |= wake;
@@ -183,8 +183,8 @@ impl Mailbox {
         });
     }
 
-    /// Moves what is staged to the content, if the router has released it. Both threads call this,
-    /// because an edge can get a request before the router has come back to its mailbox.
+    /// Moves staged results to the content, if the router has released them. Both threads call
+    /// this, because an edge can get a request before the router has come back to its mailbox.
     fn admit(&mut self) {
         if self.staged.is_empty() || self.is_staging.load(Ordering::Acquire) {
             return;
@@ -204,13 +204,12 @@ impl Mailbox {
         self.staged = staged;
     }
 
-    /// Notes a new state.
     fn count(&mut self, state: &Publication) {
         self.states += 1;
         self.tokens += state.tokens.len();
         self.due |= self.attentive || !state.tokens.is_empty() || self.states >= STATES_UNSEEN_MAX;
         if state.restored {
-            // A finished compaction says nothing about a state from another member.
+            // A snapshot from another member makes the report of a finished compaction obsolete.
             self.content.compacted = None;
         }
     }
@@ -235,8 +234,8 @@ impl Mailbox {
             self.strip(lost);
         }
         if lost {
-            // The edge forgets its tokens, as after a peer's snapshot. Their users log in again,
-            // except for those of the last changes.
+            // The edge forgets all tokens, as after installing a peer's snapshot. Users must log in
+            // again, unless their tokens are in this last state.
             state.restored = true;
             if state.tokens.len() > self.bounds.tokens_max {
                 state.tokens.clear();
@@ -265,8 +264,8 @@ impl Mailbox {
         }
     }
 
-    /// Adds a state without events. It replaces a state before it unless an answer stands between
-    /// the two. The watch hub notices the missing events.
+    /// Adds a state without events. It replaces the previous such state, unless an answer is queued
+    /// between them. The edge's watchers detect that events are missing.
     fn push_bare(&mut self, state: Publication) {
         let Some(Item::Bare(last)) = self.content.items.last_mut() else {
             return self.content.items.push(Item::Bare(state));
@@ -297,14 +296,12 @@ impl Mailbox {
     }
 }
 
-/// A state without its events.
 fn bare(publication: &Publication) -> Publication {
     let Publication { snapshot, tokens, restored, .. } = publication;
     let (snapshot, tokens): (_, Vec<TokenChange>) = (snapshot.clone(), tokens.clone());
     Publication { snapshot, events: Vec::new(), tokens, restored: *restored }
 }
 
-/// Access to the mailbox of a further edge.
 pub trait MailboxAccess {
     /// Gives `fill` exclusive access to the mailbox. If `fill` returns true, wakes the owner
     /// afterwards.
@@ -320,7 +317,7 @@ pub trait MailboxAccess {
 /// A mailbox that two threads share.
 ///
 /// Poisoned locks are ignored. A panic in a thread that holds the lock ends the process, and no
-/// mailbox is left half filled before.
+/// mailbox is left half filled until then.
 pub struct SharedMailbox {
     mailbox: Mutex<Mailbox>,
     /// Whether the mailbox has anything, staged or not. An edge reads this flag for each request,
@@ -333,7 +330,6 @@ impl SharedMailbox {
         SharedMailbox { mailbox: Mutex::new(Mailbox::new(bounds)), is_filled: false.into() }
     }
 
-    /// Gives `change` exclusive access to the mailbox.
     pub fn with<T>(&self, change: impl FnOnce(&mut Mailbox) -> T) -> T {
         let mut mailbox = self.mailbox.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut mailbox);
@@ -351,16 +347,16 @@ impl SharedMailbox {
     }
 }
 
-/// See the module. In each turn the caller uses `published` for each new state (two if a checkpoint
-/// has become durable), then `replied` for each answer, then `turned`. The first edge must send
-/// nothing to its clients before `turned` has returned.
+/// Distributes the results of each turn to the edges. In each turn, call `published` for each new
+/// state (two if a checkpoint has become durable), then `replied` for each answer, then `turned`.
+/// The first edge must send nothing to its clients before `turned` has returned.
 pub struct Router {
     further: Vec<Further>,
     /// Set from the first staged result of a turn until all mailboxes have all of them.
     is_staging: Arc<AtomicBool>,
     /// The status at the end of the present turn if it is known, and otherwise the last one.
     status: Status,
-    /// The last status that was staged, and that of the last turn.
+    /// The last status that was staged, and the status after the last turn.
     staged: Status,
     told: Status,
 }
@@ -385,8 +381,8 @@ impl Router {
         Router { further, is_staging, status, staged: status, told: status }
     }
 
-    /// Tells in advance the status that [`Router::turned`] will get. It is then staged together with
-    /// the turn's state, which saves a lock of each mailbox.
+    /// Announces the status that [`Router::turned`] will get. The router then stages it together
+    /// with the turn's state, which saves locking each mailbox once.
     pub fn begin_turn(&mut self, status: Status) {
         self.status = status;
     }
@@ -406,7 +402,6 @@ impl Router {
         first.published(now, Arc::unwrap_or_clone(publication));
     }
 
-    /// Passes on the answer to a request.
     pub fn replied(&mut self, reply: Reply, first: &mut Edge) {
         match reply.id.edge() {
             0 => first.replied(reply.id, reply.result),
@@ -448,9 +443,10 @@ impl Router {
         }
     }
 
-    /// Stages the status in every mailbox, behind what `add` stages. Nobody is woken yet.
+    /// Stages the results of `add`, and then the status, in every mailbox. No edge is woken yet.
     fn stage(&mut self, add: impl Fn(&mut Mailbox)) {
-        // The lock of a mailbox makes this visible to an edge that finds something staged.
+        // `Relaxed` is enough: the mailbox's lock publishes this flag to an edge that finds staged
+        // results.
         self.is_staging.store(true, Ordering::Relaxed);
         self.staged = self.status;
         for mailbox in self.further.iter().map(|edge| &edge.mailbox).filter(|it| !it.is_dormant()) {
@@ -468,8 +464,7 @@ fn seen_by_clients(status: Status) -> impl PartialEq {
     (status.term, status.leader, status.role, status.commit, status.applied)
 }
 
-/// The edge that gets a new connection: the one with the fewest connections, and among equals the
-/// lowest.
+/// The edge that gets a new connection: the one with the fewest connections. The lowest number wins a tie.
 pub fn least_loaded(connections: impl IntoIterator<Item = usize>) -> usize {
     let edges = connections.into_iter().enumerate();
     edges.min_by_key(|(_, connections)| *connections).map_or(0, |(edge, _)| edge)

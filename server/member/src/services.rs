@@ -135,12 +135,11 @@ impl EdgeServices {
         &self.context.edge
     }
 
-    /// The counters, for metrics.
     pub fn counts(&self) -> ServiceCounts {
         ServiceCounts { edge: self.view().counts(), heat: vec![self.context.load.usage.clone()] }
     }
 
-    /// Who is being delayed and why, for metrics.
+    /// Which clients are delayed and why, for metrics.
     #[doc(hidden)]
     pub fn delays(&self) -> Delays {
         Delays { transport: self.context.calls.streams().delays(), ..self.view().delays() }
@@ -163,7 +162,6 @@ impl EdgeServices {
         self.multi_step.owner(call).or_else(|| self.backups.owner(call))
     }
 
-    /// Moves the gathered requests to `inbox`.
     pub fn collect(&mut self, inbox: &mut Vec<DriverInput>) {
         self.context.collect(inbox);
     }
@@ -173,7 +171,6 @@ impl EdgeServices {
         self.own.expect_answer(self.context.ask_internal(by, query))
     }
 
-    /// The comparisons with etcd that these services report.
     #[doc(hidden)]
     pub fn comparisons(&self) -> &EtcdComparisons {
         &self.context.reports.comparisons
@@ -214,8 +211,7 @@ impl EdgeServices {
         }
     }
 
-    /// Starts the hand-over of the leadership. Call it once for a member, whatever the number of
-    /// its services.
+    /// Starts the leadership transfer. Call it once per member, not once per edge.
     pub fn hand_over(&mut self) {
         self.context.submit(Edge::transfer_leadership);
     }
@@ -228,7 +224,8 @@ impl EdgeServices {
         if let Some(why) = status.refusal() {
             self.end_long_lived(why, |method| is_always_served(method, &status));
         }
-        // Clients do not repeat a refused write at another member. They must leave the connection.
+        // Close the connections, because clients do not retry a refused write at another member by
+        // themselves.
         if !std::mem::replace(&mut self.is_withdrawn, status.refusal().is_some())
             && self.is_withdrawn
         {
@@ -243,7 +240,7 @@ impl EdgeServices {
         self.context.calls.shrink(now);
     }
 
-    /// When [`EdgeServices::deliver`] has work without a turn of the driver.
+    /// The next time at which [`EdgeServices::deliver`] has work, even if the driver has no turn.
     pub fn deadline(&self) -> Instant {
         let calls = &self.context.calls;
         self.view()
@@ -256,8 +253,8 @@ impl EdgeServices {
     fn begin(&mut self, call: Call) {
         let Call { stream, method, metadata, message, .. } = call;
         if let Some(rejection) = self.refusal(method, &metadata) {
-            // The connection may have been on its way to this edge when the member withdrew. A health
-            // check only makes the member greet `holdfast ctl`.
+            // Close this connection, too: it may have reached this edge after the member sent its clients
+            // away. A health check is exempt, because `holdfast ctl` sends one to get the HTTP/2 preface.
             if self.is_withdrawn && method != Method::HealthCheck {
                 self.context.calls.streams().drain_connection_of(stream);
             }
@@ -300,7 +297,7 @@ impl EdgeServices {
     }
 
     fn message(&mut self, stream: StreamId, message: &Bytes) {
-        // The first message of a batch sets its time, even if the message is ignored.
+        // The first message of a batch sets the batch's arrival time, even if the message is ignored.
         self.context.arrival_time();
         match self.method_of(stream) {
             Some(Method::Watch) => self.watches.request(stream, message, &mut self.context),
@@ -309,7 +306,6 @@ impl EdgeServices {
         }
     }
 
-    /// Continues the call of a stream that has room again.
     fn writable(&mut self, stream: StreamId) {
         self.context.calls.set_writable(stream);
         self.multi_step.resume(stream, &mut self.context);
@@ -350,7 +346,7 @@ impl EdgeServices {
         context.edge.tick_watches(now);
         while let Some(stream) = context.edge.next_watch() {
             let stream = StreamId(stream.0);
-            // The hub names a full stream again once its connection can take more.
+            // A full stream is skipped. `next_watch` returns it again once its connection has room.
             if is_internal(stream) {
                 self.multi_step.poll_watch(stream, context);
             } else if !context.long.has(stream)
@@ -371,7 +367,6 @@ impl EdgeServices {
         }
     }
 
-    /// Ends a call of any service early.
     fn end(&mut self, stream: StreamId, status: GrpcStatus) {
         self.multi_step.abandon(stream, &mut self.context);
         self.backups.forget(stream, &mut self.context);

@@ -1,6 +1,6 @@
 //! What a member reports about itself: facts, counters, spans and slow calls.
 //!
-//! The crate `holdfast-pages` writes these to the log, the page of metrics and a collector of traces.
+//! The crate `holdfast-pages` writes these to the log, the metrics text and a collector of traces.
 
 #[doc(hidden)]
 pub mod delays;

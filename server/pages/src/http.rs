@@ -5,7 +5,7 @@
 //! The answers come from a [`Probe`], so this module knows nothing of a member's internals.
 //! Requests below `/v3/` go to [`crate::http::json_gateway`].
 //!
-//! Only the page of metrics can be compressed.
+//! Only the metrics text can be compressed.
 //!
 //! Laws:
 //!  1. Paths, methods, status codes, bodies and content types are etcd's; other paths are 404,
@@ -93,7 +93,7 @@ pub trait Probe {
         false
     }
 
-    /// Whether the cluster goes on without this member, because its disk is full.
+    /// Whether this member's disk is full, and the cluster continues without it.
     #[doc(hidden)]
     fn is_spared(&self) -> bool {
         false
@@ -104,7 +104,7 @@ pub trait Probe {
     /// The versions of the cluster and of its storage.
     fn versions(&self) -> Versions;
 
-    /// The page of metrics for connections to this kind of listener.
+    /// The metrics text for connections to this kind of listener.
     async fn metrics(&self, surface: Surface) -> String;
 
     /// Counts the result of a health check. A failed check has a reason, which is logged.
@@ -124,7 +124,6 @@ pub struct Versions {
     pub storage: Option<String>,
 }
 
-/// The kind of listener that has accepted a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Surface {
     /// `--listen-client-urls`.
@@ -156,7 +155,7 @@ enum Relaying {
     #[default]
     No,
     BesideHttp,
-    /// The first request is known to be of `ctl console`, and the connection ends after it.
+    /// The first request is known to come from `ctl console`, and the connection ends after it.
     Once,
 }
 
@@ -185,7 +184,7 @@ pub struct HttpOptions {
     pub access: Access,
     /// Serves the paths below `/v3/` of [`Surface::Client`]. `None` if there are no such paths.
     pub gateway: Option<Rc<Gateway>>,
-    /// Whether [`Surface::Client`] has profiles.
+    /// Whether [`Surface::Client`] serves pprof profiles.
     pub profiles: bool,
     /// A connection is closed if the head of a request is still incomplete after two of these
     /// periods.
@@ -218,7 +217,6 @@ pub const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The most header fields of a request; hyper answers 431 to more.
 const HEADERS_MAX: usize = 100;
 
-/// Serves one connection until its end.
 pub async fn serve<T, P>(io: T, visitor: AcceptedConnection, probe: Rc<P>, options: Rc<HttpOptions>)
 where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
@@ -314,7 +312,7 @@ async fn handle(
     line: HangUp,
     upgraded: &Cell<Option<Socket>>,
 ) -> Reply {
-    // `ctl console` is a client like one of gRPC, to which `--host-whitelist` does not apply.
+    // `--host-whitelist` does not apply to `ctl console`, just as it does not apply to gRPC clients.
     if request.uri().path().starts_with(console::RELAYED)
         && request.extensions().get::<Visitor>().is_some_and(|it| it.relaying != Relaying::No)
         && let Some(console) = probe.console()
@@ -330,7 +328,7 @@ async fn handle(
 }
 
 /// Lets a request wait if its answer needs a member that is ready (law 4). Returns an error if the
-/// client stops sending meanwhile, so that a client that has gone does not keep a place.
+/// client stops sending meanwhile, so that a client that has gone holds no connection permit.
 async fn await_start(
     path: &str,
     probe: &impl Probe,
@@ -353,7 +351,6 @@ async fn await_start(
     None
 }
 
-/// The prefix of the paths of profiles.
 pub const PROFILES: &str = "/debug/pprof";
 
 const UNREADY: &str = "this member does not serve clients yet";
@@ -362,9 +359,8 @@ const UNREADY: &str = "this member does not serve clients yet";
 /// only once, and cannot work without it.
 const VERSION_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Refuses a request that has no host or several ones (RFC 9112, 3.2), or whose host is not
-/// allowed. Also refuses a request to the gateway whose client expects to be the user in its
-/// certificate.
+/// Refuses a request that has no host or several (RFC 9112, 3.2), or whose host is not allowed.
+/// Also refuses a gateway request whose client certificate names a user.
 fn refusal<B>(
     request: &Request<B>,
     probe: &impl Probe,
@@ -395,8 +391,8 @@ fn refusal<B>(
 /// etcd's refusal of a gateway call whose client certificate has a common name.
 const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
-/// Answers a request, and tells browsers which pages may read the answer. `elsewhere` is the
-/// answer to a path that is not served as it is.
+/// Answers a request, with the CORS headers for browsers. `elsewhere` is the redirect or the error
+/// for a path that is not served as it is.
 async fn answer(
     request: Request<RequestBody>,
     elsewhere: Option<Reply>,
@@ -486,14 +482,14 @@ async fn respond<P: Probe, B>(request: &Request<B>, probe: &P, surface: Surface)
     }
 }
 
-/// The page of metrics, compressed with gzip if the client accepts that, as Prometheus does.
+/// The metrics text, compressed with gzip if the client accepts that, as Prometheus does.
 async fn metrics(probe: &impl Probe, fields: &HeaderMap, surface: Surface) -> Reply {
     let page = probe.metrics(surface).await;
     let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
     if !takes_gzip(fields) {
         return typed(StatusCode::OK, kind, page);
     }
-    // Another thread compresses the page, because this one drives the log.
+    // Compress on another thread, because this is the driver's thread.
     let packed = aside(move || {
         let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
         packer.write_all(page.as_bytes()).and_then(|()| packer.finish())
@@ -526,7 +522,6 @@ fn version(probe: &impl Probe) -> Reply {
     typed(StatusCode::OK, "application/json", body)
 }
 
-/// Refuses every method but GET.
 fn only_get<B>(request: &Request<B>) -> Option<Reply> {
     if request.method() == Method::GET {
         return None;

@@ -1,5 +1,5 @@
-//! What a member shows beside gRPC: pages over [`http`], the console, [`metrics`], [`traces`] and the
-//! lines of its log.
+//! What a member serves beside gRPC: the endpoints of [`http`], the console, [`metrics`],
+//! [`traces`] and the lines of its log.
 //!
 //! Leaves out the start, which connects these to a member (`holdfast-host`).
 

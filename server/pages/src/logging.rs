@@ -13,7 +13,7 @@
 //!  2. Logging never waits: lines go through a bounded queue to a thread of their own. If the queue
 //!     is full, lines are dropped, and a later line reports their number.
 //!  3. A sink that fails loses lines; it stops neither the process nor the other sinks.
-//!  4. Of other crates only warnings and errors are shown.
+//!  4. From other crates, only warnings and errors are shown.
 //!  5. Keys, tokens and the passwords of URLs are hidden in every value
 //!     ([`holdfast_tls::secrets`]).
 //!
@@ -68,7 +68,6 @@ fn open(output: &Output, rotation: Option<&Rotation>) -> Result<Sink, String> {
     }
 }
 
-/// An output of log lines.
 pub type Sink = Box<dyn Write + Send>;
 
 /// Starts logging for the whole process.
@@ -88,7 +87,7 @@ pub fn install(options: &LogOptions) -> Result<Logging, String> {
 /// Makes a layer that logs to `sinks`, and the handle that flushes it.
 ///
 /// # Errors
-/// The system gives no thread.
+/// The thread cannot be spawned.
 pub fn start(level: Level, format: Format, sinks: Vec<Sink>) -> io::Result<(LineLayer, Logging)> {
     let (queue, lines) = sync_channel(QUEUE_LINES);
     let dropped = Arc::new(AtomicU64::new(0));
@@ -158,7 +157,6 @@ impl Logging {
     }
 }
 
-/// Turns events into lines.
 pub struct LineLayer {
     filter: LevelFilter,
     format: Format,

@@ -2,7 +2,7 @@
 //! and Holdfast's own, `holdfast_*`.
 //!
 //! The table in docs/monitoring/METRICS.md lists all metrics of etcd, and why some are missing. A
-//! test compares it with the page.
+//! test compares it with the metrics text.
 //!
 //! | metric | fed by |
 //! |---|---|
@@ -45,13 +45,13 @@
 //!     check, a peer or a request.
 //!  2. A counter never goes down; names and types are etcd's, gauges named `_total` included.
 //!  3. Serving clients never waits for a scrape: each thread counts in its own memory, and the
-//!     scrape reads that. Most of the page is written on another thread than the driver's.
+//!     scrape reads that. Most of the metrics text is written on another thread than the driver's.
 //!
 //! No request takes a lock or reads the clock for a metric. The times of calls and of log entries
 //! come from the times at which a turn or a read of a socket begins and ends.
 //!
-//! Worked example: a fact that the leader changed to a member adds 1 to
-//! `etcd_server_leader_changes_seen_total`, the first leader included; losing it adds nothing.
+//! Worked example: each new leader, the first included, adds 1 to
+//! `etcd_server_leader_changes_seen_total`. Losing the leader adds nothing.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -107,7 +107,7 @@ pub use process::resident_bytes;
 use replacements::Replacements;
 use work::Work;
 
-/// The counters that other parts of a member keep. They are read for each page.
+/// The counters that other parts of a member keep. They are read for each scrape.
 pub struct Sources {
     /// The call counters of each thread.
     pub calls: Vec<Arc<CallTallies>>,
@@ -116,7 +116,7 @@ pub struct Sources {
     pub archive: Option<Rc<RefCell<Archive>>>,
 }
 
-/// The part of the page about calls and the process: thousands of lines.
+/// The part of the metrics text about calls and the process: thousands of lines.
 pub struct Rest {
     calls: Vec<Arc<CallTallies>>,
     extensive: bool,
@@ -136,13 +136,13 @@ impl Rest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreFacts {
     pub revision: Revision,
-    /// Where history begins.
+    /// The revision of the last compaction.
     pub compacted: Revision,
     /// Live keys.
     pub keys: u64,
-    /// Bytes of data and history.
+    /// Bytes of the data, including old revisions.
     pub size_bytes: u64,
-    /// The part of it that is not garbage.
+    /// The part of `size_bytes` that is not garbage.
     pub size_in_use_bytes: u64,
     /// The quota in force; negative without one.
     pub quota_bytes: i64,
@@ -154,7 +154,6 @@ pub struct StoreFacts {
     pub unsaved_bytes: u64,
 }
 
-/// A health check that was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
     Health,
@@ -184,7 +183,7 @@ pub struct Metrics {
     prefix_usage: RefCell<Vec<PrefixUsage>>,
     delays: RefCell<Delays>,
     parts: RefCell<Vec<Part>>,
-    /// Number of pages that were requested.
+    /// Number of requests for the metrics text.
     scrapes: Counter,
     cluster_version: RefCell<Option<String>>,
     leader: Cell<Option<MemberId>>,
@@ -208,7 +207,6 @@ pub struct Metrics {
     pub(crate) memory: Option<MemorySources>,
 }
 
-/// The results of one check of `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, Default)]
 struct CheckCounts {
     last_passed: bool,
@@ -260,7 +258,7 @@ impl Metrics {
         }
     }
 
-    /// The same metrics with the counters of TLS, by the name of the endpoint.
+    /// Adds the TLS counters, by the name of the endpoint.
     pub fn with_tls(self, tls: Vec<(&'static str, Arc<Tallies>)>) -> Metrics {
         Metrics { tls, ..self }
     }
@@ -291,12 +289,11 @@ impl Metrics {
         assert!(self.sources.set(sources).is_ok(), "a member has its sources once");
     }
 
-    /// How long the archive has lacked a change that this member is to write.
+    /// How long the archive has lacked a change that this member should write to it.
     pub(crate) fn archive_lag(&self) -> Option<Duration> {
         Some(self.sources.get()?.archive.as_ref()?.borrow().lag(self.now.get()))
     }
 
-    /// The call counters of each thread.
     pub(crate) fn calls(&self) -> &[Arc<CallTallies>] {
         self.sources.get().map_or(&[], |sources| &sources.calls)
     }
@@ -311,8 +308,8 @@ impl Metrics {
         self.ages.note(now, revision);
     }
 
-    /// Takes the times of the turn that was observed last. Returns how late a leader's heartbeats
-    /// are, if they are.
+    /// Records the times of the last observed turn. Returns how late a leader's heartbeats are, if
+    /// they are late.
     pub fn measure(&self, status: &Status, turn: &TurnTimes) -> Option<Duration> {
         let peers = self.peers().map_or(0, |peers| peers.connected());
         let late = self.work.measure(status, turn, (peers > 0).then_some(self.heartbeat));
@@ -321,7 +318,6 @@ impl Metrics {
         late
     }
 
-    /// The end of the last turn.
     pub fn now(&self) -> Instant {
         self.now.get()
     }
@@ -391,7 +387,7 @@ impl Metrics {
         self.damage.lacks_data.get()
     }
 
-    /// Whether the cluster goes on without this member, because its disk is full.
+    /// Whether this member's disk is full, and the cluster continues without it.
     pub(crate) fn is_spared(&self) -> bool {
         self.damage.is_spared.get()
     }
@@ -419,7 +415,6 @@ impl Metrics {
         *self.delays.borrow_mut() = delays;
     }
 
-    /// Sets the largest prefixes of the store.
     pub fn set_parts(&self, parts: Vec<Part>) {
         *self.parts.borrow_mut() = parts;
     }
@@ -478,7 +473,7 @@ impl Metrics {
         self.delays.borrow().render_flows(&mut exposition);
     }
 
-    /// The rest of the page, which takes longer and can be written on any thread.
+    /// The rest of the metrics text, which takes longer and can be written on any thread.
     pub fn rest(&self) -> Rest {
         Rest { calls: self.calls().to_vec(), extensive: self.extensive }
     }
@@ -630,7 +625,7 @@ impl Metrics {
     }
 
     fn render_checks(&self, exposition: &mut Exposition<'_>) {
-        // The current request is in flight, and counts as answered only on the next page.
+        // The current scrape is in flight, and counts as answered only in the next scrape.
         let scrapes = self.scrapes.get();
         self.scrapes.add(1);
         exposition

@@ -6,8 +6,8 @@
 //!
 //! Law: a report is made only if somebody asks, and at most once in a period.
 //!
-//! Worked example: every two seconds the monitor takes the load of all edges. It adds one point to
-//! the history. The next report is about the last five periods.
+//! Worked example: every two seconds the monitor takes the load of all edges, and adds one point to
+//! the samples. The next report is about the last five periods.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Starts the monitor's task, and returns the history that it fills.
+    /// Starts the monitor's task, and returns the samples that it fills.
     pub fn start(self) -> Rc<RefCell<Samples>> {
         let samples = Rc::<RefCell<Samples>>::default();
         tokio::task::spawn_local(self.run(samples.clone()));

@@ -10,8 +10,8 @@
 //!  2. A start waits while another process uses the directory, as etcd does. A killed process may
 //!     still be ending when the next one is started.
 //!  3. A folder is changed only under its lock. Earlier releases take the same lock.
-//!  4. What a member notes about its files goes into the folder that it has opened, whatever its path
-//!     names by then.
+//!  4. A member writes its notes into the folder that it has opened, even if the path leads to
+//!     another folder by then.
 //!
 //! Worked example: a fresh `default.etcd` is made with permissions 0700 and gets `member/lock`.
 
@@ -100,12 +100,12 @@ impl DataDir {
         Ok(DataDir { layout: Layout::of(path), wal_dir: None, is_served: false, warnings })
     }
 
-    /// The same directory, with its log in another one (`--wal-dir`) if that is set.
+    /// Sets the directory of the log (`--wal-dir`), if there is one.
     pub fn with_log(self, wal_dir: Option<&Path>) -> DataDir {
         DataDir { wal_dir: wal_dir.map(Path::to_path_buf), ..self }
     }
 
-    /// The same directory, for a member that will run in it.
+    /// Declares that a member will run in this directory.
     pub fn served(self) -> DataDir {
         DataDir { is_served: true, ..self }
     }
@@ -120,9 +120,9 @@ impl DataDir {
         self.layout.data_dir.display().to_string()
     }
 
-    /// Marks the data in the directory as unusable, with the reason. This is for a member that has
-    /// lost its data and has begun again without it. Its peers refuse it. But if it founded its
-    /// cluster alone, it would serve clients after each start until they do.
+    /// Marks the data in the directory as unusable, with the reason. This is for a member that has lost
+    /// its data and has started again empty. Its peers refuse it. But without the mark, a member that
+    /// founded its cluster alone would serve clients after each start until a peer refuses it.
     ///
     /// # Errors
     /// The system cannot write the mark.
@@ -136,8 +136,8 @@ impl DataDir {
         self.state() == Ok(State::InMember)
     }
 
-    /// Decides for good that the member's files are not used again. The next opening moves them
-    /// aside. `disk` is the one that the caller has locked.
+    /// Records permanently that the member's files must not be used again. The next open moves them
+    /// aside. `disk` must be the disk that the caller has locked.
     pub fn give_up_files(&self, disk: Arc<FileDisk>) -> Result<(), String> {
         self.abandon(disk).map_err(|cause| advised(cause, &self.layout.data_dir))
     }
@@ -167,7 +167,8 @@ impl DataDir {
     /// that. Migrates the layout of an earlier release, and completes a reset or a restore.
     ///
     /// # Errors
-    /// The data are marked as unusable, it is not clear which data count, or the system refuses.
+    /// The data is marked as unusable, it is not clear which folder has the valid data, or a system
+    /// call fails.
     pub fn open(&self, options: FileOptions) -> Result<FileDisk, String> {
         Ok(self.open_within(options, Duration::MAX)?.expect("the wait has no end"))
     }
@@ -212,8 +213,8 @@ impl DataDir {
         }
     }
 
-    /// Notes that an import is complete, if there was one. Logs what deleting `member` means while
-    /// it has etcd's files.
+    /// Records that an import is complete, if there was one. While `member` has etcd's files, logs
+    /// what deleting that folder would do.
     pub fn conclude_import(&self) {
         if self.state() == Ok(State::Beside) && self.layout.side.join(SUPERBLOCK).exists() {
             let done = self.layout.side.join(origin::DONE);
@@ -249,7 +250,7 @@ impl DataDir {
             io::ErrorKind::ResourceBusy => Obstacle::Busy(error.to_string()),
             _ => self.unopened(&error),
         })?;
-        // The disk takes its own lock, so another process may have come in between.
+        // The disk takes its own lock, so another process may have changed the directory before that.
         if self.state()? != state {
             return Err(Obstacle::Busy("another process has changed the directory".to_owned()));
         }
@@ -265,12 +266,12 @@ impl DataDir {
         }
     }
 
-    /// Brings the data and the log to their places. Returns the state after that.
+    /// Moves the data and the log to their folders. Returns the state after that.
     fn arrange(&self) -> Result<State, Obstacle> {
         let layout = &self.layout;
         layout.refuse_nesting()?;
-        // With `--wal-dir`, a later start sees by the side folder's note that only `member` was
-        // deleted. Without the note, the disk of the data directory may not be mounted.
+        // With `--wal-dir`, a note in the side folder (`holdfast`) tells a later start that only `member`
+        // was deleted. If the note is missing, too, the disk of the data directory may not be mounted.
         let needs_side = layout::exists(&layout.side)?
             || layout.has_data_of_etcd()?
             || (self.is_served && self.wal_dir.is_some());
@@ -287,7 +288,7 @@ impl DataDir {
             steps::run(&steps::fence_member(layout))?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
-        // No file is moved through a link before it is known whose log the link leads to.
+        // Check whose log the link leads to, before any file is moved through the link.
         let is_linked = folder.join("wal").is_symlink();
         if is_linked {
             log::link_to_log(folder, wal_dir)?;
@@ -303,7 +304,7 @@ impl DataDir {
             }
             log::link_to_log(folder, wal_dir)?;
         }
-        // The member starts on a full disk, too. The next start tries again.
+        // A failure is only logged, so that the member can start on a full disk. The next start retries.
         if let Err(error) = log::tying(folder).and_then(|tying| steps::run(&tying)) {
             warn!(%error, "the id of the log directory could not be written");
         }
@@ -313,8 +314,8 @@ impl DataDir {
         Ok(state)
     }
 
-    /// Marks the `member` that a restore is about to fill. Removes the mark before a member runs
-    /// there, which is after the side folder's data was set aside.
+    /// Writes the file `restored` into a `member` that a restore is about to fill. Removes that file
+    /// before a member runs there. By then, the data in the side folder (`holdfast`) is set aside.
     fn mark_restored(&self) -> Result<(), Cause> {
         let mark = self.layout.member.join(layout::RESTORED);
         if self.is_served {
@@ -327,7 +328,7 @@ impl DataDir {
         }
     }
 
-    /// Moves the side folder's data where it belongs. Returns the state after that.
+    /// Moves the data of the side folder (`holdfast`) where it belongs. Returns the state after that.
     fn arrange_side(&self) -> Result<State, Obstacle> {
         let (layout, mut state) = (&self.layout, self.state()?);
         if matches!(state, State::Beside | State::ToMigrate) {
@@ -335,7 +336,8 @@ impl DataDir {
             let shared = layout.member.join("wal");
             let place = link::place(&layout.side);
             if place != layout.side.join("wal") && log::are_same(&place, &shared) {
-                // This is a copy. Its log would otherwise count as a remnant of the original's.
+                // This directory is a copy. Link it to its own log, which would otherwise count as
+                // a remnant of the original's log.
                 link::make(&layout.side, &place)?;
             }
             steps::run(&steps::log_extraction(layout)?)?;
@@ -360,8 +362,8 @@ impl DataDir {
         Ok(state)
     }
 
-    /// Writes the notes that later starts need. The member starts on a full disk, too, so a failure
-    /// is only logged, and the next start tries again.
+    /// Writes the notes that later starts need. A failure is only logged, so that the member can
+    /// start on a full disk. The next start retries.
     fn write_notes(&self, state: State) {
         let mut written = steps::run(&steps::fence_side(&self.layout));
         if state == State::Beside {
@@ -373,12 +375,12 @@ impl DataDir {
         }
     }
 
-    /// Copies the side folder's data to `member`. If that is impossible, the member goes on with
-    /// the data where it is.
+    /// Copies the data of the side folder (`holdfast`) to `member`. If that is impossible, the
+    /// member uses the data where it is.
     fn migrate(&self) -> Result<(), Obstacle> {
         let layout = &self.layout;
         let (member, side) = (layout.member.display(), layout.side.display());
-        // `member` takes its id from the log, so a wrong log must be noticed before the move.
+        // `member` adopts the id of the log directory, so a wrong log must be detected before the move.
         log::link_to_log(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
         let error = if layout.side_is_apart() {
             format!("{side} is on a file system of its own: mount or link that as {member}")
@@ -397,14 +399,13 @@ impl DataDir {
     }
 }
 
-/// Why a directory cannot be opened now.
 #[derive(Debug)]
 enum Obstacle {
     /// Another process uses it.
     Busy(String),
     /// Waiting does not help.
     Refused(Cause),
-    /// The same, for the directory of the log. The text names that directory.
+    /// Like `Refused`, but the cause is in the directory of the log. The text names that directory.
     OfLog(Cause),
 }
 
@@ -439,8 +440,8 @@ fn lock(folder: &Path) -> Result<Lock, Obstacle> {
 struct Lock(File);
 
 impl Drop for Lock {
-    /// Closing is not enough. A child process that another thread is starting has a copy of each
-    /// descriptor, and that copy would keep the lock.
+    /// Unlocks explicitly, because closing is not enough. A child process that another thread is
+    /// starting has a copy of each descriptor, and that copy would keep the lock.
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }
@@ -465,7 +466,7 @@ pub fn mark_unusable(folder: &Path, why: &Fault) -> io::Result<()> {
     write_file(&folder.join(DISOWNED), why.to_string().as_bytes())
 }
 
-/// Refuses data that is marked as unusable. The folder must be locked, because the process before
+/// Refuses data that is marked as unusable. The folder must be locked, because the previous process
 /// may write the mark when it ends.
 pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
     let note = folder.join(DISOWNED);
@@ -476,8 +477,8 @@ pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
     }
 }
 
-/// Refuses the files of a restore that has not written its state. A start would take the earliest of
-/// them for a new member, and serve an empty store.
+/// Refuses the files of a restore that has not written its state. Otherwise a start would mistake
+/// the first files of the restore for a new member, and serve an empty store.
 pub(crate) fn refuse_unfinished_restore(folder: &Path) -> Result<(), Cause> {
     if !layout::exists(&folder.join(layout::RESTORED))? || layout::exists(&folder.join(SUPERBLOCK))?
     {
@@ -493,7 +494,6 @@ pub(crate) fn refuse_unfinished_restore(folder: &Path) -> Result<(), Cause> {
 /// The file that [`DataDir::mark_unusable`] writes.
 const DISOWNED: &str = "disowned";
 
-/// The pause between two attempts to lock the directory.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// The pause between two log lines about the wait.

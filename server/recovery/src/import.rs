@@ -14,7 +14,7 @@
 //!  1. etcd's files are never changed.
 //!  2. The superblock is made last. Without it, the next start begins again, unless the member has
 //!     run since.
-//!  3. Only the data of a member without others is imported, because members of etcd and Holdfast
+//!  3. Only the data of a cluster with one member is imported, because members of etcd and Holdfast
 //!     do not understand each other. If there are several members, the refusal contains the
 //!     commands that move them. Members that etcd has restored but never run all have the same
 //!     data, so each of them is imported.
@@ -108,7 +108,7 @@ pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<
     remove_unfinished(&**disk)?;
     let made = make(config, disk, etcd);
     if made.is_err() {
-        // The rest takes space. The next start removes it in any case.
+        // Free the space of the unfinished files. If that fails, the next start removes them.
         let _ = remove_unfinished(&**disk);
     }
     let Made { revision, records } = made.map_err(unfit)?;
@@ -122,7 +122,6 @@ pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<
     Ok(())
 }
 
-/// The result of an import.
 struct Made {
     revision: i64,
     records: u64,
@@ -173,7 +172,7 @@ fn members_of(etcd: &EtcdDir) -> Vec<Member> {
     members
 }
 
-/// Refuses a member that has others, or was removed from its cluster (law 3).
+/// Refuses a member whose cluster has other members, or that was removed from its cluster (law 3).
 fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<(), Cause> {
     let own = MemberId(etcd.log.metadata().member);
     if members.len() > 1 && !origin::is_unused(etcd) {
@@ -198,7 +197,7 @@ fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
     let Layout { member, side, .. } = layout;
     Ok(match layout.state(wal_dir)? {
         State::Beside if side.join(SUPERBLOCK).exists() => false,
-        // Unless an import was interrupted, a log belongs to a member that has lost its superblock.
+        // Unless an import was interrupted, a log here belongs to a member that has lost its superblock.
         State::Beside => {
             let is_interrupted = side.join(NOTE).exists() && !side.join(DONE).exists();
             is_interrupted || !has_file(&side.join("wal"), &["seg"])?

@@ -14,7 +14,7 @@
 //!  1. The members of a new cluster that restore the same snapshot begin with the same state, at
 //!     the same place of the log. A member that joins later cannot begin at the start of the log,
 //!     so it gets a snapshot.
-//!  2. An interrupted restore leaves a directory that no member starts from: the mark `restored` is
+//!  2. An interrupted restore leaves a directory that no member starts from: the file `restored` is
 //!     made first, and the superblock last.
 //!
 //! Leaves out the command line (`etcdutl` in `holdfast-cli`).
@@ -78,7 +78,6 @@ pub enum Source<'a> {
         url: &'a str,
         /// A file with secret keys, if the archive is encrypted.
         keys: Option<&'a Path>,
-        /// The wanted moment.
         target: Target,
         /// The timeline to restore from. `None`: the newest one that has the moment.
         timeline: Option<Timeline>,
@@ -91,15 +90,15 @@ pub struct Order<'a> {
     /// The new member's configuration: `--data-dir`, `--wal-dir`, `--name`, the flags for the
     /// initial cluster, and limits.
     pub config: &'a Config,
-    /// Accept a file without a checksum, or with a wrong one. Of a Holdfast whose log cannot be
-    /// read, accept the checkpoint alone.
+    /// Accept a file without a checksum, or with a wrong one. If the log of a stopped Holdfast
+    /// cannot be read, accept its checkpoint alone.
     pub skip_hash_check: bool,
     /// Raise the newest revision by this number, and compact the store there. Watchers then learn
     /// that they have to start over.
     ///
-    /// Without it, a restore from an archive raises the revision above all revisions that clients
-    /// can have seen. If resource versions went back, Kubernetes would take new data for data that
-    /// it knows.
+    /// If this is `None`, a restore from an archive raises the revision above all revisions that
+    /// clients can have seen. If resource versions went back, Kubernetes would mistake new data for
+    /// data that it has seen.
     pub bump_revision: Option<u64>,
 }
 
@@ -115,7 +114,8 @@ pub struct Restored {
     pub raised: u64,
     /// The time of the last restored entry. `None` if the source does not record it.
     pub time: Option<Time>,
-    /// Whether the change after the wanted time has no time of its own, and so may be older.
+    /// Whether the first change that was not restored has no timestamp, and so may be older than
+    /// the wanted time.
     pub is_next_undated: bool,
 }
 
@@ -154,7 +154,7 @@ pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restore
     made
 }
 
-/// Fills an empty data directory (law 2).
+/// Fills an empty data directory. The superblock is written last (law 2).
 fn make(
     order: &Order<'_>,
     source: &OpenSource,

@@ -10,12 +10,11 @@ use tempfile::{Builder, TempDir};
 pub struct Scratch(TempDir);
 
 impl Scratch {
-    /// A new, empty directory.
     pub fn new(name: &str) -> Scratch {
         Scratch::below(&std::env::temp_dir(), name).expect("the directory can be made")
     }
 
-    /// The same in memory if possible, for a test that syncs very often.
+    /// A new, empty directory, in memory if possible, for a test that syncs very often.
     pub fn in_memory(name: &str) -> Scratch {
         Scratch::below(Path::new("/dev/shm"), name).unwrap_or_else(|_| Scratch::new(name))
     }

@@ -1,4 +1,4 @@
-//! Tells a directory from a bucket of S3 in the URL of an archive.
+//! Parses the URL of an archive, which names a directory or a bucket of S3.
 
 use std::path::Path;
 

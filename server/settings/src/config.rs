@@ -80,9 +80,9 @@ const NO_MACHINE: Machine<'static> = Machine {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Run(Box<Config>),
-    /// Print this and leave with exit code 0.
+    /// Print this text and exit with code 0.
     Help(String),
-    /// Print this and leave with exit code 0.
+    /// Print this text and exit with code 0.
     Version(String),
 }
 
@@ -184,12 +184,12 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
     /// `--quota-backend-bytes`: 0 means a share of the file system, a negative number no limit.
     pub quota_backend_bytes: i64,
-    /// `--auto-compaction-mode` and `--auto-compaction-retention`; `None` keeps all history.
+    /// `--auto-compaction-mode` and `--auto-compaction-retention`; `None` keeps all old revisions.
     pub auto_compaction: Option<AutoCompaction>,
     /// `--corrupt-check-time`, `--compact-hash-check-time`: which hashes the leader compares, and
     /// how often.
     pub hash_checks: HashChecks,
-    /// `--feature-gates`, and the old flags that some gates have replaced.
+    /// `--feature-gates`, and the old flags that some feature gates have replaced.
     pub feature_gates: FeatureGates,
     pub reuse_port: bool,
     /// `--memory-mlock`
@@ -294,8 +294,7 @@ fn decoded(
         Err(_) if flags::of_variable(&name).is_some_and(|flag| flags::find(&flag).is_some()) => {
             Err(refused(&format!("the variable {name}")))
         }
-        // No flag reads this variable. It is kept for the warning about its name, which can be
-        // misspelt.
+        // No flag reads this variable. It is kept only to warn that its name may be misspelt.
         Err(value) => Ok((name, value.to_string_lossy().into_owned())),
     });
     Ok((args, env.collect::<Result<_, _>>()?))
@@ -448,7 +447,8 @@ fn data_dir(values: &Values, name: &str) -> PathBuf {
 
 fn limits(values: &Values) -> Result<Limits, ConfigError> {
     let election_timeout = Duration::from_millis(values.count("election-timeout"));
-    // In etcd a negative number means no limit. A slice always has one, and no client sees it.
+    // In etcd a negative number means no limit. Here the work of one turn always has a limit, which
+    // clients cannot observe.
     let compaction_batch = match usize::try_from(values.signed("compaction-batch-limit")) {
         Ok(given @ 1..) => given,
         _ => Limits::default().compaction_batch,
@@ -509,8 +509,8 @@ fn period(values: &Values, flag: &str) -> Result<Duration, ConfigError> {
     })
 }
 
-/// The durations above which the log reports a call as slow. All calls are slow if a duration is
-/// zero or negative. Only a `--warning-unary-request-duration` of 0 means the default.
+/// The durations above which the log reports a call as slow. With zero or a negative duration, all calls
+/// are slow. The exception is a `--warning-unary-request-duration` of 0, which means the default.
 fn slow(values: &Values) -> SlowOptions {
     let span = |flag| Duration::from_nanos(u64::try_from(values.duration_ns(flag)).unwrap_or(0));
     let call = match values.duration_ns("warning-unary-request-duration") {
@@ -564,14 +564,13 @@ fn warn_of_values(values: &Values, limits: &Limits, warnings: &mut Vec<String>) 
     }
 }
 
-/// The highest value of `--edge-threads`.
 const EDGE_THREADS_MAX: usize = EDGES_MAX - 1;
 
 /// etcd warns above this size.
 const REQUEST_BYTES_ADVISED: usize = 10 << 20;
 
-/// Half of the longest log segment, and of a frame between members. Both have 64 MiB, so an entry fits
-/// into them together with its headers.
+/// Half of 64 MiB, the maximum size of a log segment and of a frame between members. So an entry
+/// fits into both, together with its headers.
 const REQUEST_BYTES_CEILING: usize = 32 << 20;
 
 /// gRPC for Go raises shorter intervals to this.

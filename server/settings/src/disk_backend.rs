@@ -26,7 +26,6 @@ pub enum DiskBackend {
 }
 
 impl DiskBackend {
-    /// The backend of this name.
     pub fn parse(name: &str) -> Option<DiskBackend> {
         match name {
             "auto" => Some(DiskBackend::Auto),
@@ -87,7 +86,7 @@ fn ring(disk: Arc<FileDisk>, wake: &Arc<Notify>) -> std::io::Result<Rc<dyn DiskQ
     let (watched, wake) = (Rc::downgrade(&uring), wake.clone());
     tokio::task::spawn_local(async move {
         while let Ok(mut rung) = event.readable().await {
-            // The event's counter need not be read: the runtime is told of each new event.
+            // The eventfd need not be read, because the runtime is notified of each new event.
             rung.clear_ready();
             let Some(uring) = watched.upgrade() else { return };
             if uring.look() {

@@ -131,7 +131,7 @@ pub fn duration(span: Duration) -> String {
     took(span).to_string()
 }
 
-/// Writes a size with two digits in powers of a thousand: `20 kB`, `2.1 GB`.
+/// Writes a size with two significant digits, in powers of 1000: `20 kB`, `2.1 GB`.
 pub fn size(bytes: u64) -> String {
     const NAMES: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {
@@ -194,9 +194,9 @@ fn quote_char(letter: char, out: &mut String) {
     }
 }
 
-/// Whether Go prints a character as it is: no control character, no space of another width, no
-/// unassigned code. `escape_debug` uses the same list, but also escapes an apostrophe, and a combining
-/// character at the start of a text. So another character is put in front.
+/// Whether Go prints a character unescaped: it is no control character, unusual space or unassigned
+/// code. `escape_debug` follows the same rule, but also escapes an apostrophe, and a combining
+/// character at the start of a text. So this function puts another character in front.
 fn is_print(letter: char) -> bool {
     letter == '\'' || format!(".{letter}").escape_debug().nth(1) == Some(letter)
 }

@@ -24,9 +24,9 @@ pub enum Level {
     /// Events that may need attention.
     Warn,
     Error,
-    /// Only the end of the process.
+    /// Only the event that ends the process.
     Panic,
-    /// Only the end of the process.
+    /// Only the event that ends the process.
     Fatal,
 }
 
@@ -49,7 +49,7 @@ impl FromStr for Level {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     Json,
-    /// Columns, for people.
+    /// Human-readable columns.
     Console,
 }
 
@@ -80,7 +80,7 @@ impl Rotation {
     /// Reads the flag's JSON. The case of names does not matter.
     ///
     /// # Errors
-    /// The text is no JSON object of numbers and switches. The messages are etcd's.
+    /// The text is not a JSON object of numbers and booleans. The messages are etcd's.
     pub fn parse(json: &str, warnings: &mut Vec<String>) -> Result<Rotation, String> {
         let parsed: Value = serde_json::from_str(json)
             .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;

@@ -17,8 +17,8 @@ use super::watch::Watch;
 use crate::error::Error;
 
 impl Client {
-    /// Waits until this client leads the election, and publishes `value` as the leader's. Dropping
-    /// the future withdraws the candidate. If this process crashes, the next one leads after `ttl`.
+    /// Waits until this client leads the election, and publishes `value` as the leader's value. Dropping
+    /// the future withdraws the candidate. If this process crashes, the next candidate leads after `ttl`.
     ///
     /// The keys of an election begin with its name and a slash.
     pub async fn campaign(
@@ -67,7 +67,7 @@ impl Leadership {
         self.0.fencing_token()
     }
 
-    /// The condition for a transaction that this client still leads.
+    /// A transaction condition that holds while this client leads.
     pub fn is_held(&self) -> Compare {
         self.0.is_held()
     }
@@ -88,7 +88,7 @@ impl Leadership {
 pub struct Observer {
     client: Client,
     election: Bytes,
-    /// The watch of all candidates; `None` before the first call, and after it has ended.
+    /// The watch of all candidates; `None` before the first call, and after the watch has ended.
     watch: Option<Watch>,
     /// The last result; `None` before the first.
     reported: Option<Option<Entry>>,

@@ -101,7 +101,8 @@ impl Endpoints {
     }
 }
 
-/// The transport names a file by its flag of `holdfast ctl`, which the caller has not used.
+/// Replaces the flags of `holdfast ctl` in a transport error with plain words, because the caller
+/// has not used them.
 fn without_flags(message: &str) -> String {
     let message = message.replace("--cacert ", "the authority ");
     message.replace("--cert ", "the certificate ").replace("--key ", "the key ")

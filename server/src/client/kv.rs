@@ -49,7 +49,7 @@ impl Client {
         answer.map(Deleted::of).map_err(Error::of_call)
     }
 
-    /// Gives up the history before `revision`. Reads and watches of earlier revisions then fail.
+    /// Discards the old revisions before `revision`. Reads and watches of them then fail.
     pub async fn compact(&self, revision: Revision) -> Result<(), Error> {
         let request = pb::CompactionRequest { revision: revision.0, physical: false };
         self.timed().ask(&method::COMPACT, &request).await.map(drop).map_err(Error::of_call)
@@ -84,7 +84,7 @@ impl Keys {
     /// The keys from `start` on that are below `end`.
     pub fn between(start: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Keys {
         match end.as_ref() {
-            // No key is below these ends, but etcd's protocol gives both another meaning.
+            // These ends give an empty range, but have special meanings in etcd's protocol.
             [] | [0] => Keys::between([1], [1]),
             end => Keys { end: copy(end), ..Keys::starting_at(start) },
         }

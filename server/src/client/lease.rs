@@ -59,7 +59,7 @@ impl Client {
     pub async fn session(&self, ttl: Duration) -> Result<Session, Error> {
         let mut asked = Instant::now();
         let lease = self.grant(ttl).await?;
-        // A grant that has waited for an election leaves little time that is certain.
+        // After a slow grant, as during an election, little of the TTL is certain to be left.
         if asked.elapsed() > lease.ttl / 3 {
             asked = Instant::now();
             self.renew(lease.id).await?;
@@ -75,7 +75,7 @@ impl Client {
                 () = async { while let Renewal::Done(_) = keeper.next().await {} } => {}
             }
             drop(keeping);
-            // If this fails, the lease expires.
+            // If the revocation fails, the lease expires.
             drop(client.revoke(lease.id).await);
         });
         Ok(Session {

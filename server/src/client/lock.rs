@@ -46,8 +46,8 @@ impl Client {
 /// A lock that this client holds. Dropping it releases the lock in the background. Call
 /// [`Lock::unlock`] before you stop the member, or the lock stays until its time to live has passed.
 ///
-/// A holder that pauses for longer than its time to live loses the lock before it can notice that.
-/// Guard writes to the cluster with [`Lock::is_held`], and others with [`Lock::fencing_token`].
+/// A holder that pauses for longer than its time to live loses the lock before it can notice that. Guard
+/// writes to the cluster with [`Lock::is_held`], and writes to other systems with [`Lock::fencing_token`].
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
@@ -56,7 +56,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Takes the last place in the line for the lock.
+    /// Joins the queue of the lock's waiters.
     pub(super) async fn enqueue(
         client: &Client,
         name: &[u8],
@@ -68,7 +68,7 @@ impl Lock {
         Ok(Lock { session, place: place.map_err(Error::of_call)? })
     }
 
-    /// Waits until this place is the first one.
+    /// Waits until this client is first in the lock's queue.
     pub(super) async fn acquire(self) -> Result<Lock, Error> {
         tokio::select! {
             biased;
@@ -88,7 +88,7 @@ impl Lock {
         Revision(self.place.revision)
     }
 
-    /// The condition for a transaction that this lock is still held.
+    /// A transaction condition that holds while this lock is held.
     pub fn is_held(&self) -> Compare {
         Compare::created(self.key(), Relation::Equal, self.fencing_token())
     }
@@ -96,7 +96,7 @@ impl Lock {
     /// Waits until the lock is lost, or may be lost: see [`Session::lost`].
     pub async fn lost(&self) {
         let deleted = async {
-            // The session can outlast a time without a leader, in which this call fails.
+            // `deleted` fails while there is no leader. The session can survive that, so retry.
             while self.place.deleted().await.is_err() {
                 tokio::time::sleep(BETWEEN_ATTEMPTS).await;
             }

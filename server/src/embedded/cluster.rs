@@ -29,7 +29,7 @@ use relay_thread::{RelayHandle, RelayThread};
 /// The longest wait for a leader, or for members to become ready.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The time between two checks during such a wait.
+/// The polling interval while waiting for a leader or for readiness.
 const CHECK_EVERY: Duration = Duration::from_millis(2);
 
 /// A cluster for tests. Its members run in this process, in temporary folders, on free ports of
@@ -56,15 +56,15 @@ struct Seat {
     member: Option<Member>,
     config: Config,
     client_urls: Vec<String>,
-    /// The member's latest run, for the cluster's clients.
+    /// The shared state of the member's latest start, for the cluster's clients.
     latest: Arc<Mutex<Arc<Shared>>>,
     relay_address: SocketAddr,
-    /// The task that accepts clients at that address. It ends with the member.
+    /// The task that accepts clients at `relay_address`. It ends with the member.
     listener: Option<JoinHandle<()>>,
     _ports: [Reservation; 3],
 }
 
-/// The way of a client to the latest run of a member, through the relay or past it.
+/// Connects a client to the latest start of a member, through the relay or directly.
 #[derive(Debug)]
 struct LatestRun {
     index: usize,
@@ -231,9 +231,8 @@ impl Cluster {
         timeout(PATIENCE, all).await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// Whether each running member has dialled each other one. Being ready takes only the
-    /// connections with the leader. A follower that cannot send to the next leader would lose its
-    /// clients' writes.
+    /// Whether each running member has dialled every other one. Readiness needs only the connections with
+    /// the leader. A follower that cannot send to the next leader would lose its clients' writes.
     async fn is_connected(&self) -> bool {
         let ids: Vec<_> = self.running().filter_map(Member::id).collect();
         for member in self.seats.iter().flat_map(|seat| &seat.member) {

@@ -97,8 +97,8 @@ impl Config {
         (settings.listen_client, settings.advertise_client) = Default::default();
         settings.listen_peer.clear();
         config.set_only_member(MemberUrl::parse(NO_PEER_URL).expect("it is a URL"));
-        // A start waits for the first heartbeat. The first start also writes a whole file of the
-        // log, and the reserve for a full disk.
+        // Short heartbeats and small files speed up a start. A start waits for the first heartbeat.
+        // The first start also writes a whole log file, and the reserve for a full disk.
         config.wal.reserve_bytes = 4 << 20;
         let config = config.heartbeat_interval(Duration::from_millis(20)).log_file_mib(2);
         config.memory_bytes(512 << 20).data_dir(data_dir)
@@ -263,8 +263,8 @@ impl Config {
     }
 
     /// The size of each file of the write-ahead log, from 1 to 1024 MiB. Small files make the first
-    /// start quick. Large files suit many writes. The default is 2. The program's files grow from 4 to 64.
-    /// Only the size 64 is reduced on a volume below 2 GiB.
+    /// start quick. Large files suit many writes. The default is 2 MiB. In the program `holdfast`,
+    /// the files grow from 4 to 64 MiB. A volume below 2 GiB reduces the size only if it is 64 MiB.
     pub fn log_file_mib(mut self, mebibytes: u32) -> Config {
         self.wal.segment_bytes = u64::from(mebibytes) << 20;
         self.wal.first_segment_bytes = self.wal.segment_bytes;
@@ -282,14 +282,14 @@ impl Config {
         self.check_values()?;
         self.set_urls()?;
         self.check_schemes()?;
-        // The program has checked its flags by etcd's rules.
+        // The program `holdfast` has already checked its flags by etcd's rules.
         if !owns_process {
             self.check_members()?;
         }
         let has_addresses = self.listen_clients.or(self.listen_peers).or(self.listen_metrics);
         let mut settings = self.settings;
-        // The program binds its ports only when it has its directory. Until then they can belong to
-        // the process that it replaces.
+        // The program `holdfast` binds its ports only after it has got its data directory. Until
+        // then, the process that it replaces may hold them.
         let reserves = !owns_process || has_addresses.is_some();
         let ports = if reserves { ports::reserve(&mut settings)? } else { Vec::new() };
         let folder = self.is_temporary.then(temporary_folder).transpose()?;
@@ -384,7 +384,8 @@ impl Config {
         let Settings { name, initial_cluster: members, .. } = &*self.settings;
         let mut seen = BTreeSet::new();
         let mut urls = members.iter().flat_map(|member| &member.peer_urls);
-        // The start reports a flaw in the flags, and only if the member has no data.
+        // An invalid initial cluster in the flags is reported at the start, and only if the member
+        // has no data.
         if self.settings.initial_flaw.is_some() {
             Ok(())
         } else if members.iter().any(|member| member.name.is_empty()) {
@@ -419,8 +420,8 @@ impl From<Settings> for Config {
     }
 }
 
-/// The program around a member may change its current directory. The member would then write its
-/// next files to another place.
+/// The embedding program may change its current directory. With relative paths, the member would
+/// then write its next files to another place.
 fn make_paths_absolute(settings: &mut Settings) -> Result<(), Fault> {
     let absolute = |path: &Path| {
         let refused =

@@ -5,8 +5,8 @@
 //! same, because both sockets have SO_REUSEADDR. So a port is never free between its choice and
 //! its use.
 //!
-//! Worked example: the member is to listen on `http://127.0.0.1:0`. The reservation gets the port
-//! 40123. The member listens on `http://127.0.0.1:40123`, and advertises that URL.
+//! Worked example: the member is to listen on `http://127.0.0.1:0`. If the reservation gets port
+//! 40123, the member listens on `http://127.0.0.1:40123`, and advertises that URL.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -63,7 +63,7 @@ pub(super) fn socket_address(url: &MemberUrl) -> Option<SocketAddr> {
     }
 }
 
-/// Gives a URL the port if it has port 0.
+/// Replaces port 0 in a URL with `port`.
 fn fill_port(url: &mut MemberUrl, port: u16) {
     if let Some((start, _)) = url.as_str().rsplit_once(':')
         && url.port() == 0

@@ -3,8 +3,9 @@
 //! The command stays in the process group of its caller, so that it can use the terminal. A pause
 //! therefore finds the command's descendants in `/proc`.
 //!
-//! The price of SIGSTOP: the command stays stopped if this process gets SIGKILL during a pause. And
-//! Linux sends SIGHUP to a paused group whose launching script ends, so start such a run with `nohup`.
+//! A pause uses SIGSTOP, which has two drawbacks. The command stays stopped if this process gets
+//! SIGKILL during a pause. And Linux sends SIGHUP to a paused group whose launching script ends, so
+//! start such a run with `nohup`.
 
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -21,7 +22,7 @@ use tokio::signal::unix::{self, SignalKind};
 
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// Deeper processes go on during a pause.
+/// The depth to which a pause stops the command's descendants.
 const GENERATIONS_MAX: usize = 32;
 
 pub(super) struct Child {
@@ -40,9 +41,10 @@ impl Child {
         Ok(Child { process: RefCell::new(command.spawn()?), command: RefCell::new(command) })
     }
 
-    /// Kills the command and its descendants, and starts it again. A command that has ended stays so.
+    /// Kills the command and its descendants, and starts it again. A command that has already ended
+    /// is not restarted.
     pub fn crash(&self) -> Result<(), Fault> {
-        // A stopped process starts no child that would escape.
+        // The processes are stopped first, so that none starts a child that escapes the kill.
         let stopped = std::mem::take(&mut self.pause().0);
         if stopped.is_empty() && self.pid().is_some() {
             return Err(Fault::new(
@@ -71,14 +73,14 @@ impl Child {
         }
     }
 
-    /// `None` after the end, when another process may have the number.
+    /// `None` after the command has ended, because its pid may be reused.
     fn pid(&self) -> Option<Pid> {
         let process = &mut *self.process.borrow_mut();
         matches!(process.try_wait(), Ok(None)).then(|| Pid::from_child(process))
     }
 
-    /// Sends the signal to the command, unless the terminal has done so. Many programs give up their
-    /// cleaning at a second ctrl-c.
+    /// Sends the signal to the command, unless the terminal has done so. Many programs abort their
+    /// cleanup at a second ctrl-c.
     pub fn pass_on(&self, signal: Signal) {
         let foreground =
             File::open("/dev/tty").ok().and_then(|it| rustix::termios::tcgetpgrp(it).ok());
@@ -87,7 +89,7 @@ impl Child {
         }
     }
 
-    /// Parents stop first and continue last. So none sees a stopped child, or frees a child's number.
+    /// Parents stop first and continue last. So no parent sees a stopped child, or frees a child's pid.
     pub fn pause(&self) -> Paused {
         let (mut paused, mut generation) = (Paused(Vec::new()), Vec::from_iter(self.pid()));
         for _ in 0..GENERATIONS_MAX {

@@ -1,7 +1,7 @@
 //! Plays the faults of a seed on a real cluster, and prints each when it strikes.
 //!
-//! The faults that take time follow each other. Lost answers and broken streams take none, so many are
-//! played beside them.
+//! Faults with a duration run one after another. Lost answers and broken streams have no duration,
+//! so many of them are injected concurrently.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -16,11 +16,11 @@ use tokio::time::{sleep, timeout};
 use super::child::Child;
 use super::say;
 
-/// The longest lease that a fault outlasts. It is the default of a session in etcd's Go client.
+/// The longest lease TTL that a fault outlasts. It is the default TTL of a session in etcd's Go client.
 const TTL_MAX: Duration = Duration::from_secs(60);
 
-/// A fault that outlasts no lease still outlasts a timeout of ten seconds. Longer ones would leave a run few
-/// faults.
+/// The longest duration of a fault that need not outlast a lease. It exceeds a timeout of ten
+/// seconds. With longer faults, few would fit into a run.
 const LASTS_MAX: Duration = Duration::from_secs(12);
 
 pub(super) struct Player<'a> {
@@ -39,7 +39,8 @@ impl<'a> Player<'a> {
 
     /// Returns only if the cluster fails.
     pub async fn play(&self, cluster: &mut Cluster) -> Error {
-        // The command may compile first, which takes another time in each run.
+        // Faults begin when the command first uses the cluster, because it may compile first, for a
+        // varying time.
         while !cluster.relay().was_used() {
             sleep(Duration::from_millis(10)).await;
         }
@@ -53,7 +54,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// An answer passes between two lost ones, so that a client that retries gets on.
+    /// Lets an answer pass between two lost ones, so that a client that retries makes progress.
     async fn lose_answers(&self, relay: &Relay) -> Infallible {
         let mut rng = Rng::new(self.seed).fork(1);
         loop {
@@ -88,7 +89,7 @@ impl<'a> Player<'a> {
         let mut lasts = Duration::ZERO;
         loop {
             let mut fault = faults.next().expect("a schedule has no end").at_most(LASTS_MAX);
-            // The command can work for at least half of the time.
+            // This pause lets the command work without a fault for at least half of the time.
             sleep(lasts.max(Duration::from_millis(fault.rng.between(500, 4_000)))).await;
             lasts = fault.lasts(cluster.relay().longest_ttl(TTL_MAX));
             if let Err(error) = self.inject(cluster, fault, lasts).await {
@@ -142,7 +143,8 @@ impl<'a> Player<'a> {
         let tell = |what: &str| self.strike(fault.kind, what);
         let time = format!("{:.1} s", lasts.as_secs_f64());
         match fault.kind {
-            // Two holders of a lock meet only if one of them still reaches the cluster.
+            // Two clients can both believe that they hold a lock only if one of them still reaches
+            // the cluster.
             Kind::CutOff if fault.rng.chance(50) => {
                 tell(&format!(
                     "about half of the connections are silent for {time}, and then break"
@@ -176,7 +178,7 @@ impl<'a> Player<'a> {
                 cluster.leave_half_open(lasts).await;
             }
             Kind::Crash => {
-                // Most programs sleep most of the time.
+                // Waits for a request, because most programs are idle most of the time.
                 drop(timeout(lasts, cluster.relay().next_request()).await);
                 tell("the command is killed, and starts again");
                 self.child.map_or(Ok(()), Child::crash)?;
@@ -204,7 +206,8 @@ impl<'a> Player<'a> {
     }
 }
 
-/// The first member from a random place on that has a client, or else that runs. The command may have removed one.
+/// Picks a member, searching from a random index. Prefers one that has a client, then one that
+/// runs. The command may have removed a member.
 fn victim(cluster: &Cluster, rng: &mut Rng) -> usize {
     let (first, used) = (rng.below(cluster.size() as u64) as usize, cluster.relay().members());
     let members = (first..cluster.size()).chain(0..first);

@@ -2,8 +2,8 @@
 //!
 //! Laws:
 //!  1. A question that the core repeats is not sent while its first request is under way.
-//!  2. A promotion is proposed only if the learner answers a linearizable read. etcd's leader checks a
-//!     learner only for its own API, and takes any proposal.
+//!  2. A promotion is proposed only if the learner answers a linearizable read. etcd's leader
+//!     checks a learner's readiness only in its own API, and accepts any forwarded proposal.
 //!
 //! Worked example: a client renews lease 7 here, and an etcd leads. `POST /leases` returns 404, so the core
 //! hears that the lease is missing.
@@ -37,7 +37,7 @@ pub(super) type OpenCalls = RefCell<BTreeSet<u64>>;
 
 const OPEN_CALLS_MAX: usize = 16_384;
 
-/// The page that a member answers after a linearizable read.
+/// The HTTP endpoint that a member answers after a linearizable read.
 pub(super) const LINEARIZABLE: &str = "/downgrade/enabled";
 
 /// The body of `/leases/internal`.
@@ -95,7 +95,8 @@ pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
     }
 }
 
-/// Asks in a task of its own, by law 1, and passes the answer to the core.
+/// Asks in a task of its own, unless the same question is in flight (law 1). Passes the answer to
+/// the core.
 fn ask(
     takeover: &Rc<Takeover>,
     link: &Rc<Link>,
@@ -128,7 +129,7 @@ fn promotion(message: &RaftMessage) -> Option<(RequestId, MemberId)> {
     Some((command.id, id))
 }
 
-/// Law 2.
+/// Checks that the learner answers a linearizable read before its promotion (law 2).
 async fn check_learner(takeover: &Takeover, learner: MemberId) -> Result<(), Rejection> {
     takeover.current_state().await.map_err(|_| Rejection::Timeout)?;
     if !takeover.known.borrow().members.get(&learner).ok_or(Rejection::MemberNotFound)?.is_learner {
@@ -166,7 +167,8 @@ async fn lease(
         return Ok(LeaseOutcome::Alive { ttl, granted: ttl, applied: Index(0) });
     }
     let time = TimeAnswer::decode(body).map_err(|error| error.to_string())?.inner;
-    // The lease's keys are read here, and etcd does not tell its applied index.
+    // This member must catch up, because it reads the lease's keys locally and etcd does not report
+    // its applied index.
     takeover.current_state().await?;
     Ok(LeaseOutcome::Alive { ttl: time.ttl, granted: time.granted_ttl, applied: Index(0) })
 }

@@ -52,7 +52,6 @@ pub(super) fn release(headers: &HeaderMap) -> Result<Release, String> {
     }
 }
 
-/// Gives up `work` after a time.
 pub(super) async fn within<T>(
     patience: Duration,
     work: impl Future<Output = Result<T, String>>,
@@ -89,11 +88,11 @@ pub(super) struct Connection {
 #[derive(Default)]
 pub(super) struct Client {
     pub peer: MemberId,
-    /// The URLs in the state, and those that the peer has named.
+    /// `listed` has the peer's URLs from the replicated state, and `told` those from its requests.
     pub listed: RefCell<Vec<String>>,
     pub told: RefCell<Vec<String>>,
-    /// Whether requests lack the cluster's id. A member without a state takes a request with that id
-    /// for one of an etcd, and warns.
+    /// Whether requests omit the cluster's id. A member without a state would take a request with
+    /// that id as coming from an etcd, and log a warning.
     pub omits_cluster: Cell<bool>,
     failures: Cell<usize>,
     idle: RefCell<Vec<(Instant, Connection)>>,
@@ -110,7 +109,7 @@ impl Client {
         self.idle.take();
     }
 
-    /// The body of a page that the peer has at hand.
+    /// Returns the body of a GET request that the peer can answer quickly.
     pub async fn get(&self, takeover: &Takeover, path: &str) -> Result<Bytes, String> {
         success(within(SILENCE, self.call(takeover, Method::GET, path, whole(""))).await?)
     }
@@ -132,7 +131,7 @@ impl Client {
         Ok(Response::from_parts(head, body))
     }
 
-    /// Makes a request, and waits for the head of the answer.
+    /// Makes a request, and waits for the response headers.
     pub async fn open(
         &self,
         takeover: &Takeover,

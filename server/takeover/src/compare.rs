@@ -1,15 +1,16 @@
-//! Compares this member's data with those of each voter of etcd in turn, while the cluster is mixed.
+//! Compares this member's data with those of each etcd voter in turn, while the cluster is mixed
+//! (still uses etcd's log).
 //!
 //! Laws:
-//!  1. A comparison only reads. A difference is logged and reported, and raises no alarm. The member
-//!     then yields (`core/src/node/takeover/yielding.rs`).
+//!  1. A comparison only reads. A difference is logged and reported, and raises no alarm. The
+//!     member then avoids the leadership (`core/src/node/takeover/yielding.rs`).
 //!  2. An etcd applies nothing while it computes a hash. So only a small store is compared by a fresh hash
 //!     (`compare/hashes.rs`). A large one is read in ranges (`compare/ranges.rs`).
-//!  3. The leader is spared while another etcd votes.
-//!  4. After the first complete comparison, each pause is [`REST`] times the work before it. Hashes
-//!     keep such a pause from the start (`compare/hash_calls.rs`).
-//!  5. The first difference ends the comparisons, and is saved in the file [`DIFFERENCE`]. A snapshot
-//!     after a restart would hide it.
+//!  3. The leader is skipped as long as another etcd is a voter.
+//!  4. After the first complete comparison, each pause is [`REST`] times as long as the work before
+//!     it. Requests for hashes have such pauses from the start (`compare/hash_calls.rs`).
+//!  5. The first difference ends the comparisons. It is saved in the file [`DIFFERENCE`], because a
+//!     snapshot after a restart would otherwise hide it.
 //!  6. Earlier comparisons stop counting after [`FAILURES_MAX`] incomplete rounds in a row.
 //!
 //! Worked example: a round with e2 takes 100 ms. Five seconds later the next round compares with e3.
@@ -62,7 +63,7 @@ struct Progress {
     pass: ranges::Pass,
 }
 
-/// Compares until the switch, or until the first difference.
+/// Compares until the cluster switches to Holdfast's own log, or until the first difference.
 pub(super) async fn run(takeover: Rc<Takeover>) {
     let (mut progress, file) = (Progress::default(), takeover.difference_file());
     if file.exists() {
@@ -140,7 +141,6 @@ impl Takeover {
     }
 }
 
-/// This member, and the etcd that it compares itself with.
 struct Pair<'a> {
     takeover: &'a Takeover,
     link: &'a Link,
@@ -168,7 +168,8 @@ impl Pair<'_> {
         of_hashes.and(of_ranges)
     }
 
-    /// A rest is an obstacle only after a failed hash.
+    /// Skips the hash during the pause between two hashes. This is an error only if the last hash
+    /// has failed.
     fn skip_hash(&self, has_failed: bool) -> Result<(), String> {
         let (name, seconds) = (&self.etcd.name, self.rest_left().as_secs() + 1);
         match has_failed {
@@ -177,7 +178,7 @@ impl Pair<'_> {
         }
     }
 
-    /// This member's state, once the etcd has applied at least as much.
+    /// Returns this member's state, after waiting until the etcd has applied at least as much.
     async fn state_behind_etcd(&self) -> Result<Snapshot, String> {
         let state = self.takeover.state();
         let read = self.link.client.get(self.takeover, LINEARIZABLE).await;
@@ -185,7 +186,7 @@ impl Pair<'_> {
             .map_err(|why| format!("member {:?} does not answer: {why}", self.etcd.name))
     }
 
-    /// All keys were equal at this revision, or at later ones.
+    /// Reports that all keys were equal to etcd's, at `revision` or later.
     fn keys_are_equal(&self, revision: Revision) {
         self.takeover.report(|report| {
             if report.equal_hashes == 0 {

@@ -1,15 +1,16 @@
-//! Speaks etcd's peer protocol over HTTP, while the member's cluster is mixed.
+//! Speaks etcd's peer protocol over HTTP while the cluster is mixed (founded by etcd, and still on
+//! etcd's log).
 //!
-//! Each peer has a `Link`, which finds out its program, and exchanges Raft's messages with an etcd.
-//! `visit.rs` answers the requests of etcds, and `calls.rs` makes this member's. `snapshots.rs` sends and
-//! receives databases. `compare.rs` compares the data with etcd's.
+//! Each peer has a `Link`, which detects whether the peer runs etcd or Holdfast, and exchanges Raft
+//! messages with an etcd. `visit.rs` answers the requests of etcds, and `calls.rs` makes this member's.
+//! `snapshots.rs` sends and receives databases. `compare.rs` compares the data with etcd's.
 //!
-//! Leaves out the translation itself (`net/takeover`).
+//! Leaves out the translation of the messages (`net/takeover`).
 //!
 //! Laws:
-//!  1. No task runs here unless the state is mixed.
-//!  2. The member names the oldest release among its etcds as its own. So it neither raises the cluster's
-//!     version, nor holds back an upgrade or a downgrade of the etcds.
+//!  1. No task runs here unless the cluster is mixed.
+//!  2. The member reports the oldest release among the cluster's etcds as its own. So it neither
+//!     raises the cluster's version, nor holds back an upgrade or a downgrade of the etcds.
 //!  3. A leader raises the cluster's version only to that of its oldest etcd, and only while all etcds answer.
 //!  4. The link to a removed etcd stays for `FAREWELL`, so that the etcd learns that its removal is committed.
 //!
@@ -78,7 +79,7 @@ const FAREWELL: Duration = Duration::from_secs(1);
 /// The most links to etcds that the state does not list yet.
 const UNLISTED_MAX: usize = 16;
 
-/// The shortest time between two warnings. A peer repeats what has caused one.
+/// The shortest time between two warnings, because a peer repeats the request that has caused one.
 const WARNING_PAUSE: Duration = Duration::from_secs(5);
 
 /// The folder in the data directory in which a snapshot from an etcd is imported.
@@ -101,14 +102,14 @@ pub struct Takeover {
     known: RefCell<Membership>,
     links: RefCell<BTreeMap<MemberId, Rc<Link>>>,
     inbound: RefCell<Inbound>,
-    /// The ends of snapshots for etcds, until the next turn.
+    /// The recipient and the success of each finished snapshot for an etcd, kept until the next turn.
     shipped: RefCell<Vec<(MemberId, bool)>>,
-    /// Takes the member's answers, while a snapshot from an etcd arrives.
+    /// The channel for the member's answers while it receives a snapshot from an etcd.
     receiving: RefCell<Option<mpsc::Sender<Transfer>>>,
     failed_snapshots: snapshots::Failures,
     /// The last hashes that were equal to an etcd's.
     verified: RefCell<VecDeque<KvHash>>,
-    /// Each open connection of an etcd holds a copy.
+    /// Counts the open connections from etcds: each holds a reference.
     visits: Rc<()>,
     next_warning: Cell<Instant>,
 }
@@ -187,7 +188,8 @@ impl Takeover {
         }
     }
 
-    /// The link to a peer. It is made if the peer may be a member, and there is room.
+    /// Returns the link to a peer. Creates it if the peer may be a member and the limit of links
+    /// allows it.
     fn link(self: &Rc<Takeover>, peer: MemberId) -> Option<Rc<Link>> {
         let (known, mut links) = (self.known.borrow(), self.links.borrow_mut());
         let has_room =
@@ -198,12 +200,12 @@ impl Takeover {
         links.get(&peer).cloned()
     }
 
-    /// The link to a peer that has shown itself as an etcd.
+    /// The link to a peer, if the peer is known to run etcd.
     fn etcd(&self, peer: MemberId) -> Option<Rc<Link>> {
         self.links.borrow().get(&peer).filter(|link| link.is_etcd()).cloned()
     }
 
-    /// Whether a peer is an etcd, or has not shown its program yet.
+    /// Whether a peer runs etcd, or its program is still unknown.
     fn may_be_etcd(&self, peer: MemberId) -> bool {
         let program = || self.links.borrow().get(&peer).and_then(|link| link.program.get());
         self.is_mixed.get() && program() != Some(Program::Holdfast)
@@ -223,7 +225,7 @@ impl Takeover {
         }
     }
 
-    /// The release that this member names (law 2).
+    /// The release that this member reports: that of the oldest etcd (law 2).
     fn release(&self) -> Release {
         let oldest = self.links.borrow().values().filter_map(|link| link.release.get()).min();
         let cluster =
@@ -266,7 +268,7 @@ impl Takeover {
         let seen = Arc::downgrade(&waiter);
         let data_dir = self.data_dir.clone();
         let work = move || {
-            // The paths of the work lead through this folder.
+            // The data directory must stay open, because the work's paths lead through it.
             let _data_dir = data_dir;
             work(&|| seen.strong_count() > 0)
         };
@@ -337,7 +339,7 @@ impl EtcdProtocol for Takeover {
     }
 }
 
-/// The take-over, as the member's peers call it.
+/// The interface through which the member's peer networking calls the take-over.
 struct Attached(Rc<Takeover>);
 
 impl EtcdLinks for Attached {

@@ -1,11 +1,12 @@
-//! The link to one peer of a mixed cluster. In etcd's protocol the receiver opens the streams.
+//! The link to one peer while the cluster uses etcd's protocol. In that protocol the receiver opens
+//! the streams.
 //!
 //! Laws:
-//!  1. A message leaves on a stream that the etcd has opened. Without one it is posted, because an etcd
-//!     opens streams only to members that its state lists.
+//!  1. A message is sent on a stream that the etcd has opened. Without a stream it is sent as an
+//!     HTTP POST, because an etcd opens streams only to members that its state lists.
 //!  2. The etcd counts as connected while its stream of messages is open.
-//!  3. The peer's program is asked for again and again. A new member may have the URL of a removed one
-//!     that still runs.
+//!  3. The link probes periodically whether the peer runs etcd or Holdfast. A new member may have
+//!     the URL of a removed one that still runs.
 //!
 //! A peer counts as an etcd until it has connected once since this member's start. The member
 //! stores every entry below 31 MiB. It refuses one above 32 MiB, and follows again after its next
@@ -41,10 +42,9 @@ use super::calls::OpenCalls;
 use super::client::{self, CLUSTER_ID, Client, HOLDFAST, SILENCE, within};
 use super::outbox::Outbox;
 
-/// The pause before the next attempt to reach a peer.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The period in which a peer is asked for its program and release, as in etcd.
+/// The interval between probes for a peer's program and release, as in etcd.
 const PROBE_PAUSE: Duration = Duration::from_secs(4);
 
 /// The most connections for questions about leases.
@@ -100,7 +100,7 @@ impl Link {
         self.client.listed.replace(urls.to_vec());
     }
 
-    /// Queues a message, by law 1.
+    /// Queues a message for the etcd's stream, or for a POST if there is none (law 1).
     pub fn send(&self, message: Message) {
         let open = |kind: Kind| self.streams[kind as usize].borrow().upgrade();
         let stream =
@@ -126,7 +126,7 @@ impl Link {
             .for_each(|stream| stream.close());
     }
 
-    /// Law 3.
+    /// Asks periodically which program and release the peer runs (law 3).
     async fn probe(self: Rc<Link>, takeover: Rc<Takeover>) {
         loop {
             let answer =
@@ -219,7 +219,7 @@ impl Link {
         Ok(())
     }
 
-    /// Law 2.
+    /// Reports the etcd as connected while its stream of messages is open (law 2).
     fn set_connected(&self, takeover: &Takeover, kind: Kind, is_connected: bool) {
         if kind == Kind::Messages {
             let peer = self.client.peer;

@@ -18,7 +18,7 @@ const MESSAGES_MAX: usize = 4096;
 /// A write takes no further message after this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// A third of the time after which etcd gives up a silent stream.
+/// The keep-alive interval: a third of the time after which etcd closes a silent stream.
 const SIGN_OF_LIFE: Duration = Duration::from_millis(1600);
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Outbox {
         while self.pop().is_some() {}
     }
 
-    /// Ends the stream that takes the messages.
+    /// Closes the queue, which ends its stream.
     pub fn close(&self) {
         self.is_closed.set(true);
         self.clear();

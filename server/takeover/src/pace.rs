@@ -1,9 +1,10 @@
-//! Tells a leader when the etcds have applied its revocations (`core/src/node/takeover/pace.rs`).
+//! Tells a leader when the etcds have applied its revocations of leases
+//! (`core/src/node/takeover/pace.rs`).
 //!
 //! An etcd answers a linearizable read only when it has applied all that was committed before.
 //!
-//! Law: the leader waits for the fastest etcd, as a leader of etcd waits for itself. The others get as
-//! much time again, and [`GRACE`]. So one etcd that hangs cannot keep leases alive.
+//! Law: the leader waits for the fastest etcd, as etcd's own leader waits only for itself. Then it waits
+//! as long again, plus [`GRACE`], for the other etcds. So one etcd that hangs cannot keep leases alive.
 
 use std::rc::Rc;
 use std::time::Duration;

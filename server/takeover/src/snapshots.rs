@@ -1,13 +1,14 @@
 //! Sends snapshots to etcds, and receives theirs. `server/member/src/takeover.rs` converts them.
 //!
 //! Laws:
-//!  1. One snapshot arrives at a time, and one leaves for each etcd.
+//!  1. The member receives one snapshot at a time, and sends one at a time to each etcd.
 //!  2. etcd's request is answered only when the snapshot is installed. etcd keeps its log until 30 s after
 //!     the answer. An earlier answer would let a large import miss the entries that follow it.
 //!  3. A request to etcd begins only when the first bytes of the database are ready, because etcd closes
 //!     a connection that is silent for 5 s.
-//!  4. After its second failed snapshot in a row, the member answers no leader of etcd for a while. Such
-//!     a leader sends no snapshot to a silent member, and would otherwise read its database without a pause.
+//!  4. After its second failed snapshot in a row, the member backs off: it answers no etcd leader
+//!     for a while. etcd sends no snapshot to a silent member, and would otherwise read its
+//!     database without a pause.
 //!
 //! Worked example: a database of 4 GB arrives in the folder `snapshot-from-etcd`. A thread imports it there.
 //! The member copies the new files, and the folder is removed.
@@ -53,23 +54,25 @@ use super::client::{self, next_piece, within};
 /// The longest wait for the next bytes, or for the member's next answer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// etcd reads a request for five minutes at most, and then flushes the file.
+/// The timeout for sending a snapshot. etcd reads a request for five minutes at most, and then
+/// flushes the file.
 const SENDING: Duration = Duration::from_secs(420);
 
-/// The longest time for which a request stays open after its last byte. etcd's leader keeps its whole log
-/// in memory meanwhile. The download itself has no limit, because the next one would be as slow.
+/// The longest time for which etcd's request stays open after its last byte. etcd's leader keeps its whole
+/// log in memory meanwhile. The download itself has no timeout, because a retry would be as slow.
 const RECEIVING: Duration = Duration::from_secs(900);
 
 /// The longest wait for the installation of complete files.
 const INSTALLING: Duration = Duration::from_secs(10);
 
-/// The first silence of law 4. Each further one is twice as long, up to 64 times this.
+/// The first backoff after failed snapshots (law 4). Each further one is twice as long, up to 64
+/// times this.
 const FIRST_REST: Duration = Duration::from_secs(10);
 
 /// The bytes of a database that are written and flushed together.
 const WRITE_BYTES: usize = 8 << 20;
 
-/// The snapshots that have failed in a row, and the end of the silence of law 4.
+/// The number of snapshots that have failed in a row, and the end of the backoff (law 4).
 #[derive(Default)]
 pub(super) struct Failures(Cell<(u32, Option<Instant>)>);
 
@@ -93,7 +96,7 @@ pub(super) async fn send(takeover: Rc<Takeover>, shipment: Shipment) {
     let Some(link) = takeover.etcd(to) else {
         return takeover.shipped.borrow_mut().push((to, false));
     };
-    // The end of the snapshot that is under way also counts for this one.
+    // If a snapshot is already being sent to this etcd, its result also counts for this one.
     let Ok(_only) = link.shipping.try_lock() else { return };
     let (maker, mut pieces) = mpsc::channel(32);
     let making = start_aside(move || {
@@ -115,7 +118,7 @@ pub(super) async fn send(takeover: Rc<Takeover>, shipment: Shipment) {
     takeover.shipped.borrow_mut().push((to, sent.is_ok()));
 }
 
-/// Makes the body of the request, until nobody takes it.
+/// Produces the body of the snapshot request. Stops early if the receiver of `pieces` is dropped.
 fn make(shipment: Shipment, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Result<(), String> {
     let ((message, mut making), mut out) = (shipment.begin().map_err(text)?, BytesMut::new());
     Kind::Messages.write(&message, &mut out);
@@ -213,7 +216,7 @@ async fn import(
     imported.await
 }
 
-/// Writes the rest of a body to a file without a name. `bytes` are its beginning.
+/// Writes the rest of a body to an unnamed file. `bytes` are the body's beginning.
 async fn download(
     takeover: &Takeover,
     folder: &Path,
@@ -227,7 +230,8 @@ async fn download(
         bytes.extend_from_slice(piece.as_deref().unwrap_or_default());
         if piece.is_none() || bytes.len() >= WRITE_BYTES {
             let full = std::mem::take(&mut bytes);
-            // Gigabytes of unflushed pages would delay the flushes of every log on this disk.
+            // Flushes as it goes: gigabytes of dirty memory pages would delay the flushes of every
+            // log on this disk.
             let write =
                 move || file.write_all(&full).and_then(|()| file.sync_data()).map(|()| file);
             file = takeover.runtime.compute(write).await.map_err(text)?;

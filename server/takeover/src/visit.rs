@@ -4,11 +4,13 @@
 //!  1. A hash is answered only if it was found equal to an etcd's. One wrong hash, even of a learner,
 //!     would stop all writes of the cluster. etcd's check skips a member that answers with an error.
 //!  2. Status 404 for a lease means that the lease is gone. So no other failure has that status.
-//!  3. Status 410 ends an etcd for good. Only a voter answers it, also after the switch. A member that was
-//!     started with `--force-new-cluster` does not, because the etcds that it has left may still serve.
+//!  3. Status 410 stops an etcd permanently. Only a voter answers with it, also after the switch to
+//!     Holdfast's own log. A member that was started with `--force-new-cluster` does not, because
+//!     the etcds that it has left may still serve.
 //!  4. Each answer names a release. etcd would throw away all bytes of a stream without one.
-//!  5. The pages of leases, hashes and promotions are for members. etcd names no sender there, so a caller
-//!     without an id is answered as long as any member may be an etcd. The driver checks Raft's messages.
+//!  5. The HTTP endpoints for leases, hashes and promotions are only for members. etcd names no
+//!     sender there, so a caller without an id is answered as long as any member may be an etcd.
+//!     The driver checks Raft's messages.
 //!
 //! Worked example: e3 was removed while it was down. It starts, asks for a stream, gets 410, and ends.
 
@@ -52,13 +54,13 @@ use super::{Takeover, snapshots};
 /// The most connections of etcds that stay open. Further ones get one answer, within 5 s.
 const VISITS_MAX: usize = 256;
 
-/// Connections for leases stay open only below this number, so that Raft's always find room.
+/// Connections for leases stay open only below this number of connections, to leave room for Raft's.
 const LEASE_VISITS_MAX: usize = 128;
 
 /// A connection is closed after one or two such periods without use.
 const IDLE: Duration = Duration::from_secs(100);
 
-/// The pages that anybody may read.
+/// The HTTP endpoints that anybody may read.
 const OPEN: [&str; 2] = ["/version", LINEARIZABLE];
 
 const LOST_STATE: &str = "this member's state is damaged, and a mixed cluster repairs nothing: remove the \
@@ -154,7 +156,8 @@ impl<'a> Visit<'a> {
             }
             ("POST", path @ ("/leases" | "/leases/internal")) => {
                 let answer = lease(takeover, path == "/leases", small(body).await?).await?;
-                // etcd names no cluster here. A lease that exists shows that the other end knows this one.
+                // etcd sends no cluster id here. An existing lease id shows that the caller knows
+                // this cluster.
                 self.identify(LEASE_VISITS_MAX);
                 return Ok((StatusCode::OK, Body::whole(answer.into())));
             }
@@ -237,7 +240,8 @@ fn check_cluster(takeover: &Takeover, headers: &HeaderMap) -> Result<(), Refusal
     }
 }
 
-/// Law 5.
+/// Whether the caller counts as a member. A caller without an id does while any peer may be an etcd
+/// (law 5).
 fn is_member(takeover: &Takeover, headers: &HeaderMap) -> bool {
     let members = &takeover.known.borrow().members;
     match headers.contains_key(FROM) {
@@ -266,7 +270,7 @@ fn sender(
     Ok(link)
 }
 
-/// Law 1.
+/// Serves a hash only if it was found equal to an etcd's (law 1).
 fn hash(takeover: &Takeover, headers: &HeaderMap, body: &[u8]) -> Result<String, Refusal> {
     check_cluster(takeover, headers)?;
     let asked = serde_json::from_slice::<Value>(body).map_err(bad)?["revision"].as_i64();

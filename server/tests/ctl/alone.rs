@@ -45,7 +45,7 @@ fn keys_and_values_are_bytes_from_end_to_end() {
 }
 
 #[test]
-fn names_that_are_not_text_are_refused_not_altered() {
+fn names_that_are_not_utf8_are_refused_not_altered() {
     let cluster = Cluster::start("names", 1);
     let refused = "Error: rpc error: code = Internal desc = grpc: error while marshaling: string field \
                    contains invalid UTF-8\n";
@@ -63,7 +63,7 @@ fn names_that_are_not_text_are_refused_not_altered() {
 }
 
 #[test]
-fn mistakes_are_found_before_anybody_is_asked() {
+fn invalid_arguments_are_refused_before_any_request() {
     let cases: [(&[&str], i32, &str); 5] = [
         (
             &["member", "add", "b", "--peer-urls=http://h:1,bad"],
@@ -82,7 +82,7 @@ fn mistakes_are_found_before_anybody_is_asked() {
 }
 
 #[test]
-fn the_environment_is_bytes_too() {
+fn environment_variables_may_hold_any_bytes() {
     let cluster = Cluster::start("variables", 1);
     on(&cluster, &[b"put", b"\xff\xfe", b"1"], b"");
     let url = cluster.members.client_url(0);
@@ -150,7 +150,7 @@ fn a_command_whose_lock_is_lost_is_told_to_end() {
 }
 
 #[test]
-fn messages_over_the_limit_are_measured() {
+fn the_error_for_an_oversized_message_names_the_size_and_the_limit() {
     let cluster = Cluster::start("sizes", 1);
     let large = vec![b'x'; 2_200_000];
     let put = on(&cluster, &[b"put", b"big"], &large);
@@ -170,7 +170,7 @@ fn messages_over_the_limit_are_measured() {
 }
 
 #[test]
-fn it_ends_with_who_reads_its_output() {
+fn ctl_ends_when_the_reader_closes_its_output() {
     let cluster = Cluster::start("pipe", 1);
     // More than the buffer of a pipe holds.
     on(&cluster, &[b"put", b"k"], &[b'x'; 500_000]);

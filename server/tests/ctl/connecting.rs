@@ -33,7 +33,7 @@ fn pipe(from: &TcpStream, to: &TcpStream) {
 }
 
 #[test]
-fn a_limit_of_zero_ends_no_connection() {
+fn a_timeout_of_zero_does_not_abort_connecting() {
     let cluster = Cluster::start("limits", 1);
     let slow = relay(cluster.members.layout.client_address(0), |_| {
         thread::sleep(Duration::from_millis(50));
@@ -63,7 +63,7 @@ fn tunnel(client: &mut TcpStream) -> io::Result<bool> {
 }
 
 #[test]
-fn a_variable_names_an_http_proxy() {
+fn an_environment_variable_selects_an_http_proxy() {
     let cluster = Cluster::start("tunnel", 1);
     let proxy = relay(cluster.members.layout.client_address(0), tunnel);
     let [right, wrong] = ["p%40ss", "hunter2"].map(|word| format!("http://ann:{word}@{proxy}"));

@@ -1,6 +1,6 @@
-//! A mock server that behaves like a member without a quorum: it grants and revokes leases, as far
-//! as the client can tell, and answers nothing else. Only a put gets another answer: the first two
-//! of a connection are refused, as if users had changed meanwhile.
+//! A mock server that behaves like a member without a quorum. It pretends to grant and revoke
+//! leases, and answers no other call except puts. It refuses the first two puts of a connection, as
+//! if users had changed meanwhile.
 //!
 //! Worked example: `lock door` gets a lease from it, sends the transaction that should acquire the
 //! lock, and waits.
@@ -74,7 +74,7 @@ impl Services for Script {
             }
             Method::Put => pb::PutResponse::default().encode_to_vec(),
             method => {
-                // Fails if the test is over.
+                // The send fails if the test is over.
                 let _ = self.told.send(method);
                 return;
             }

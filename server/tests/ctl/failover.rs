@@ -41,7 +41,7 @@ fn a_watch_goes_on_with_another_member() {
 }
 
 #[test]
-fn a_lock_outlives_its_holders_member() {
+fn a_lock_survives_the_loss_of_the_member_that_its_holder_uses() {
     let mut cluster = Cluster::start("lock", 3);
     let done = cluster.members.layout.dir.join("done");
     let script = "echo held $ETCD_LOCK_KEY; \
@@ -101,7 +101,7 @@ fn a_lease_is_kept_alive_when_its_member_stops_answering() {
 }
 
 #[test]
-fn a_signal_ends_the_wait_for_a_place_in_the_line() {
+fn a_signal_ends_lock_and_elect_while_their_first_transaction_hangs() {
     for args in [&["lock", "door"][..], &["elect", "post", "one"]] {
         let server = Deaf::start();
         let waiting = Running::start(&[&["--endpoints", &server.url], args].concat());
@@ -113,7 +113,8 @@ fn a_signal_ends_the_wait_for_a_place_in_the_line() {
     }
 }
 
-/// A member identifies a client without a token by its certificate. A given token stays old.
+/// A client without a token is identified by its certificate, so a retry can succeed. A token from
+/// the command line stays outdated.
 #[test]
 fn a_call_is_repeated_if_users_have_changed_meanwhile() {
     let server = Deaf::start();

@@ -39,7 +39,7 @@ const HEADER: &str =
     r#""cluster_id":18446744073709551615,"member_id":8,"revision":3,"raft_term":2"#;
 
 #[test]
-fn pairs_are_lines() {
+fn keys_and_values_are_printed_on_separate_lines() {
     let kvs = vec![pair("a", "1"), pair("b", "\u{7}")];
     let answer = Answer::Get(pb::RangeResponse { header: header(), kvs, more: false, count: 2 });
     let lines = |hex, value_only| {
@@ -54,7 +54,7 @@ fn pairs_are_lines() {
 }
 
 #[test]
-fn a_transactions_answer_is_nested() {
+fn a_transactions_output_includes_the_answers_of_its_operations() {
     let inner = pb::ResponseHeader { revision: 3, ..pb::ResponseHeader::default() };
     let put = pb::PutResponse { header: Some(inner), prev_kv: Some(pair("a", "0")) };
     let response = pb::response_op::Response::ResponsePut(put);
@@ -88,7 +88,7 @@ fn a_watch_answer_has_every_field() {
 }
 
 #[test]
-fn leases_carry_the_header_flat() {
+fn lease_answers_have_the_header_fields_at_the_top_level_of_their_json() {
     let granted = pb::LeaseGrantResponse { header: header(), id: 0x1234, ttl: 7, error: "".into() };
     let granted = Answer::Grant(granted);
     let line = "lease 0000000000001234 granted with TTL(7s)\n";
@@ -121,7 +121,7 @@ fn leases_carry_the_header_flat() {
 }
 
 #[test]
-fn an_endpoint_has_sixteen_columns() {
+fn endpoint_status_has_sixteen_columns() {
     let answer = pb::StatusResponse {
         header: header(),
         version: "3.7.1".into(),
@@ -147,7 +147,7 @@ fn an_endpoint_has_sixteen_columns() {
 }
 
 #[test]
-fn a_downgrade_is_a_line() {
+fn a_downgrade_answer_is_printed_as_a_line_or_as_json() {
     use pb::downgrade_request::DowngradeAction;
     let answer = pb::DowngradeResponse { header: header(), version: "3.7".into() };
     let answer = Answer::Downgrade(DowngradeAction::Validate, answer);
@@ -168,7 +168,7 @@ fn health_names_the_alarms() {
 }
 
 #[test]
-fn a_member_is_a_line_or_an_object() {
+fn a_member_is_printed_as_a_line_or_as_a_json_object() {
     let member = pb::Member {
         id: 0xbfe1,
         name: String::new(),
@@ -203,7 +203,7 @@ const HEADER_FIELDS: &str =
     "\"ClusterID\" : 18446744073709551615\n\"MemberID\" : 8\n\"Revision\" : 3\n\"RaftTerm\" : 2\n";
 
 #[test]
-fn fields_are_lines_with_names() {
+fn the_fields_format_prints_one_named_field_per_line() {
     let kvs = vec![odd()];
     let answer = Answer::Get(pb::RangeResponse { header: header(), kvs, more: true, count: 5 });
     let pair = "\"Key\" : \"b\\xff\"\n\"CreateRevision\" : 2\n\"ModRevision\" : 3\n\"Version\" : 2\n\
@@ -271,7 +271,7 @@ fn a_table_has_borders() {
 }
 
 #[test]
-fn protobuf_is_the_servers_message() {
+fn the_protobuf_format_prints_the_servers_message() {
     let bytes = |answer: &Answer| {
         let printer = Printer { format: Format::Protobuf, ..Printer::default() };
         printer.text(answer).expect("protobuf")
@@ -295,7 +295,7 @@ fn protobuf_is_the_servers_message() {
 }
 
 #[test]
-fn what_has_no_such_form_says_so() {
+fn an_unsupported_output_format_is_an_error() {
     let refused = |format, answer: &Answer| {
         let printer = Printer { format, ..Printer::default() };
         printer.text(answer).expect_err("there is no such form").to_string()

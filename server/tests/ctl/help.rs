@@ -12,7 +12,7 @@ fn run(words: &str) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn help_shows_the_page_of_its_topic() {
+fn help_shows_the_usage_of_its_topic() {
     for topic in [
         "",
         "help",

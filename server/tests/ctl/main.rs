@@ -67,7 +67,7 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, Exit>) -> (i32, String) {
 }
 
 #[test]
-fn flags_stand_anywhere_and_words_may_be_shortened() {
+fn flags_may_stand_anywhere_and_commands_may_be_abbreviated() {
     let parsed = parse(&["--hex", "mem", "-w=json", "li", "--consistency", "s"]);
     let parsed = parsed.expect("member list");
     assert_eq!(parsed.action, Action::MemberList);
@@ -102,7 +102,7 @@ fn values_are_printed_as_go_prints_them() {
 }
 
 #[test]
-fn a_repeated_list_replaces_the_default_and_grows() {
+fn a_repeated_list_flag_accumulates_and_replaces_the_default() {
     let args = ["get", "a", "--endpoints=a:1,b:2", "--endpoints", "c:3"];
     assert_eq!(parse(&args).expect("get").flags.list("endpoints"), ["a:1", "b:2", "c:3"]);
     assert_eq!(parse(&["get"]).expect("get").flags.list("endpoints"), ["127.0.0.1:2379"]);
@@ -115,7 +115,7 @@ fn a_misspelt_command_gets_a_suggestion() {
 }
 
 #[test]
-fn what_is_not_understood_is_told_in_cobras_words() {
+fn usage_errors_have_cobras_texts() {
     let cases: [(&[&str], &str); 9] = [
         (&["foo"], r#"Error: unknown command "foo" for "etcdctl""#),
         (&["get", "--foo"], "Error: unknown flag: --foo"),
@@ -146,7 +146,7 @@ fn variable(name: &str, value: &[u8]) -> Variable {
 }
 
 #[test]
-fn the_environment_sets_global_flags_but_not_beside_them() {
+fn variables_set_global_flags_and_conflict_with_given_ones() {
     let vars = |name: &str, value: &str| vec![variable(name, value.as_bytes())];
     let mut parsed = parse(&["get", "a"]).expect("get");
     assert_eq!(env::apply(&mut parsed, &vars("ETCDCTL_WRITE_OUT", "json")), Ok(vec![]));
@@ -166,7 +166,7 @@ fn the_environment_sets_global_flags_but_not_beside_them() {
 }
 
 #[test]
-fn ranges_are_what_the_flags_say() {
+fn key_ranges_follow_the_operands_and_flags() {
     let ends = |args: &[&str]| {
         let request = range(args).expect("a range");
         (request.key.to_vec(), request.range_end.to_vec())
@@ -222,7 +222,7 @@ fn mistakes_in_operands_have_etcdctls_codes() {
 }
 
 #[test]
-fn a_value_that_is_no_operand_comes_from_the_input() {
+fn a_missing_value_operand_is_read_from_the_standard_input() {
     assert_eq!(put(&["put", "k"], "piped\n").expect("a put").value.as_ref(), b"piped\n");
     let leased = put(&["put", "k", "v", "--lease", "70F3"], "").expect("a put");
     assert_eq!(leased.lease, 0x70f3);
@@ -232,7 +232,7 @@ fn a_value_that_is_no_operand_comes_from_the_input() {
 }
 
 #[test]
-fn a_transaction_is_three_blocks() {
+fn a_transaction_is_read_as_compares_success_and_failure_operations() {
     let text = "mod(\"a\") > \"0\"\nval(\"b\") != \"x y\"\n\nput a \"q\\\"\\x41\" --prev-kv\nge a\n\nd a\n\n";
     let request = txn::read(&mut Cursor::new(text), |_| Ok(())).expect("a transaction");
     assert_eq!(request.compare.len(), 2);
@@ -244,9 +244,9 @@ fn a_transaction_is_three_blocks() {
     assert_eq!((request.success.len(), request.failure.len()), (2, 1));
 }
 
-/// Some editors begin a file with a byte order mark, and end lines with two characters.
+/// Some editors begin a file with a byte order mark, and end lines with CRLF.
 #[test]
-fn a_transaction_may_be_a_file_of_any_editor() {
+fn a_transaction_may_have_a_byte_order_mark_and_crlf() {
     let read = |text: &str| txn::read(&mut Cursor::new(text.to_owned()), |_| Ok(()));
     let whole = read("ver(\"a\") = \"0\"\n\nput a 1\n\nget a\n\n").expect("a transaction");
     for text in [
@@ -300,7 +300,7 @@ fn mistakes_in_a_transaction_name_the_line() {
 }
 
 #[test]
-fn a_watch_splits_keys_from_the_command() {
+fn watch_separates_its_keys_from_the_command_to_run() {
     let plan = |args: &[&str], preset: &Preset| {
         let parsed = parse(args)?;
         Plan::of(&parsed.flags, &parsed.operands, preset)
@@ -331,7 +331,7 @@ fn a_watch_splits_keys_from_the_command() {
 }
 
 #[test]
-fn gos_notations() {
+fn values_are_read_and_written_in_gos_notation() {
     assert_eq!(go_notation::quote("it's"), "\"it's\"");
     let numbers = ["1_0", "0x_f", "-0_7", "1__0", "_1", "1_", "0_x1", "+-1"];
     let numbers = numbers.map(|text| go_notation::parse_int(text, 0).ok());
@@ -362,7 +362,7 @@ fn gos_notations() {
 }
 
 #[test]
-fn the_client_is_asked_for_by_word_or_by_name() {
+fn the_client_runs_for_the_subcommand_ctl_or_the_program_name_etcdctl() {
     let args = |args: &[&str]| args.iter().map(OsString::from).collect::<Vec<_>>();
     let requested = |program: &str, given| ctl::requested(OsStr::new(program), &args(given));
     assert_eq!(requested("/bin/holdfast", &["ctl", "get"]), Some(args(&["get"])));
@@ -408,7 +408,7 @@ fn changes_of_members_say_what_etcdctl_says() {
 }
 
 #[test]
-fn workloads_have_names_of_two_lengths() {
+fn check_workloads_have_short_and_long_names() {
     let parsed = parse(&["check", "perf", "--load=xLarge"]).expect("check perf");
     assert_eq!(parsed.action, Action::CheckPerf);
     assert_eq!(parsed.flags.text("prefix"), "/etcdctl-check-perf/");
@@ -436,11 +436,11 @@ fn verdict(count: usize, latency: f64, slowest: f64) -> (String, bool) {
 }
 
 #[test]
-fn a_verdict_is_three_lines_and_one() {
+fn check_perf_prints_three_results_and_a_verdict() {
     let good = "PASS: Throughput is 151 writes/s\nPASS: Slowest request took 0.500000s\n\
                 PASS: Stddev is 0.005217s\nPASS\n";
     assert_eq!(verdict(9000, 0.005, 0.5), (good.to_owned(), true));
-    // Nine tenths of the rate are too few, and one put of more than half a second is too slow.
+    // A throughput of 90 % of the target rate fails, and so does one put of more than half a second.
     let slow = "FAIL: Throughput too low: 136 writes/s\nSlowest request took too long: 0.500001s\n\
                 PASS: Stddev is 0.005500s\nFAIL\n";
     assert_eq!(verdict(8100, 0.005, 0.500_001), (slow.to_owned(), false));
@@ -460,7 +460,7 @@ fn a_verdict_is_three_lines_and_one() {
 }
 
 #[test]
-fn the_resident_memory_is_a_line_of_the_metrics() {
+fn the_resident_memory_is_read_from_the_metrics_text() {
     let page = "# HELP process_resident_memory_bytes x\nprocess_resident_memory_bytes 1.5e+07\n";
     assert_eq!(check::resident_of(page), Some(1.5e7));
     assert_eq!(check::resident_of("process_resident_memory_bytes 0\n"), None);
@@ -468,7 +468,7 @@ fn the_resident_memory_is_a_line_of_the_metrics() {
 }
 
 #[test]
-fn pieces_of_a_stream_are_one_answer() {
+fn pieces_of_a_range_stream_are_merged_into_one_answer() {
     let mut whole = pb::RangeResponse::default();
     let piece = |key| pb::RangeResponse { kvs: vec![pair(key, "1")], ..Default::default() };
     kv::merge(&mut whole, piece("a"));
@@ -481,7 +481,7 @@ fn pieces_of_a_stream_are_one_answer() {
 }
 
 #[test]
-fn discovered_endpoints_may_have_to_have_tls() {
+fn secure_discovery_keeps_only_endpoints_with_tls() {
     let found = || ["http://a:1", "https://b:2"].map(str::to_owned).to_vec();
     assert_eq!(lookup::secure_only(found(), "d.test"), Ok(vec!["https://b:2".to_owned()]));
     let text =
@@ -523,7 +523,7 @@ fn endpoints_are_addresses_in_many_spellings() {
 }
 
 #[test]
-fn only_what_does_no_harm_twice_is_repeated() {
+fn a_call_is_retried_only_if_repeating_it_is_safe() {
     let after = |status: Status, is_repeatable, has_others| {
         Next::after(&Fault { status, is_unsent: false }, is_repeatable, has_others)
     };

@@ -1,4 +1,4 @@
-//! Tests of the words that name a member: its name, and its id in each printed form.
+//! Tests of the arguments that identify a member: its name, and its id in each printed form.
 
 use holdfast_jepsen::harness::{Process, free_port};
 
@@ -51,7 +51,7 @@ fn join(cluster: &Cluster, name: &str) -> u64 {
 }
 
 #[test]
-fn each_command_takes_each_form() {
+fn each_member_command_accepts_a_name_and_each_form_of_an_id() {
     let cluster = start("member-forms");
     let (id, url) = (id_of(&cluster, "m1"), cluster.members.peer_url(0));
     let hex = format!("{id:x}");
@@ -75,7 +75,7 @@ fn each_command_takes_each_form() {
 }
 
 #[test]
-fn an_ambiguous_word_removes_no_member() {
+fn an_ambiguous_name_or_id_removes_no_member() {
     let cluster = start("member-twins");
     let first = id_of(&cluster, "m1");
     let remove = |word: &str, id: u64| {

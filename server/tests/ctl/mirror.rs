@@ -10,7 +10,6 @@ use rustix::process::Signal;
 
 use crate::world::{Cluster, Ended, Running};
 
-/// Starts a mirror from the first cluster to the second one.
 fn start(source: &Cluster, destination: &Cluster, flags: &[&str]) -> Running {
     let url = destination.members.client_url(0);
     source.start_ctl(0, &[&["make-mirror", &url], flags].concat())
@@ -118,7 +117,7 @@ async fn a_mirror_waits_for_its_clusters_unless_a_limit_is_given() {
 }
 
 #[test]
-fn names_change_only_at_their_beginning() {
+fn a_mirror_changes_only_the_prefix_of_a_key() {
     let names = |flags: &[&str]| {
         let args = [&["make-mirror", "d"], flags].concat();
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.as_bytes().to_vec()).collect();

@@ -1,4 +1,4 @@
-//! Tests of the help pages and completions: they contain each command with its flags.
+//! Tests of the help texts and completions: they contain each command with its flags.
 
 use std::io::ErrorKind;
 use std::process::Command;
@@ -25,7 +25,7 @@ fn listed(page: &str) -> Vec<&str> {
 }
 
 #[test]
-fn each_command_of_etcdctl_has_its_place_and_its_page() {
+fn each_command_of_etcdctl_is_listed_and_has_a_help_text() {
     let root = page("help");
     let expected = "compaction del get lease put txn watch alarm defrag downgrade endpoint member \
                     move-leader snapshot elect lock auth role user check completion help make-mirror \

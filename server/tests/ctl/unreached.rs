@@ -23,7 +23,7 @@ fn run(endpoints: &str, words: &str) -> Ended {
 }
 
 #[test]
-fn commands_name_the_cause_and_keep_their_text_and_code() {
+fn commands_name_why_connecting_failed_and_keep_their_error_and_exit_code() {
     let (_socket, address) = &refusing();
     let cause = &format!("{address}: no connection: connection refused\n");
     thread::scope(|scope| {
@@ -52,7 +52,7 @@ fn commands_name_the_cause_and_keep_their_text_and_code() {
 }
 
 #[test]
-fn each_endpoint_has_its_line() {
+fn each_unreachable_endpoint_gets_its_own_error_line() {
     let (_socket, address) = refusing();
     // The resolver refuses a name with an empty label, and asks no name server.
     let ended = run(&format!("{address},unix://missing.sock,ann:hunter2@a..b:1"), "get a");

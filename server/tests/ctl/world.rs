@@ -20,7 +20,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The harness's cluster, with the client as its user.
+/// A cluster of the test harness, with methods that run `holdfast ctl` against it.
 pub struct Cluster {
     pub members: harness::Cluster,
 }
@@ -31,7 +31,7 @@ impl Cluster {
         Cluster::start_with(name, size, &[])
     }
 
-    /// The same with further flags. A later flag replaces an earlier one.
+    /// Like `start`, with further flags. A later flag replaces an earlier one.
     pub fn start_with(name: &str, size: usize, flags: &[String]) -> Cluster {
         let members = harness::Cluster::in_folder(CLIENT[0].as_ref(), folder(name), size);
         let mut members = members.expect("ports are free");
@@ -45,13 +45,12 @@ impl Cluster {
         cluster
     }
 
-    /// All endpoints, this member's first.
+    /// All endpoints, beginning with that of member `first`.
     pub fn endpoints_from(&self, first: usize) -> String {
         let addresses = self.members.client_addresses(first).into_iter();
         addresses.map(|address| format!("http://{address}")).collect::<Vec<_>>().join(",")
     }
 
-    /// Kills a member, as `kill -9` does.
     pub fn kill(&mut self, at: usize) {
         self.members.kill(at).expect("it runs");
     }
@@ -83,7 +82,7 @@ impl Cluster {
         ctl(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(), input.as_bytes())
     }
 
-    /// Starts the client with all endpoints, this member's first.
+    /// Starts the client with all endpoints, beginning with that of member `at`.
     pub fn start_ctl(&self, at: usize, args: &[&str]) -> Running {
         Running::start(&[&["--endpoints", &self.endpoints_from(at)], args].concat())
     }
@@ -95,7 +94,6 @@ pub fn folder(name: &str) -> Folder {
     folder.expect("the target folder can be written")
 }
 
-/// The exit code and the output of a client that has ended.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Ended {
     pub code: i32,
@@ -168,7 +166,6 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts the client with these operands.
     pub fn start(args: &[&str]) -> Running {
         let mut child = command(&CLIENT, args).spawn().expect("the binary runs");
         let out = BufReader::new(child.stdout.take().expect("it was asked for"));
@@ -183,7 +180,7 @@ impl Running {
         Running { input: child.stdin.take(), child, lines, said: Vec::new() }
     }
 
-    /// The next line that it prints.
+    /// The next line that the client prints.
     pub fn line(&mut self) -> String {
         match self.lines.recv_timeout(PATIENCE) {
             Ok(line) => {
@@ -204,7 +201,6 @@ impl Running {
         (0..count).map(|_| self.line()).collect()
     }
 
-    /// Asks the client to end.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }

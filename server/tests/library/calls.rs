@@ -58,7 +58,7 @@ async fn ranges_have_bounds_orders_and_limits() -> Outcome {
 }
 
 #[tokio::test]
-async fn refusals_have_types() -> Outcome {
+async fn refusals_are_typed_errors() -> Outcome {
     let (_member, client) = start(Config::temporary().quota_bytes(1 << 20)).await?;
     let client = client.with_timeout(Duration::MAX);
     let rejected = |why| Some(Error::Rejected(why));
@@ -205,7 +205,7 @@ async fn a_session_keeps_its_lease_until_it_is_dropped() -> Outcome {
 }
 
 #[tokio::test]
-async fn permissions_apply() -> Outcome {
+async fn the_client_is_subject_to_authentication_and_permissions() -> Outcome {
     let (member, client) = start(Config::temporary().listen_clients(FREE_PORT)).await?;
     let mut auth = pb::AuthClient::new(channel(&member.client_urls()[0]).await);
     let (name, password) = ("root".to_owned(), "secret".to_owned());

@@ -8,7 +8,7 @@ use holdfast_server::{Cluster, Config, Error, Get, Tls, Txn};
 use crate::{BRIEF, LONG, Outcome, channel, flags, listed};
 
 #[tokio::test]
-async fn a_client_its_watch_and_its_lock_survive_each_member() -> Outcome {
+async fn a_client_its_watch_and_its_lock_survive_the_loss_of_each_member() -> Outcome {
     let mut cluster = Cluster::start().await?;
     let (client, urls) = (cluster.client(), cluster.client_urls());
     let mut watch = client.watch("a").await?;
@@ -71,7 +71,7 @@ async fn members_talk_over_tls() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_removed_member_tells_its_owner() -> Outcome {
+async fn a_removed_member_reports_its_removal_through_its_handle() -> Outcome {
     let timing = ["--heartbeat-interval=10", "--election-timeout=200"];
     let template = flags(&[timing[0], timing[1], "--strict-reconfig-check=false"]);
     let mut cluster = Cluster::start_with(3, template).await?;

@@ -42,7 +42,7 @@ async fn alone() -> Outcome {
     let member = Member::start(config()).await?;
     let take_all = || std::iter::from_fn(|| File::open(folder.path()).ok());
     let (mut taken, address) = (Vec::<File>::new(), member.client_address().expect("it listens"));
-    // The member may still close files of its first checkpoint, and then has room for a connection.
+    // The member may still close files of its first checkpoint, which frees a descriptor for a connection.
     let is_refused = |_| {
         std::thread::sleep(Duration::from_millis(200));
         taken.extend(take_all());

@@ -1,4 +1,4 @@
-//! The faults that a test orders from a cluster.
+//! Tests of the faults that a test can inject into a cluster.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ async fn a_pause_delays_a_call_and_breaks_nothing() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_starved_watch_does_not_use_up_the_window_of_its_connection() -> Outcome {
+async fn withheld_watch_events_do_not_use_up_the_connections_flow_control_window() -> Outcome {
     let cluster = Cluster::start().await?;
     let endpoint = Endpoint::from_shared(cluster.client_urls().remove(0)).expect("it is a URL");
     let channel = endpoint.initial_connection_window_size(65_535).connect_lazy();
@@ -157,7 +157,7 @@ async fn an_isolated_member_answers_from_its_old_state_until_it_catches_up() -> 
 }
 
 #[tokio::test]
-async fn a_write_happens_while_its_answer_waits() -> Outcome {
+async fn a_write_takes_effect_while_its_answer_is_delayed() -> Outcome {
     let cluster = Cluster::start().await?;
     let (client, direct) = (cluster.client(), cluster.member(0).expect("it runs").client());
     client.put("b", "1").await?;

@@ -12,7 +12,7 @@ async fn a_lock_has_one_holder_at_a_time() -> Outcome {
     let (_member, client) = start(Config::temporary()).await?;
     let first = client.lock("door", LONG).await?;
     assert!(client.try_lock("door", LONG).await?.is_none());
-    // A waiter that gives up leaves the line.
+    // A waiter that gives up leaves the lock's queue.
     tokio::select! {
         lock = client.lock("door", LONG) => panic!("a second holder: {lock:?}"),
         waits = until_count(&client, "door/", 2) => waits?,
@@ -49,7 +49,7 @@ async fn a_holder_and_a_waiter_notice_the_loss_of_their_keys() -> Outcome {
 }
 
 #[tokio::test]
-async fn the_lock_of_another_client_is_the_same_lock() -> Outcome {
+async fn a_lock_taken_through_etcds_lock_service_excludes_the_library_client() -> Outcome {
     let (member, client) = start(Config::temporary().listen_clients(FREE_PORT)).await?;
     let mut other = v3lockpb::LockClient::new(channel(&member.client_urls()[0]).await);
     other.lock(v3lockpb::LockRequest { name: "door".into(), lease: 0 }).await.expect("it is free");

@@ -23,7 +23,7 @@ const FREE_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHO
 /// Longer than any test, so that only the test ends a lease.
 const LONG: Duration = Duration::from_secs(600);
 
-/// The time limit of something that must not happen.
+/// How long a test waits for something that must not happen.
 const BRIEF: Duration = Duration::from_millis(100);
 
 async fn start(config: Config) -> Result<(Member, Client), Error> {
@@ -36,7 +36,7 @@ async fn temporary() -> Result<(Member, Client), Error> {
     start(Config::temporary()).await
 }
 
-/// These flags, with free ports in the place of the default ones.
+/// A configuration from these flags, with free ports instead of the default ones.
 fn flags(flags: &[&str]) -> Config {
     let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
     config.listen_clients(FREE_PORT).listen_peers(FREE_PORT).log_file_mib(1).unsafe_no_fsync()
@@ -54,7 +54,6 @@ async fn listed(client: &Client, get: impl Into<holdfast_server::Get>) -> Result
     Ok(shown.collect::<Vec<_>>().join(" "))
 }
 
-/// Waits until there are `count` keys with this prefix.
 async fn until_count(client: &Client, prefix: &str, count: u64) -> Outcome {
     let mut changes = client.watch(Keys::prefix(prefix)).await?;
     while client.range(Keys::prefix(prefix)).await?.count != count {

@@ -65,7 +65,7 @@ async fn port_0_becomes_a_real_port_for_other_clients() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_directory_and_a_port_have_one_user() -> Outcome {
+async fn a_directory_or_a_port_in_use_is_refused_to_a_second_member() -> Outcome {
     let first = Member::start(Config::temporary().listen_clients(FREE_PORT)).await?;
     let second = Member::start(Config::new(first.data_dir())).await;
     assert_eq!(second.err(), Some(Error::DirectoryInUse(first.data_dir().to_owned())));
@@ -169,7 +169,7 @@ async fn a_member_without_a_quorum_can_be_stopped() -> Outcome {
         }
         let member = Member::spawn(config)?;
         let _question = peers[0].accept().expect("the member asks");
-        // A founder gives up its question, and then dials the peer to ask for its vote.
+        // A founding member gives up its first request to the peer, and then dials it to ask for its vote.
         let _dialled = (state == ClusterState::New).then(|| peers[0].accept().expect("it dials"));
         assert_eq!(member.client().with_timeout(BRIEF).get("a").await, Err(Error::Timeout));
         let data_dir = member.data_dir().to_owned();
@@ -180,7 +180,7 @@ async fn a_member_without_a_quorum_can_be_stopped() -> Outcome {
 }
 
 #[test]
-fn any_runtime_will_do() -> Outcome {
+fn the_library_works_on_single_threaded_and_multi_threaded_runtimes() -> Outcome {
     let member = Member::spawn(Config::temporary())?;
     for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
         let (runtime, client) =
@@ -212,7 +212,7 @@ fn a_program_runs_a_member_on_its_own_thread() -> Outcome {
     Ok(())
 }
 
-/// Prints the times with `--nocapture`. They depend on the machine, so none is asserted.
+/// Prints the start times with `--nocapture`. They depend on the machine, so none is asserted.
 #[tokio::test]
 async fn start_times() -> Outcome {
     let folder = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! The client over the network. It also runs the tests of the client that needs no socket.
+//! Tests of the client over the network. This file also reruns the tests of the in-process client.
 #![expect(clippy::duplicate_mod, reason = "the same tests run through both ways")]
 
 #[path = "calls.rs"]

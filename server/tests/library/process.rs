@@ -17,7 +17,7 @@ use crate::{FREE_PORT, Outcome, channel, flags};
 /// This variable is set in the test's own process.
 const ALONE: &str = "HOLDFAST_TEST_ALONE";
 
-/// The lines around the output of the members.
+/// The lines printed before and after the members run, to delimit their output.
 const BEGIN: &str = "members begin\n";
 const END: &str = "members end\n";
 
@@ -47,7 +47,7 @@ fn members_leave_their_process_as_it_was() -> Outcome {
 }
 
 #[test]
-fn a_member_survives_a_filter_that_kills_for_optional_calls() -> Outcome {
+fn a_member_survives_a_seccomp_filter_that_kills_for_optional_system_calls() -> Outcome {
     let serve = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {
@@ -67,7 +67,7 @@ async fn alone() -> Outcome {
     // A low limit shows whether a member raises it.
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(900), ..limit }).expect("it is lower");
-    // The C library takes a signal for itself when the first thread starts.
+    // The C library installs a signal handler of its own when the first thread starts.
     std::thread::spawn(|| {}).join().expect("it does not panic");
     let threads = 1 + usize::from(std::thread::current().name() != Some("main"));
     await_threads(threads);
@@ -96,7 +96,8 @@ async fn alone() -> Outcome {
     Ok(())
 }
 
-/// A member with a relative data directory keeps all its files there when the process moves on.
+/// A member with a relative data directory keeps all its files there when the process changes its
+/// directory.
 async fn changes_directory() -> Outcome {
     let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     std::env::set_current_dir(&first).expect("it is there");
@@ -119,7 +120,7 @@ async fn changes_directory() -> Outcome {
 async fn with_every_thread(driver: &str, end: &str) -> Outcome {
     let folder = tempfile::tempdir().expect("a folder");
     let collector = TcpListener::bind(FREE_PORT).expect("a free port");
-    // In one run the archive is below a file, so that its thread waits to open it.
+    // In one run a file blocks the archive's path, so the archive's thread is still waiting to open it.
     fs::write(folder.path().join("file"), "").expect("it is written");
     let archive = folder.path().join(if end == "kill" { "file/archive" } else { "archive" });
     let config = flags(&[
@@ -137,7 +138,7 @@ async fn with_every_thread(driver: &str, end: &str) -> Outcome {
     for key in 0..16 {
         client.put([key + 1], vec![key; 1 << 20]).await?;
     }
-    // Edges start with their first connections, and the vault and the reader with their first work.
+    // Edges start with their first connections, and other helper threads with their first work.
     let mut channels = Vec::new();
     for name in ["a", "b", "c"].map(String::from) {
         let channel = channel(&member.client_urls()[0]).await;
@@ -188,8 +189,8 @@ fn thread_names() -> Vec<String> {
     names.map(|name| name.trim().to_owned()).collect()
 }
 
-/// Linux lists a thread for a moment after its join, and ends the workers of io_uring later. The
-/// wait is shorter than the periods of the threads for TLS and the archive.
+/// Waits for this number of threads. Linux lists a thread for a moment after its join, and ends the
+/// workers of io_uring later. The wait is shorter than the periods of the threads for TLS and the archive.
 fn await_threads(count: usize) {
     let start = Instant::now();
     while thread_names().len() != count {

@@ -1,4 +1,5 @@
-//! Makes the table of findings in `docs/TROUBLESHOOTING.md` from the values that members log.
+//! Generates the table of findings (problems that a member detects) in `docs/TROUBLESHOOTING.md`
+//! from the values that members log.
 //!
 //! `UPDATE=1 cargo test -p holdfast-server --test manual findings` rewrites it.
 
@@ -32,7 +33,7 @@ fn table() -> String {
 }
 
 #[test]
-fn the_page_has_the_advice_that_members_log() {
+fn the_troubleshooting_document_has_the_advice_that_members_log() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/TROUBLESHOOTING.md");
     let page = fs::read_to_string(&path).expect("the page exists");
     let (before, rest) = page.split_once(HEAD).expect("the page has the table");

@@ -2,8 +2,8 @@
 //! merges them, must be the answer of Range, or both calls must be refused alike. Requests that
 //! only RangeStream refuses are refused in etcd's words.
 //!
-//! Worked example: twelve keys by version without an order come in Range's order, not in that of
-//! the keys.
+//! Worked example: with the sort target version and no sort order, twelve keys come in Range's
+//! order, not in key order.
 
 use bytes::{Bytes, BytesMut};
 use holdfast_core::api::query::Query;
@@ -90,7 +90,6 @@ fn request() -> impl Strategy<Value = RangeRequest> {
     )
 }
 
-/// The answer of Range.
 fn unary(world: &mut World, message: &Bytes) -> Result<RangeResponse, GrpcStatus> {
     let query = wire::decode_query(Method::Range, message, &WireLimits::default())?;
     let answer = world.ask(query).map_err(wire::status_of)?;
@@ -99,8 +98,8 @@ fn unary(world: &mut World, message: &Bytes) -> Result<RangeResponse, GrpcStatus
     Ok(RangeResponse::decode(encoded).expect("an answer can be read"))
 }
 
-/// The merged pieces of a RangeStream, and their number. `between` has an operation before each
-/// piece except for the first.
+/// The merged pieces of a RangeStream, and their number. An operation from `between` runs before
+/// each piece except the first.
 fn streamed(
     world: &mut World,
     message: &Bytes,
@@ -140,7 +139,7 @@ fn streamed(
     }
 }
 
-/// The text if RangeStream refuses a request that Range allows.
+/// The error text, if RangeStream refuses a request that Range allows.
 fn refusal(request: &RangeRequest) -> Option<&'static str> {
     let filters = [
         request.min_mod_revision,
@@ -196,8 +195,8 @@ proptest! {
     }
 }
 
-/// Proves that the property above is tested: there are sorted answers with several pieces, and they
-/// are not in the order of the keys.
+/// Shows that the property test is not vacuous: some sorted answers have several pieces, and are
+/// not in key order.
 #[test]
 fn a_sorted_answer_comes_in_pieces() {
     let mut world = World::new();

@@ -36,7 +36,7 @@ pub struct World {
     events: Vec<Event>,
     calls: BTreeMap<String, Running>,
     limits: WireLimits,
-    /// The last id that was given to a lease without one.
+    /// The last id assigned to a lease whose grant had none.
     lease: i64,
 }
 
@@ -47,7 +47,6 @@ struct Running {
     held: bool,
 }
 
-/// What a multi-step call waits for.
 enum Next {
     Ask(Query),
     /// Events of these keys from a revision on.
@@ -125,7 +124,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs all calls that are not held until they wait.
+    /// Runs each call that the script has not held until the call blocks.
     fn go_on(&mut self, lines: &mut Vec<String>) {
         loop {
             let free = self.calls.iter().filter(|(_, running)| !running.held);
@@ -159,7 +158,6 @@ impl World {
         told
     }
 
-    /// Carries out the next step of a call.
     fn take(&mut self, name: &str, step: Step, lines: &mut Vec<String>) {
         let running = self.calls.get_mut(name).expect("it has just spoken");
         let method = running.method;

@@ -53,7 +53,7 @@ fn a_watch_that_resumes_at_its_revision_has_no_gap() {
 
 #[test]
 #[should_panic = "the watch has a gap"]
-fn a_watch_that_begins_anew_has_one() {
+fn a_watch_that_restarts_without_its_revision_has_a_gap() {
     simulate(0..200, |cluster| write_and_watch(cluster, false));
 }
 

@@ -31,7 +31,6 @@ pub fn scratch(name: &str) -> Folder {
     Folder::in_memory_or_within(parent.as_ref(), &name).expect("the folder can be made")
 }
 
-/// The path of the binary under test.
 pub fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_holdfast"))
 }
@@ -58,7 +57,6 @@ pub fn ctl(server: &Server, args: &[&str]) -> String {
     text
 }
 
-/// Asserts that a text contains all these parts.
 pub fn has_all(said: &str, parts: &[&str]) {
     for part in parts {
         assert!(said.contains(part), "no {part:?} in {said}");
@@ -98,7 +96,6 @@ pub fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-/// Asserts the code and the message of a refusal.
 pub fn refused<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, text: &str) {
     let status = result.expect_err("it is refused");
     assert_eq!((status.code(), status.message()), (code, text));

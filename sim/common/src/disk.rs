@@ -7,7 +7,7 @@
 //!    is still writing. A sector itself is old or new, never a mixture. Drives promise this.
 //!  - *A file that grew may be shorter after a crash*, because its length is metadata with a
 //!    journal of its own.
-//!  - *A created, renamed or removed name is old or new*, because the sync of its folder had not
+//!  - *A file's creation, renaming or removal may be lost*, because the sync of its folder had not
 //!    returned.
 //!  - *The power fails during recovery* ([`SimDisk::cut_after`]). So recovery must be repeatable.
 //!  - *The disk is full*, for any operation that makes a file longer, and has space again later.
@@ -26,8 +26,8 @@
 //!  4. A synced write of the log makes only its own parts durable, as with io_uring.
 //!
 //! The disk also checks that its user writes a superblock, or gives a file its final name, only
-//! when all data behind them are durable. It refuses other operations of this kind, whether a crash
-//! follows or not, and reports them ([`SimDisk::findings`]).
+//! when all data that these refer to are durable. It refuses an operation that comes too early,
+//! whether a crash follows or not, and reports it ([`SimDisk::findings`]).
 //!
 //! Worked example: two sectors are written without a sync. After a crash, each of them is old or
 //! new, at random.
@@ -56,7 +56,6 @@ pub const SECTOR: usize = 512;
 
 const EIO: i32 = 5;
 
-/// The duration of operations.
 #[derive(Clone, Debug)]
 pub struct Latency {
     /// The shortest operation.
@@ -80,7 +79,6 @@ impl Default for Latency {
     }
 }
 
-/// The way in which a disk overwrites a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overwrites {
     /// In place, which needs no space.
@@ -117,12 +115,13 @@ struct State {
     slowdown: u32,
     capacity: u64,
     overwrites: Overwrites,
-    /// The results of the checks of superblocks and final names.
+    /// The results of checking that data were durable before a superblock or a final name referred
+    /// to them.
     findings: Vec<Result<(), String>>,
     names: BTreeMap<FileName, u64>,
     files: BTreeMap<u64, File>,
     file_next: u64,
-    /// Counts begun and ended operations, so that a sync knows the writes before it.
+    /// Counts begun and ended operations, so that a sync can tell which writes ended before it.
     step: u64,
     pending: BTreeMap<Token, Pending>,
     /// The number of operations until the power fails.
@@ -130,11 +129,11 @@ struct State {
     cut: bool,
     /// The files that have ever been damaged.
     damaged: Vec<FileName>,
-    /// The files that a tool has written.
+    /// The files that a backup tool has written.
     unpacked: Vec<FileName>,
     /// The files that were removed from under the running process. Its writes to them succeed.
     unlinked: BTreeSet<FileName>,
-    /// The lost files whose entries the running process has saved elsewhere.
+    /// The lost log files whose entries the running process has saved elsewhere.
     replaced: BTreeSet<FileName>,
     /// The contents of the files that a start has kept aside.
     aside: Vec<Vec<u8>>,
@@ -151,7 +150,7 @@ struct Pending {
 #[derive(Default)]
 struct File {
     bytes: Vec<u8>,
-    /// The old data below writes that are not durable, oldest first.
+    /// The old data that non-durable writes have overwritten, oldest first.
     undo: Vec<Replaced>,
     len_durable: u64,
     /// The damaged sectors that were not written again.
@@ -222,8 +221,8 @@ impl SimDisk {
         Some(Completion { token, result })
     }
 
-    /// The results of the checks since the last call. There is one for each superblock and each
-    /// final name. An error names data that were not durable.
+    /// The results of the durability checks since the last call: one for each superblock that was
+    /// written, and each file that got its final name. An error names data that were not durable.
     pub fn findings(&self) -> Vec<Result<(), String>> {
         std::mem::take(&mut self.lock().findings)
     }
@@ -299,7 +298,6 @@ impl SimDisk {
         self.lock().fuse = Some(operations);
     }
 
-    /// Whether the power has failed because of [`SimDisk::cut_after`].
     pub fn is_cut(&self) -> bool {
         self.lock().cut
     }
@@ -336,7 +334,6 @@ impl SimDisk {
         self.set_failure(None);
     }
 
-    /// The capacity in bytes.
     pub fn capacity(&self) -> u64 {
         self.lock().capacity
     }
@@ -375,7 +372,8 @@ impl Disk for SimDisk {
         state.read(file, offset, into)
     }
 
-    /// The power does not fail here, because a failure before a read and one after it leave the same disk.
+    /// No power failure is injected during a read, because a failure before or after it leaves the
+    /// same disk.
     fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
         let mut state = self.lock();
         state.check_power()?;
@@ -543,8 +541,8 @@ impl State {
         }
     }
 
-    /// Fails if `more` bytes do not fit. A torn write can grow a file beyond the capacity. What needs
-    /// no space succeeds even then.
+    /// Fails if `more` bytes do not fit. A torn write can grow a file beyond the capacity. An
+    /// operation that needs no space succeeds even then.
     fn reserve(&self, more: u64) -> io::Result<()> {
         if more > 0 && self.used() + more > self.capacity {
             let what = format!("{} of {} bytes are in use", self.used(), self.capacity);
@@ -563,7 +561,7 @@ impl State {
             needed = parts.iter().map(|(_, part)| part.len() as u64).sum();
         }
         if let Err(error) = self.reserve(needed) {
-            // Some of the overwritten blocks may have found space.
+            // The write may have partly succeeded: some overwritten blocks may have found space.
             let overwritten = |(at, part): &&(u64, Buffer)| at + part.len() as u64 <= len;
             if self.overwrites != Overwrites::InPlace {
                 self.tear_write(name, parts.iter().filter(overwritten), &mut Loss::default());
@@ -577,7 +575,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks the data behind a superblock, or behind a file that gets its final name.
+    /// Checks that data are durable before a superblock refers to them, or their file gets its final name.
     fn inspect(&mut self, op: &DiskOp) -> io::Result<()> {
         let found = match op {
             DiskOp::Write { file, parts, .. } if file.name().starts_with("superblock") => {
@@ -705,8 +703,8 @@ impl File {
         self.len_durable = self.bytes.len() as u64;
     }
 
-    /// Writes at a sector. With a `step`, it keeps the old data, because the write is not durable.
-    /// A write that its own operation syncs has no step.
+    /// Writes at a sector. With a `step`, the write is not durable, so the old data are kept. A
+    /// write that its own operation syncs has no `step`.
     fn write(&mut self, sector: usize, bytes: &[u8], step: Option<u64>) {
         let start = sector * SECTOR;
         let end = start + bytes.len().next_multiple_of(SECTOR);

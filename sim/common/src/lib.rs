@@ -1,4 +1,5 @@
-//! What both worlds of the simulator and the test kit share. It knows no member and no law.
+//! Code that the two simulators (events and madsim) and the test kit share. It knows nothing of
+//! members or laws.
 
 pub mod disk;
 pub mod shrink;

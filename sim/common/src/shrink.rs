@@ -54,8 +54,8 @@ impl fmt::Display for Mask {
     }
 }
 
-/// The largest mask found with which the run still fails as it did with `mask`. The schedule has
-/// `faults` faults, and `still_fails` runs it with a mask.
+/// Returns the largest mask found with which the run still fails as it did with `mask`. The
+/// schedule has `faults` faults, and `still_fails` runs it with a mask.
 pub fn shrink_mask(faults: u32, mask: Mask, mut still_fails: impl FnMut(&Mask) -> bool) -> Mask {
     let mut left: Vec<u32> = (0..faults).filter(|ordinal| !mask.0.contains(ordinal)).collect();
     let mut best = mask;
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_two_faults_that_matter() {
+    fn shrinking_finds_the_two_faults_that_matter() {
         let fails = |mask: &Mask| !mask.0.contains(&7) && !mask.0.contains(&31);
         let shrunk = shrink_mask(40, Mask::default(), fails);
         assert_eq!(shrunk.to_string(), "0-6,8-30,32-39");

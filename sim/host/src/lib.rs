@@ -1,4 +1,4 @@
-//! The simulated machine on which the shipped start of a member runs.
+//! The simulated machine on which a member's production startup code runs.
 //!
 //! The madsim world and the test kit share it. Each implements [`SimHost`] with its own scheduler
 //! and network. The machine has no threads, no real files and no HTTP/1.
@@ -40,12 +40,12 @@ pub trait SimHost: Copy + Send + 'static {
     /// Ends all tasks of an event loop.
     fn end_tasks(self, runtime: &Self::Runtime);
 
-    /// Waits in true time, whatever the clock of the host shows.
+    /// Sleeps in true simulated time, regardless of the host's own clock.
     async fn sleep(self, duration: Duration);
 
     fn disk(self) -> Arc<SimDisk>;
 
-    /// Puts in an empty disk without a mark.
+    /// Replaces the disk with an empty one that is not marked as unusable.
     fn give_up_files(self);
 
     /// The reason with which a member has marked the data directory as unusable.
@@ -64,7 +64,7 @@ pub trait SimHost: Copy + Send + 'static {
         config: MemberConfig,
     ) -> Result<(Member<Self::Runtime>, Rc<Self::Edges>), Fault>;
 
-    /// Called when the member has ended by itself, or has stopped in order.
+    /// Called when the member has ended by itself, or has stopped gracefully.
     fn member_ended(self) {}
 
     /// Begins a disk operation. The future waits for its end.
@@ -73,7 +73,7 @@ pub trait SimHost: Copy + Send + 'static {
     }
 }
 
-/// Runs the process of a member, until an order or a fault ends it.
+/// Runs the process of a member, until a stop request or a fault ends it.
 ///
 /// # Errors
 /// The member cannot start, or a fault has halted it.

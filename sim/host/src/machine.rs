@@ -1,4 +1,4 @@
-//! The [`Machine`] of the shipped start, made from a [`SimHost`].
+//! Implements [`Machine`] for the production startup code, on top of a [`SimHost`].
 
 use std::cell::RefCell;
 use std::io;
@@ -28,7 +28,6 @@ use crate::SimHost;
 #[derive(Clone, Copy)]
 pub(crate) struct SimMachine<H>(pub H);
 
-/// The data directory of a host.
 pub(crate) struct SimDirectory<H> {
     host: H,
     disk: Arc<SimDisk>,
@@ -57,7 +56,7 @@ impl<H: SimHost> Machine for SimMachine<H> {
         }
     }
 
-    /// Unlike a real machine, it starts no thread that watches the files.
+    /// Unlike a real machine, this one starts no thread that watches the TLS files.
     fn open_tls(self, config: &Config) -> Result<MemberTls, Fault> {
         let open = |side| {
             let (options, hosts) = config.wanted(side)?;

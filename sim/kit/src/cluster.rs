@@ -18,8 +18,8 @@ use crate::world::{clients, player, world};
 /// The three members of one run. They are ready when the test begins. They have the indexes 0, 1 and 2,
 /// and a method panics at any other index.
 ///
-/// A fault begins when its future is first polled, and the future ends with the fault. So run the code
-/// under test beside it. Dropping the future does not shorten the fault.
+/// A fault begins when its future is first polled, and the future completes when the fault ends. So
+/// run the code under test concurrently. Dropping the future does not shorten the fault.
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster(pub(crate) ());
 
@@ -56,7 +56,7 @@ impl Cluster {
         world().seed
     }
 
-    /// Adds a line to the page of a failure. Two runs of a seed must add the same lines.
+    /// Adds a line to the HTML report of a failure. Two runs of a seed must add the same lines.
     pub fn note(self, text: impl Display) {
         let text = text.to_string();
         world().record().note(text);
@@ -81,7 +81,7 @@ impl Cluster {
         hit_member(Kind::RestartAll, 0, lasts).await;
     }
 
-    /// Stops a member in order, as a rolling upgrade does, and restarts it after this time.
+    /// Stops a member gracefully, as a rolling upgrade does, and restarts it after this time.
     pub async fn restart_member(self, index: usize, lasts: Duration) {
         hit_member(Kind::RestartMember, index, lasts).await;
     }
@@ -150,8 +150,8 @@ impl Process {
         clients::channel(self.0, settings, 0)
     }
 
-    /// Starts a task that stands still during each [pause](Process::pause) of this process. A task of
-    /// `tokio::spawn` belongs to no process, so a pause stops only its connections.
+    /// Starts a task that is suspended during each [pause](Process::pause) of this process. A task
+    /// of `tokio::spawn` belongs to no process, so a pause stops only its connections.
     pub fn spawn<T: 'static>(self, task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
         self.0.spawn(task)
     }
@@ -159,9 +159,9 @@ impl Process {
     /// Like [`Process::spawn`], for a program that may [crash](Process::crash). The kit calls `start` now,
     /// and again after each crash. The handle has the result of the first run that ends.
     ///
-    /// Make the program's clients and tasks from the argument of `start`, so that they die with it. A task
-    /// of `tokio::spawn` goes on: such a client never answers it, but its timeouts still strike. What
-    /// `start` has captured is kept, so it can stand for a disk.
+    /// Make the program's clients and tasks from the argument of `start`, so that they die with the
+    /// program. A task of `tokio::spawn` survives a crash: its calls on a dead client get no answer, but
+    /// its timeouts still fire. Values that `start` has captured survive, so they can stand for a disk.
     pub fn run<F: Future + 'static>(
         self,
         mut start: impl FnMut(Process) -> F + 'static,
@@ -169,8 +169,8 @@ impl Process {
         self.0.run(move |owner| start(Process(owner)))
     }
 
-    /// Drops the program of [`Process::run`] at its present `await`, and starts it again after this time.
-    /// Its destructors run, but reach no member. A program that has ended stays so.
+    /// Drops the program of [`Process::run`] at its current `await`, and starts it again after this time.
+    /// Its destructors run, but cannot reach a member. A program that has already ended is not restarted.
     ///
     /// # Panics
     /// The process has never had a program.
@@ -186,7 +186,7 @@ impl Process {
         world().process(self.0.process).relay.lose_answer();
     }
 
-    /// Lets this number of messages of streams arrive, and breaks the connection that brings the next one.
+    /// Delivers `after` more stream messages, and breaks the connection that carries the next one.
     /// Watches and renewals of leases are streams. A further call adds a break after this one.
     pub fn break_stream(self, after: usize) {
         world().process(self.0.process).relay.break_stream(after);
@@ -197,9 +197,9 @@ impl Process {
         self.hit(Kind::DelayAnswers, lasts).await;
     }
 
-    /// Lets the present connections of this process die without a sign. New connections work. After this
-    /// time, a dead connection breaks as soon as its client has sent something, such as a ping. One without
-    /// an open call breaks at once then.
+    /// Makes the open connections of this process half-open: they die silently. New connections
+    /// work. After `lasts`, a dead connection breaks once its client has sent something, such as a
+    /// ping, or at once if it has no open call.
     pub async fn leave_half_open(self, lasts: Duration) {
         self.hit(Kind::LeaveHalfOpen, lasts).await;
     }
@@ -231,7 +231,7 @@ async fn hit_member(kind: Kind, member: usize, lasts: Duration) {
     order(Fault { kind, process: 0, member, lasts, cuts_power: false }).await;
 }
 
-/// The fault has a task of its own, because the caller may be paused by it.
+/// Runs the fault in a task of its own, because the fault may pause the caller.
 async fn order(fault: Fault) {
     drop(spawn_local(fault.inject()).await);
 }

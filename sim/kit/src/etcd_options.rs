@@ -1,7 +1,8 @@
 //! Makes the channel of the crate `etcd-client`, with the timeouts and keep-alives of its options.
 //!
-//! The options have no getters, and the crate applies these settings only to endpoints that it makes
-//! itself. So it makes one for a channel that leads nowhere, and hands it over as a new endpoint.
+//! The options have no getters, and the crate applies them only to endpoints that it creates
+//! itself. So this module lets the crate connect through a dummy channel, and takes the endpoint
+//! that the crate adds to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,7 +47,7 @@ async fn endpoint_of(options: &ConnectOptions) -> Result<Endpoint, Error> {
     let (updates, mut updated) = channel(1);
     let client =
         Client::connect_with_balanced_channel([URL], Some(options.clone()), Nowhere(updates)).await;
-    // A login fails on that channel, but only after the endpoint was handed over.
+    // A login fails on the dummy channel, but only after the crate has sent the endpoint.
     match updated.try_recv() {
         Ok(Change::Insert(_, endpoint)) => Ok(endpoint),
         _ => Err(client.err().expect("a client has its endpoint")),

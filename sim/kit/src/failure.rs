@@ -13,15 +13,15 @@ use crate::world::record::Record;
 pub(crate) const SEEDS_VARIABLE: &str = "HOLDFAST_TEST_SEEDS";
 pub(crate) const FAULTS_VARIABLE: &str = "HOLDFAST_TEST_FAULTS";
 
-/// No further run of the search for the fewest faults begins after this real time.
+/// The real time after which the search for the fewest faults starts no further run.
 const SHRINK_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// If a failure needs more faults, [`LATER_SEEDS_MAX`] further seeds may show it with fewer. Often a fault
-/// only brings the test to the moment of a later one.
+/// If a failure needs more faults than this, up to [`LATER_SEEDS_MAX`] further seeds are tried for
+/// a simpler one. Often a fault matters only because it shifts the test's timing for a later fault.
 const FEW_FAULTS: usize = 2;
 const LATER_SEEDS_MAX: usize = 100;
 
-/// The most faults in the message, and the most operations in the table of the page.
+/// The most faults in the message, and the most operations in the table of the HTML report.
 const LISTED_MAX: usize = 40;
 
 const USUAL_CAUSES: &str = "The usual causes are:
@@ -32,7 +32,7 @@ const USUAL_CAUSES: &str = "The usual causes are:
   - threads, spawn_blocking, files, or state that outlives a run
 Call Cluster::allow_nondeterminism if you cannot remove the cause.";
 
-/// tokio's words for a socket in a runtime without I/O.
+/// tokio's error text for using a socket in a runtime without I/O.
 const NO_SOCKETS: &str = "IO is disabled";
 
 const INSTEAD_OF_SOCKETS: &str = "The simulated members have no URLs, and a test cannot open sockets. Let \
@@ -94,7 +94,7 @@ pub(crate) fn stuck(plan: &Plan) -> String {
     )
 }
 
-/// Runs the plan again. The error says where the two runs part.
+/// Runs the plan again. The error says where the two runs diverge.
 pub(crate) fn check_replay(plan: &Plan, first: &Run) -> Result<(), String> {
     let second = plan.run().map_err(|_| stuck(plan))?;
     if first.record.hash() == second.record.hash() {
@@ -152,7 +152,8 @@ fn command(plan: &Plan) -> String {
     words.join(" ")
 }
 
-/// A test program lies in `target/debug/deps`. Its pages go to `target/debug/holdfast-testkit`.
+/// The path of a seed's HTML report: in `target/debug/holdfast-testkit` for a test program in
+/// `target/debug/deps`.
 fn page_path(seed: u64) -> PathBuf {
     let program = std::env::current_exe().unwrap_or_default();
     let profile = program.parent().filter(|it| it.ends_with("deps")).and_then(|it| it.parent());

@@ -1,9 +1,9 @@
 //! Runs one seed once, on a thread of its own.
 //!
-//! The scheduler is tokio's runtime for one thread, with a paused clock. The clock jumps to the next
-//! timer when all tasks wait, so idle time costs only the members' heartbeats. `turmoil` gives each
-//! host a runtime, and steps all of them through each millisecond. The price of one runtime is that a
-//! task of `tokio::spawn` belongs to no process.
+//! The scheduler is tokio's runtime for one thread, with a paused clock. The clock jumps to the
+//! next timer when all tasks wait, so idle time costs only the members' heartbeats. By contrast,
+//! `turmoil` gives each host a runtime, and steps all of them through each millisecond. The
+//! drawback of one runtime is that a task of `tokio::spawn` belongs to no process.
 //!
 //! tokio keeps the panic of a task in its handle, which a test may never read. So a panic hook notes
 //! the first panic on the thread of a run. It passes those of other threads to the previous hook.
@@ -27,7 +27,7 @@ use crate::cluster::Cluster;
 use crate::world::record::Record;
 use crate::world::{World, members, player};
 
-/// A run is stuck if its tasks have never all waited during this many real seconds.
+/// A run is stuck if, for this many real seconds, there is no moment at which all its tasks wait.
 const STUCK_SECONDS: u32 = 30;
 
 /// Unoptimised futures are large.
@@ -51,7 +51,7 @@ pub(crate) struct Run {
 
 #[derive(Clone)]
 pub(crate) struct Failure {
-    /// The line of the source. Two failures at one place count as the same.
+    /// The source line of the failure. Two failures at the same line count as the same.
     pub place: String,
     pub message: String,
     backtrace: Arc<Backtrace>,
@@ -114,7 +114,7 @@ impl Plan {
         let failure = tokio::select! {
             biased;
             failure = verdict.wait() => failure.clone(),
-            // The test may have replaced the hook.
+            // A panic is also detected here, because the test may have replaced the panic hook.
             ended = test => ended.err().map(|error| Failure::new("a panic", error.to_string())),
             () = overdue => Some(Failure::new("the time limit", format!(
                 "the test has not ended after {:?} of simulated time. It waits for something that \

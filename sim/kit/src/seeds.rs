@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::failure::{self, FAULTS_VARIABLE, SEEDS_VARIABLE};
 use crate::run::{Plan, Test};
 
-/// One of this many seeds runs twice although it passes.
+/// One in this many seeds runs twice even if it passes, to check determinism.
 const REPLAY_EVERY: usize = 10;
 
 /// The real time between two lines of progress.

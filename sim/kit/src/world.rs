@@ -1,6 +1,6 @@
 //! What all tasks of a run share: the members, the processes of the test, and the record.
 //!
-//! A run has one thread, so its [`World`] is a variable of that thread. No task may keep a borrow of
+//! A run has one thread, so its [`World`] is a thread-local variable. No task may keep a borrow of
 //! one of its cells across an `await`.
 
 mod calls;
@@ -36,7 +36,7 @@ pub(crate) fn world() -> Rc<World> {
     world.expect("a simulated cluster works only on the thread of its test: use tokio::spawn")
 }
 
-/// The moment after this time. A fault may last for `Duration::MAX`, which no clock can add.
+/// The instant after `lasts`. Avoids an overflow, because a fault may last for `Duration::MAX`.
 fn after(lasts: Duration) -> Instant {
     Instant::now() + lasts.min(LASTS_MAX)
 }
@@ -74,7 +74,8 @@ impl World {
         self.record.borrow_mut()
     }
 
-    /// The seed's faults can keep a correct program waiting, so their time does not count.
+    /// Whether the test has exceeded its time limit. The seed's faults can keep a correct program
+    /// waiting, so their time does not count.
     pub fn is_overdue(&self) -> bool {
         self.began.elapsed().saturating_sub(self.player.total.get()) >= self.time_limit.get()
     }

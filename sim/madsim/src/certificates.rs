@@ -52,7 +52,7 @@ impl Certificates {
             .expect("the provider supports the default versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        // A remembered key exchange would change the first message of later runs in this process.
+        // TLS session resumption would change the first message of later runs in this process.
         client.resumption = rustls::client::Resumption::disabled();
         client.alpn_protocols = vec![b"h2".to_vec()];
         Certificates { folder, client: Arc::new(client) }

@@ -1,4 +1,4 @@
-//! The clients of a run. They send the requests of the first world's workloads, over HTTP/2.
+//! The clients of a run. They send the requests of `holdfast-sim`'s workloads, over HTTP/2.
 //!
 //! Each client has one connection, and one request at a time. It drops the connection when it moves to
 //! another host, or gets no answer.
@@ -27,12 +27,11 @@ use channel::End;
 /// The pause after a failed attempt to connect.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The user in whose name a client sends requests.
 #[derive(Clone, Default)]
 pub(crate) struct User {
     by: Credential,
     name: Option<String>,
-    /// The request that gave the token.
+    /// The login request that returned the token.
     login: Option<OpId>,
 }
 
@@ -96,7 +95,6 @@ pub(crate) async fn run(world: &World, client: usize) {
     }
 }
 
-/// Tells a client the result of its request.
 fn deliver_result(
     world: &World,
     client: usize,
@@ -169,7 +167,7 @@ impl Call {
         if let Ok(answer) = &answered {
             world.verifier.borrow_mut().raise_floor(answer.header.revision);
         }
-        // A refusal through the log also shows that the cluster works.
+        // A refusal that went through the log also shows that the cluster works.
         let is_in_log = world.verifier.borrow().requests().steps.contains_key(&op);
         let is_known = answered
             .as_ref()
@@ -195,7 +193,7 @@ impl Call {
         let is_renewal = matches!(query, Query::LeaseKeepAlive { .. });
         let mut stream = channel.call(path, &self.user.by).await.ok_or(Rejection::Stopped)?;
         stream.send(&message, !is_renewal);
-        // In protobuf, the messages of a streamed range can be read as one.
+        // The messages of a streamed range are concatenated, which protobuf decodes as one merged message.
         let mut whole = Vec::new();
         let refusal = loop {
             match stream.next().await {
@@ -223,7 +221,8 @@ impl Call {
                     true => multi_step::rejection(query, &text),
                     false => answer::rejection(&text),
                 };
-                // Deadlines and limits have texts of the transport, and leave the outcome open.
+                // Errors for deadlines and limits have the transport's texts instead of etcd's, and
+                // leave the outcome unknown.
                 match rejection.or([4, 8].contains(&code).then_some(Rejection::Timeout)) {
                     Some(rejection) => return Err(rejection),
                     None => format!("it ends with {code}: {text}"),

@@ -2,7 +2,7 @@
 //!
 //! Faults of processes, links, clocks and of the speed of disks overlap freely. Faults that destroy
 //! data, and changes of the membership, run one at a time, and each lasts until the cluster has
-//! recovered from it. So one good copy of everything remains, as the promises require.
+//! recovered from it. So one good copy of all data remains, which Holdfast's guarantees require.
 //!
 //! A seed in which a clock jumps allows leases and tokens to end at once.
 
@@ -78,8 +78,8 @@ fn resolve(world: &World, target: Target) -> &Host {
     used.clone().find(fits).or(used.next()).unwrap_or(&world.hosts[wanted])
 }
 
-/// Waits until all members serve, know the membership and each other's births, and no removed member
-/// runs. Returns false if the faults end before.
+/// Waits until all members serve, know the membership and each other's births (random ids of the
+/// data directories), and no removed member runs. Returns false if the faults end first.
 async fn agreed(world: &World) -> bool {
     while world.is_chaos() {
         let members = world.members();
@@ -176,7 +176,7 @@ impl<'a> Injection<'a> {
 
     async fn grow(&mut self, is_learner: bool) {
         if let Some(spare) = self.world.hosts.iter().find(|host| !host.is_in_use()) {
-            // The strict check refuses a second voter that has not started.
+            // The strict reconfiguration check refuses a second voter that has not started.
             let is_learner = is_learner || self.voters() < 3;
             self.operator().add(spare, is_learner).await;
         }
@@ -210,7 +210,7 @@ impl<'a> Injection<'a> {
         let is_used =
             |ip| self.world.hosts.iter().any(|n| n.is_in_use() && address(n.number) == ip);
         let mut links = self.links(shape);
-        // A ring of three members, for instance, cuts nothing.
+        // A partition may cut no link that is in use, such as a ring of three members.
         if !links.iter().any(|(from, to)| is_used(*from) && is_used(*to)) {
             links = self.links(Shape::Isolate(Direction::Both));
         }

@@ -1,8 +1,9 @@
 //! Starts and ends the process of a member, as a service manager does: a process that has ended is
 //! started again.
 //!
-//! A process that ends by itself needs a reason in the faults of the run. Otherwise it breaks R6, if
-//! its start is refused, or P1.
+//! A process that ends by itself must be explained by the faults of the run. Otherwise a refused
+//! start breaks law R6 (a member recovers from every crash), and any other end breaks P1 (no member
+//! stops with an error).
 //!
 //! Worked example: the disk of h2 fails, and its member halts with the disk's error. That is allowed.
 //! The process starts again 300 ms later.
@@ -34,7 +35,7 @@ pub(crate) fn add_node(world: &World, host: &Host) {
     let (number, handle) = (host.number, Handle::current());
     let node = handle.create_node().ip(address(number)).init(move || run_process(number));
     let node = *host.node.get_or_init(|| node.build().id());
-    // madsim has begun the first process at once.
+    // madsim starts a node's process at once, so kill it until it is due.
     handle.kill(node);
     world.network.add_node(address(number), node);
 }
@@ -106,8 +107,8 @@ fn check_exit(world: &World, host: &Host, failure: &Failure) {
     }
 }
 
-/// A member that has lost its disk is refused before its start, or by its first peer. It then marks its
-/// directory.
+/// Whether a lost disk explains the fault. Such a member is refused before its start or by its
+/// first peer, and then marks its directory as unusable.
 fn is_of_lost_disk(host: &Host, fault: &Fault) -> bool {
     let state = host.state.borrow();
     let is_refused = matches!(fault.kind, FaultKind::AlreadyStarted(..)) || node::is_rebirth(fault);
@@ -122,13 +123,14 @@ fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
     state.disk.explains(fault, before) || lacks_room && is_starting
 }
 
-/// A member cannot join while its peers are out of reach, or have not heard of it.
+/// Whether being new explains the fault: a member cannot join while its peers are unreachable, or
+/// have not heard of it.
 fn is_of_new_member(host: &Host, fault: &Fault) -> bool {
     let excuses = ["cannot fetch cluster info", "error validating peerURLs"];
     host.member().is_none() && excuses.iter().any(|excuse| fault.cause.starts_with(excuse))
 }
 
-/// A fault ends the process of a host, if it runs. `power` says whether the machine loses its power.
+/// Ends the process of a host, if it runs. `power` says whether the machine loses its power.
 pub(crate) fn crash(world: &World, host: &Host, power: bool, lasts: Duration) {
     if host.process().is_some() {
         world.count(|counts| counts.crashes += 1);

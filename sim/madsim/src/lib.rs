@@ -1,9 +1,10 @@
-//! The madsim world: whole members, from their command lines on, with faults and checkers.
+//! The madsim world: simulates whole members, beginning with their command lines, under faults and
+//! checkers.
 //!
-//! Each member runs the shipped start, which finds its identity in its data directory or asks its
-//! peers. Then it runs the shipped driver loop, peer connections, TLS, services and orderly stop, as
-//! tasks of madsim. The disks, the clients' requests and the checkers are those of `holdfast-sim`.
-//! `run.rs` runs a seed, and `faults/schedule.rs` lists the faults.
+//! Each member runs the production startup code, which finds its identity in its data directory or
+//! asks its peers. Then it runs the production driver loop, peer connections, TLS, services and
+//! graceful stop, as tasks of madsim. The disks, the clients' requests and the checkers are those
+//! of `holdfast-sim`. `run.rs` runs a seed, and `faults/schedule.rs` lists the faults.
 //!
 //! Leaves out what needs threads or a real file system: the folders of the data directory and their
 //! locks, discovery, HTTP/1, metrics and the archive. madsim's connections have no backpressure, and

@@ -1,7 +1,8 @@
-//! The network of madsim, with what it lacks of a kernel's TCP: resets, and silence.
+//! Wraps madsim's network, and adds what it lacks of a kernel's TCP: resets, and unresponsive connections.
 //!
 //! Laws:
-//!  1. A dial across a cut link, or to a machine without power, gets no answer until that ends.
+//!  1. A dial across a cut link, or to a machine without power, gets no answer until the link or
+//!     the power is back.
 //!  2. A connection to a machine without power stays silent. It ends when the power returns.
 //!  3. A write is sent at once, and a flush does nothing. madsim sends a packet even for an empty
 //!     flush, so that two ends of HTTP/2 would answer each other for ever.
@@ -27,7 +28,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The time after which a kernel repeats a dial.
 const DIAL_AGAIN: Duration = Duration::from_secs(1);
 
-/// The links and connections of a run.
 #[derive(Clone, Default)]
 pub(crate) struct Network(Rc<RefCell<Links>>);
 
@@ -41,7 +41,7 @@ struct Links {
     ends: Vec<Weak<RefCell<End>>>,
 }
 
-/// The firewall of one machine (law 4).
+/// The firewall of one machine. It stops only dials between members (law 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Firewall {
     /// Whether it stops the dials to its machine. Otherwise it stops the dials of that machine.
@@ -57,7 +57,6 @@ impl Firewall {
 }
 
 impl Links {
-    /// The firewall that stops a dial.
     fn firewall(&self, from: IpAddr, to: IpAddr) -> Option<Firewall> {
         let between_members = self.nodes.contains_key(&from) && self.nodes.contains_key(&to);
         let mut all = self.firewalls.iter().filter(|_| between_members);
@@ -72,7 +71,7 @@ struct End {
     stream: Option<TcpStream>,
     own: IpAddr,
     remote: SocketAddr,
-    /// Law 2.
+    /// Whether the remote machine has no power, so that the connection stays silent (law 2).
     is_silent: bool,
     reader: Option<Waker>,
 }
@@ -113,7 +112,6 @@ impl Network {
         self.reset(|own, remote| own == machine && self.0.borrow().nodes.contains_key(&remote));
     }
 
-    /// Switches a machine on or off.
     pub fn set_power(&self, machine: IpAddr, is_on: bool) {
         let has_changed = match is_on {
             true => self.0.borrow_mut().without_power.remove(&machine),
@@ -128,12 +126,11 @@ impl Network {
         }
     }
 
-    /// Resets the connections that `is_hit` selects by their two addresses.
     pub fn reset(&self, is_hit: impl Fn(IpAddr, IpAddr) -> bool) {
         self.change(|end| drop(end.stream.take_if(|_| is_hit(end.own, end.remote.ip()))));
     }
 
-    /// Changes the end of each connection, and wakes its reader.
+    /// Applies `change` to each end of each connection, and wakes that end's reader.
     fn change(&self, change: impl Fn(&mut End)) {
         let ends: Vec<_> = self.0.borrow().ends.iter().filter_map(Weak::upgrade).collect();
         for end in ends {

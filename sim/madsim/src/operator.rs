@@ -1,7 +1,8 @@
 //! The operator: changes the membership, and installs and retires the members' machines.
 //!
-//! The operator repeats a request until the committed log shows its effect. Each member of that log
-//! gets a machine with an empty disk. The machine of a removed member is retired some seconds later.
+//! The operator repeats a request until the committed log shows its effect. Each member in the
+//! committed membership gets a machine with an empty disk. The machine of a removed member is
+//! retired some seconds later.
 //!
 //! Worked example: h1 has lost its disk. The operator removes its member, and adds a learner with the
 //! same URL. h1 starts with the flags that it had as a founder, and its peers tell it its new id.
@@ -56,7 +57,8 @@ fn listed_at(world: &World, host: &Host) -> Option<Member> {
 fn install(world: &World, host: &Host, member: &Member) {
     let hosts: Vec<usize> = world.members().iter().map(|(host, _)| host.number).collect();
     let founders: Vec<usize> = (0..world.config.members).collect();
-    // The host's own generator depends on the faults before, which shrinking leaves out.
+    // The host's own generator is not used, because it depends on earlier faults, which shrinking
+    // leaves out.
     let mut rng = RngPurpose::Members.rng(world.config.seed).fork(1_000 + host.number as u64);
     // After `ctl member replace`, a founder may keep its flags.
     let is_founder = founders.contains(&host.number) && founders.iter().all(|n| hosts.contains(n));
@@ -77,7 +79,6 @@ pub(crate) fn retire(world: &World, host: &Host) {
     host.state.borrow_mut().config = None;
 }
 
-/// Sends the operator's requests.
 pub(crate) struct Operator<'a> {
     pub world: &'a World,
     pub rng: Rng,

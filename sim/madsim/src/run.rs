@@ -8,7 +8,7 @@
 //! | N2 | In half of the seeds: they serve again behind a firewall that stops dials in one direction. |
 //! | V2 | A write succeeds. |
 //! | V3 | After the last request, all members apply the whole log. |
-//! | V4 | No member owes an answer. |
+//! | V4 | No member has an unanswered request. |
 //! | V5 | Each watcher has all its events. |
 
 use std::cell::{Cell, RefCell};
@@ -58,9 +58,11 @@ const RATE_OF_JUMPS: u64 = RATE_TRUE * 4_000;
 fn config_of(seed: u64) -> SeedConfig {
     let mut config =
         SeedConfig { chaos: CHAOS, archives: false, ..SeedConfig::draw_over_http2(seed) };
-    // A request costs much more here than in the first world, and the faults matter more.
+    // Clients pause longer, because a request costs much more here than in the events world, and
+    // the faults matter more.
     config.work.think *= 3;
-    // A member with a new id has a new number, and its settings are looked up by that.
+    // Settings are looked up by member number, and each new id gets a new number. So provide enough
+    // of them.
     config.edges = config.edges.into_iter().cycle().take(MEMBERS_MAX).collect();
     config.quotas = config.quotas.into_iter().cycle().take(MEMBERS_MAX).collect();
     config
@@ -75,7 +77,7 @@ pub(crate) fn run(options: RunOptions, prepare: &(dyn Fn() + Sync)) -> Report {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name(format!("seed-{}", options.seed));
         let thread = thread.stack_size(16 << 20).spawn_scoped(scope, || {
-            // madsim seeds the hash maps of a thread, which must not have made any before.
+            // madsim seeds the hash maps of a thread, so the thread must not have created any before.
             let runtime = Runtime::with_seed_and_config(options.seed, madsim::Config::default());
             prepare();
             simulate(&runtime, options)
@@ -140,7 +142,7 @@ fn new_world(mut config: SeedConfig, faults: &[Fault], options: &RunOptions) -> 
     let checkers = Checkers::new(options.only).continue_after_violation(options.all);
     let mut verifier = Verifier::new(checkers, &ids::initial_members(&founders[0]), slowest);
     if faults.iter().any(|fault| fault.kind == Kind::Jump) {
-        // Without drifts, `SeedConfig::rate_max` is the highest of these rates.
+        // Switches clock drifts off, so that `SeedConfig::rate_max` is the highest of these rates.
         config.faults.clock = 0;
         config.rates.push(RATE_OF_JUMPS);
     }
@@ -226,7 +228,8 @@ async fn conduct(faults: Vec<Fault>, mask: Mask) {
     world.phase.set(Phase::Over);
 }
 
-/// N2. Some seeds keep the firewall, so that all later steps run behind it.
+/// Checks that members serve behind a one-way firewall (law N2). Some seeds keep the firewall for
+/// all later steps.
 async fn serve_behind_firewall(world: &World) {
     let mut rng = RngPurpose::Faults.rng(world.config.seed).fork(3);
     if rng.chance(50) {
@@ -240,7 +243,7 @@ async fn serve_behind_firewall(world: &World) {
     world.note(format_args!("h{} gets {firewall:?}", host.number));
     world.network.raise(machine, firewall);
     for _ in 0..2 {
-        // Until then, messages of the closed connections may arrive.
+        // Waits, because messages of the closed connections may still arrive.
         sleep(HEAL / 4).await;
         let before = world.committed().index;
         let follows = |host: &Host| host.status().is_some_and(|now| now.applied.index > before);
@@ -262,7 +265,8 @@ async fn serve_behind_firewall(world: &World) {
 }
 
 async fn heal(world: &World, is_whole: bool) {
-    // Other faults may have come between each planned power cut and its write.
+    // Makes sure that some crash has lost unsynced writes. Other faults may have come between each
+    // planned power cut and its write.
     for _ in 0..20 {
         world.eventually("V1", async || common_leader(world)).await;
         let Some(leader) = world.leader() else { continue };
@@ -287,13 +291,13 @@ async fn heal(world: &World, is_whole: bool) {
     world.eventually("V2", has_worked).await;
 }
 
-/// V1.
+/// Checks that all members serve clients and know the same leader (law V1).
 fn common_leader(world: &World) -> Result<(), String> {
     let leader = world.leader().and_then(Host::id).ok_or("no member leads")?;
     for (host, member) in world.members() {
         let (number, status) = (host.number, host.status());
         let knows = status.is_some_and(|status| status.leader == Some(leader));
-        // A learner becomes ready only as a voter.
+        // A learner does not become ready until it is promoted.
         let serves = host.is_serving() || status.is_some_and(|status| status.role == Role::Learner);
         if host.id() != Some(member.id) || !serves || !knows {
             return Err(format!(

@@ -1,6 +1,6 @@
 //! What all tasks of a run share: the settings, the hosts, the network and the checkers.
 //!
-//! A run has one thread, so its [`World`] is a variable of that thread. No task may keep a borrow of
+//! A run has one thread, so its [`World`] is a thread-local variable. No task may keep a borrow of
 //! one of its cells across an `await`.
 
 use std::cell::{Cell, OnceCell, Ref, RefCell};
@@ -73,9 +73,9 @@ pub(crate) struct World {
     pub last_write: Cell<Moment>,
     /// The entries that leaders have sent and no member has applied yet.
     pub sent_entries: RefCell<BTreeMap<Position, Entry>>,
-    /// The host that must continue alone, until the log says that it does.
+    /// The host that is to start with `--force-new-cluster`, until the log has that change.
     pub forced: Cell<Option<usize>>,
-    /// The members that the cluster itself has added in the place of others.
+    /// The members that the cluster itself has added to replace others.
     pub successors: RefCell<Vec<MemberId>>,
     /// A hash of all events.
     pub trace: Cell<u64>,
@@ -102,7 +102,6 @@ impl World {
         }
     }
 
-    /// Shows an event to the checkers.
     pub fn see(&self, seen: &Seen<'_>) {
         self.verifier.borrow_mut().see(seen, false, truth(), &self.config);
     }
@@ -121,12 +120,12 @@ impl World {
         Ref::map(self.verifier.borrow(), Verifier::model)
     }
 
-    /// The last committed entry.
     pub fn committed(&self) -> Position {
         self.verifier.borrow().log().last().map_or(Position::default(), |entry| entry.at)
     }
 
-    /// The members of the committed log, each with its host. The markers of histories have none.
+    /// The committed members, each with its host. Leaves out markers (entries that identify a
+    /// history), which have no host.
     pub fn members(&self) -> Vec<(&Host, Member)> {
         let host = |member: &Member| {
             self.hosts.iter().find(|host| member.peer_urls.contains(&self.peer_url(host.number)))
@@ -164,8 +163,8 @@ impl World {
         self.is_chaos()
     }
 
-    /// Repeats `attempt` until it succeeds. If the faults have ended and that takes too long, its
-    /// error breaks `law`, and the run ends.
+    /// Repeats `attempt` until it succeeds. If that takes too long after the faults have ended,
+    /// reports the error as a violation of `law`, and ends the run.
     pub async fn eventually<T>(
         &self,
         law: &'static str,

@@ -63,7 +63,7 @@ fn a_partition_silences_connections() {
 
 /// Seed 1 has TLS, whose keys do not come from the seed.
 #[test]
-fn a_seed_leaves_the_same_trace_again_and_has_a_page() {
+fn a_seed_repeats_its_trace_and_has_an_html_page() {
     let page = concat!(env!("CARGO_TARGET_TMPDIR"), "/madsim-1.html");
     drop(std::fs::remove_file(page));
     let first = madsim(&["replay", "1"]);

@@ -69,7 +69,7 @@ impl Users {
         self.enabled
     }
 
-    /// The auth revision, which each change of users or roles raises.
+    /// The auth revision, which each change of users or roles increments.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -77,7 +77,7 @@ impl Users {
     /// Whether `who` has the permissions for a request that does not go through the log.
     ///
     /// # Errors
-    /// etcd's refusal.
+    /// The error with which etcd refuses the request.
     pub fn permit(&self, who: &Identity, access: Access<'_>) -> Decision {
         if !self.enabled || *who == Identity::SYSTEM {
             return Ok(());
@@ -101,7 +101,6 @@ impl Users {
         self.allows(user, Access::Range(keys))
     }
 
-    /// Whether a user may run a transaction of reads.
     pub fn may_read_txn(&self, user: &str, txn: &Txn) -> bool {
         has_only_ranges(txn) && self.allows(user, Access::Txn(txn))
     }
@@ -453,10 +452,9 @@ fn is_inside(key: &[u8], keys: &KeyRange) -> bool {
         }
 }
 
-/// The users in a cluster of etcd.
+/// The rules for users while the cluster still follows etcd's log.
 #[doc(hidden)]
 impl Users {
-    /// Each user with its roles.
     pub fn all_users(&self) -> impl Iterator<Item = (&String, &BTreeSet<String>)> {
         self.users.iter().map(|(name, user)| (name, &user.roles))
     }
@@ -503,7 +501,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_allowed_if_no_gap_is_in_it() {
+    fn a_range_is_allowed_only_if_the_permissions_cover_it_without_a_gap() {
         let mut users = Users::default();
         let name = |name: &str| name.to_owned();
         let grant = |key: &'static str, end: &'static str| AuthOp::RoleGrantPermission {

@@ -1,4 +1,4 @@
-//! Computes etcd's HashKV from the model's whole history.
+//! Computes etcd's HashKV from all revisions in the model.
 //!
 //! The hash is a CRC-32C over the word "key" and all counted records, in the order of their
 //! revisions. Of each record it covers the revision key and the stored bytes. The revision key

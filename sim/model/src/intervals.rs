@@ -48,7 +48,8 @@ fn balance(items: &mut [Item], at: usize) {
         (items[parent].is_red, items[uncle].is_red) = (false, false);
         return balance(items, top);
     }
-    // The middle one of the three becomes the parent of the others, above the four subtrees.
+    // Rotation: the median of the item, its parent and its grandparent becomes the parent of the
+    // other two.
     let (mut three, all, depth) = ([at, parent, top], subtree(items, top), items[top].depth);
     three.sort_unstable();
     let [low, middle, high] = three;

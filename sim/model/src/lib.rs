@@ -38,11 +38,11 @@ mod txn;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// The revision that created it.
+    /// The revision that wrote this version.
     pub at: RevSub,
     /// The revision at which the key was created, or 0 for a tombstone.
     pub created: i64,
-    /// The number of puts since then, or 0 for a tombstone.
+    /// The number of puts since the key was created, or 0 for a tombstone.
     pub version: i64,
     pub lease: i64,
     /// The value; `None` for a tombstone.
@@ -78,7 +78,7 @@ pub struct Change {
     pub prev: Option<Bytes>,
 }
 
-/// The model, with its whole history.
+/// The model, with all its old revisions and earlier states.
 #[derive(Clone, Debug)]
 pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
@@ -201,7 +201,7 @@ impl Model {
     /// Whether `who` has the permissions for a command now. It does not apply the command.
     ///
     /// # Errors
-    /// etcd's refusal.
+    /// The error with which etcd refuses the command.
     pub fn permit(&self, who: &Identity, op: &Op) -> Result<(), Rejection> {
         self.users.may(who, op, &|id| self.lease_keys(id))
     }
@@ -233,7 +233,6 @@ impl Model {
         self.compacted
     }
 
-    /// All commands so far, with their results.
     pub fn steps(&self) -> &[Step] {
         &self.steps
     }

@@ -1,7 +1,7 @@
 //! The model's members: a map, a set of removed ids, and etcd's checks in etcd's order.
 //!
-//! Leaves out the checks before the log: strict reconfiguration, and how far a learner has caught
-//! up.
+//! Leaves out the checks before a change is proposed: strict reconfiguration, and how far a learner
+//! has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,7 +17,6 @@ const AROUND: u64 = 64;
 pub(super) const OF_LEASE: u64 = 64;
 
 impl Model {
-    /// Runs an alarm request.
     pub(super) fn alarm(&mut self, op: AlarmOp) -> Vec<Alarm> {
         match op {
             AlarmOp::Nothing => Vec::new(),
@@ -73,7 +72,7 @@ fn version_bytes(key: &[u8], version: &Version) -> u64 {
 
 /// The most by which a member's count may exceed the model's, because members free space in steps.
 pub fn slack(stored: u64) -> u64 {
-    // One step, and as much again for a step that began when more was stored.
+    // Allows for two steps: one, and as much again for a step that began when more was stored.
     (stored >> 11) + (8 << 10)
 }
 

@@ -1,6 +1,8 @@
-//! The model of a cluster that etcd has founded. It applies commands as etcd 3.7 does, until the switch.
+//! The model of a cluster that etcd has founded. It applies commands as etcd 3.7 does, until the
+//! switch to Holdfast's own log.
 //!
-//! etcd checks some permissions only before the log, and its expiry of a lease does not name the grant.
+//! etcd checks some permissions only before it proposes a command. Its command for a lease's expiry
+//! does not say which grant of the id it means.
 //!
 //! Worked example: a compaction without a user takes effect before the switch, and is refused after it.
 
@@ -14,11 +16,11 @@ use holdfast_core::id::{Index, LeaseId, MemberId};
 
 use super::{Model, Verdict, space};
 
-/// What only a cluster of etcd has.
+/// The state that only a cluster founded by etcd has.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EtcdPast {
     switched: Option<Index>,
-    /// The ids of leases that were granted more than once before the switch.
+    /// The ids of leases that were granted more than once before the switch to Holdfast's own log.
     reused: BTreeSet<LeaseId>,
 }
 
@@ -29,12 +31,11 @@ impl Model {
         Model { etcd: Some(EtcdPast::default()), ..Model::default() }
     }
 
-    /// Whether etcd has founded the cluster.
     pub fn is_from_etcd(&self) -> bool {
         self.etcd.is_some()
     }
 
-    /// Whether etcd's rules hold.
+    /// Whether the cluster still uses etcd's log, so that etcd's rules hold.
     pub fn is_mixed(&self) -> bool {
         self.is_from_etcd() && self.switched_at().is_none()
     }
@@ -43,7 +44,7 @@ impl Model {
         self.etcd.as_ref()?.switched
     }
 
-    /// Whether the expiry of an earlier lease with this id can end the last one, as in etcd.
+    /// Whether the expiry of an earlier lease with this id can end the current lease, as in etcd.
     pub fn may_expire_early(&self, id: LeaseId) -> bool {
         self.etcd.as_ref().is_some_and(|past| past.reused.contains(&id))
             && self.granted.get(&id.0) == Some(&Index(0))

@@ -1,4 +1,4 @@
-//! Tests of the model with histories made by hand.
+//! Tests of the model with handwritten sequences of commands.
 
 use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, Put, SortOrder, SortTarget, Txn, TxnOp,
@@ -22,7 +22,7 @@ fn all() -> KeyRange {
 }
 
 #[test]
-fn a_key_lives_again_with_a_new_creation_and_version() {
+fn a_recreated_key_has_a_new_create_revision_and_version() {
     let mut model = Model::default();
     model.apply(&Op::Put(put("a", "1")));
     model.apply(&Op::Put(put("a", "2")));
@@ -52,7 +52,7 @@ fn a_pair_is_encoded_as_etcd_stores_it() {
 }
 
 #[test]
-fn a_transaction_compares_before_it_writes_and_counts_once() {
+fn a_transaction_compares_before_it_writes_and_uses_one_revision() {
     let mut model = Model::default();
     model.apply(&Op::Put(put("a", "1")));
     let absent = Compare {
@@ -101,7 +101,7 @@ fn the_value_of_a_missing_key_compares_false_even_with_not_equal() {
 }
 
 #[test]
-fn a_revoked_lease_takes_its_keys_at_one_revision() {
+fn revoking_a_lease_deletes_its_keys_at_one_revision() {
     let mut model = Model::default();
     model.apply(&Op::LeaseGrant { id: LeaseId(7), ttl: 5 });
     for key in ["a", "b", "c"] {
@@ -120,7 +120,7 @@ fn a_revoked_lease_takes_its_keys_at_one_revision() {
 }
 
 #[test]
-fn the_limit_cuts_before_sorting_without_an_order_and_after_it_with_one() {
+fn a_range_is_limited_before_sorting_only_if_it_has_no_sort_order() {
     let mut model = Model::default();
     for key in ["c", "b", "a"] {
         model.apply(&Op::Put(put(key, key)));

@@ -141,7 +141,8 @@ fn run(model: &mut Model, txn: &Txn, path: &Path, at: &mut RevSub) -> TxnAnswer 
     TxnAnswer { succeeded: path.succeeded, ops }
 }
 
-/// The revision in the header of an inner answer: the new revision, once something has changed.
+/// The revision in the header of an inner answer: the old revision until the transaction has
+/// changed something, then the new one.
 fn shown(at: RevSub) -> Revision {
     if at.sub > 0 { at.main } else { Revision(at.main.0 - 1) }
 }

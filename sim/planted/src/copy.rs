@@ -8,8 +8,8 @@
 //!     the rest can be added by hand.
 //!  4. Changes that were made in the copy and not saved are never overwritten.
 //!
-//! Worked example: `core/src/api/alarm.rs` has moved a function. Its hunk fits at the new place. If the
-//! changed line itself is new, the error names the hunk.
+//! Worked example: a function has moved within `core/src/api/alarm.rs`. Its hunk is applied at the
+//! new place. If the patched line itself has changed, the error names the hunk.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,6 @@ use diffy::{DiffOptions, Line, Patch};
 /// The number of lines around a change by which a hunk finds its place.
 const CONTEXT: usize = 1;
 
-/// The folders of the workspace, its copy and the patches.
 pub struct Copy {
     pub workspace: PathBuf,
     pub copy: PathBuf,
@@ -133,12 +132,13 @@ impl Copy {
             let text = fs::read_to_string(&path).map_err(at(&path))?;
             let hunks = text.lines().filter(|line| line.starts_with("@@ ")).count();
             let before = patches.len();
-            // The program ends soon, and its patches borrow from the text.
+            // The text is leaked, because the patches borrow from it and the program ends soon.
             for file in PatchSet::parse(text.leak(), ParseOptions::unidiff()) {
                 let file = file.map_err(|error| format!("{}: {error}", path.display()))?;
                 patches.extend(file.patch().as_text().cloned());
             }
-            // The parser skips what it does not know, for instance the mark of a merge conflict.
+            // Counts the hunks, because the parser skips what it does not know, such as the marker
+            // of a merge conflict.
             let read: usize = patches[before..].iter().map(|patch| patch.hunks().len()).sum();
             if read != hunks {
                 return Err(format!("{}: {read} of {hunks} hunks can be read", path.display()));
@@ -172,8 +172,8 @@ fn is_for(patch: &Patch<'_, str>, file: &Path) -> bool {
     Path::new(name(patch)) == file
 }
 
-/// Applies each hunk where it fits, nearest to its line. If the hunk before it has moved, it is
-/// expected to have moved as far. Returns the lines of those that fit nowhere.
+/// Applies each hunk at the nearest place where it fits. The search assumes the same offset as for
+/// the previous hunk. Also returns the line numbers of the hunks that fit nowhere.
 fn plant(original: &str, patch: &Patch<'_, str>) -> (String, Vec<usize>) {
     let mut lines: Vec<&str> = original.split_inclusive('\n').collect();
     let (mut unfit, mut moved) = (Vec::new(), 0);
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hunk_finds_its_place_and_one_that_does_not_is_named() {
+    fn a_moved_hunk_is_applied_and_one_that_does_not_fit_is_reported() {
         let (old, new) = ("a\nb\nc\nd\ne\nf\ng\nh\ni\n", "a\nb\nc\nX\nd\ne\nf\ng\nY\ni\n");
         let mut options = DiffOptions::new();
         let patch = options.set_context_len(1).create_patch(old, new);

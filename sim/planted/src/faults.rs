@@ -76,7 +76,7 @@ fn build_server(out: &Path, server: &Path) -> Result<(), String> {
     if out.exists() {
         fs::remove_dir_all(out).map_err(|error| format!("{}: {error}", out.display()))?;
     }
-    // The program must not stay where people look for the real one.
+    // Moves the binary with the bugs away from the path where people expect the real one.
     let moved =
         fs::create_dir(out).and_then(|()| fs::rename(target().join("debug/holdfast"), server));
     moved.map_err(|error| format!("{}: {error}", server.display()))

@@ -47,17 +47,16 @@ fn cargo(subcommand: &str) -> Result<Command, String> {
     let mut cargo = plain_cargo();
     cargo.args([subcommand, "--locked", "--manifest-path"]);
     cargo.arg(copy.copy.join("Cargo.toml")).arg("--target-dir").arg(target());
-    // Cargo would give a package without planted bugs the same files in both workspaces, and then miss
-    // changes of the original. Another path to the same wrapper keeps the files apart.
+    // Cargo would give a package without planted bugs the same build files in both workspaces, and then
+    // miss changes of the original. A different path to the same rustc wrapper keeps the files apart.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", copy.workspace.join("sim/../.cargo/rustc"));
     Ok(cargo)
 }
 
-/// `cargo` without arguments.
 fn plain_cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // Cargo sets these for tests and programs. Build scripts would take them for a change, and their
-    // packages would be built again.
+    // Removes the variables that cargo sets for tests and programs. Build scripts would see them as
+    // a change, and their packages would be rebuilt.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -85,12 +84,12 @@ pub fn save() -> Result<(), String> {
     workspace_copy().save()
 }
 
-/// Whether the tests show what they print.
+/// Which tests show their output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
     /// All tests show their output.
     Shown,
-    /// Only those that fail.
+    /// Only failing tests show their output.
     OfFailures,
 }
 
@@ -102,7 +101,7 @@ pub enum Output {
 pub fn run_tests(numbers: Option<&str>, output: Output) -> Result<(), String> {
     let mut cargo = cargo("test")?;
     cargo.args(["--workspace"]).args(FEATURES);
-    // The numbers concern the simulator only.
+    // Bug numbers apply only to the tests of the two simulators.
     let tests = if numbers.is_some() { &TESTS[..2] } else { &TESTS[..] };
     cargo.args(tests.iter().flat_map(|test| ["--test", test]));
     // The other tests in these files need no bugs.
@@ -136,7 +135,7 @@ pub fn run_tests(numbers: Option<&str>, output: Output) -> Result<(), String> {
 /// Runs the simulator of the copy.
 ///
 /// # Errors
-/// It reports a failure, or a patch does not fit the source.
+/// The simulator reports a failure, or a patch does not fit the source.
 pub fn run_simulator(words: &[String]) -> Result<(), String> {
     let mut cargo = cargo("run")?;
     let is_madsim = words.iter().any(|word| word.ends_with("madsim"));

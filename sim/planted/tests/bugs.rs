@@ -20,7 +20,7 @@ fn every_planted_bug_is_found() {
 }
 
 #[test]
-fn the_page_lists_the_bugs_of_the_code() {
+fn mutants_md_lists_the_planted_bugs() {
     let path = workspace().join("sim/MUTANTS.md");
     let page = read(&path);
     let (manual, listed) = page.split_once(LIST_HEAD).expect("the page ends with the list");

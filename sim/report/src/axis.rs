@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-/// A stretch of the run.
+/// The time range of the run that a chart shows.
 pub(crate) struct Axis {
     begin: f64,
     seconds: f64,
-    /// The lines that cross every row: the grid, and the moments of findings.
+    /// The lines that cross every row: the grid, and the moments at which laws were broken.
     lines: String,
 }
 
@@ -41,7 +41,7 @@ impl Axis {
         ((at.as_secs_f64() - self.begin) / self.seconds * 100.0).clamp(0.0, 100.0)
     }
 
-    /// The position and the width of a span. A moment is wide enough to be seen.
+    /// The position and the width of a span. A span of length zero is widened so that it can be seen.
     pub(crate) fn place(&self, begin: Duration, end: Duration) -> (f64, f64) {
         let x = self.percent(begin);
         (x, (self.percent(end) - x).max(0.25))
@@ -86,7 +86,7 @@ impl Axis {
             let at = (first + f64::from(tick)) * step;
             ((at - self.begin) / self.seconds * 100.0, format!("{at:.decimals$} s"))
         });
-        // A label at the very end would stick out of the page.
+        // A label at the very end would stick out of the HTML page.
         ticks.filter(|(x, _)| *x <= 96.0)
     }
 }

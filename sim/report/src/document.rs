@@ -1,4 +1,5 @@
-//! The parts of the page, from top to bottom: verdict, findings, chart of the whole run, tables.
+//! The parts of the HTML page, from top to bottom: verdict, findings (broken laws), chart of the
+//! whole run, tables.
 
 use std::time::Duration;
 
@@ -19,13 +20,13 @@ const FACTS_MAX: usize = 100;
 const FAULTS_LISTED_MAX: usize = 500;
 const SLOWEST_LISTED: usize = 20;
 const OPERATIONS_LISTED_MAX: usize = 1000;
-/// The most bars for roles, and for faults, in the chart of the run and in that of a finding.
+/// The most bars for roles, and for faults: in the chart of the run, and in the chart of a broken law.
 const RUN_BARS_MAX: usize = 3000;
 const FINDING_BARS_MAX: usize = 200;
 
 pub(crate) fn document(page: &Page) -> String {
     let title = text::line(&page.title, LONG);
-    // The policy allows this one style sheet and nothing else.
+    // The content security policy allows this one style sheet and nothing else.
     let style_hash = BASE64_STANDARD.encode(Sha256::digest(STYLE));
     let shown = &page.findings[..page.findings.len().min(FINDINGS_MAX)];
     let body = [

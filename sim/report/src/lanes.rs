@@ -1,4 +1,4 @@
-//! The rows of a chart that show spans of time: roles, faults and the operations of a finding.
+//! The rows of a chart that show spans of time: roles, faults, and the operations that break a law.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ struct Bar {
     begin: Duration,
     end: Duration,
     class: &'static str,
-    /// HTML.
+    /// The label, as HTML.
     label: String,
 }
 
@@ -37,7 +37,6 @@ pub(crate) fn roles(page: &Page, axis: &Axis, bars_max: usize) -> String {
     group(&format!("Members {legend}"), rows, axis, bars_max)
 }
 
-/// One row for each kind of fault.
 pub(crate) fn faults(page: &Page, axis: &Axis, bars_max: usize) -> String {
     let mut rows: BTreeMap<&str, Vec<Bar>> = BTreeMap::new();
     for fault in page.faults.iter().filter(|fault| axis.overlaps(fault.begin, fault.end)) {
@@ -48,7 +47,7 @@ pub(crate) fn faults(page: &Page, axis: &Axis, bars_max: usize) -> String {
     group("Faults", rows.into_iter().collect(), axis, bars_max)
 }
 
-/// One row for each operation of a finding.
+/// One row for each operation that is cited for a broken law.
 pub(crate) fn operations(operations: &[Operation], axis: &Axis) -> String {
     let rows = operations.iter().zip(1..).map(|(operation, number)| {
         let (x, width) = axis.place(operation.begin, operation.end);
@@ -73,7 +72,7 @@ pub(crate) fn key(class: &str) -> String {
     format!("<span><i class='{class}'></i>{class}</span> ")
 }
 
-/// Rows under a heading. Of too many bars in a row, the longest are drawn.
+/// Draws rows under a heading. If a row has too many bars, only the longest are drawn.
 fn group(heading: &str, mut rows: Vec<(&str, Vec<Bar>)>, axis: &Axis, bars_max: usize) -> String {
     rows.retain(|(_, bars)| !bars.is_empty());
     if rows.is_empty() {
@@ -109,7 +108,7 @@ fn shape(bar: &Bar, axis: &Axis) -> String {
     )
 }
 
-/// The word on the page, which is also the class in the style sheet.
+/// The role's name on the HTML page, which is also its class in the style sheet.
 fn role_name(role: Role) -> &'static str {
     match role {
         Role::Leader => "leader",

@@ -142,7 +142,7 @@ pub(crate) fn rate(operations: &[Operation], axis: &Axis) -> String {
     format!("<h4>Successful operations per second</h4>\n{row}")
 }
 
-/// Paths know no percentages, so their `width` units are stretched over the row.
+/// An SVG path cannot use percentages, so its `width` units are stretched over the row.
 fn stretched(width: usize, height: u32, path: &str) -> String {
     format!("<svg viewBox='0 0 {width} {height}' preserveAspectRatio='none'>{path}</svg>")
 }

@@ -4,12 +4,12 @@
 //! of the workspace, so the simulator and the tests of real processes can both use it.
 //!
 //! Laws:
-//! 1. The page is one file. It has no script and loads nothing.
-//! 2. Every text of the caller stays text, whatever bytes it has (`text.rs`).
-//! 3. The size of the page is bounded. The page says what it leaves out.
+//! 1. The HTML page is one file. It has no script and loads nothing.
+//! 2. Every text of the caller is escaped, whatever bytes it has (`text.rs`).
+//! 3. The size of the HTML page is bounded. It says what it leaves out.
 //!
-//! Worked example: a run with a stale read has one [`Finding`] with two operations, the write and
-//! the later read that misses it. The page begins with these two, as a table and as a timeline.
+//! Worked example: a run with a stale read has one [`Finding`] with two operations, the write and the
+//! later read that misses it. The HTML page begins with these two, as a table and as a timeline.
 
 mod axis;
 mod document;
@@ -25,7 +25,7 @@ impl Page {
         document::document(self)
     }
 
-    /// Writes the page to a file, and creates the file's folder if it is missing.
+    /// Writes the HTML page to a file, and creates the file's folder if it is missing.
     ///
     /// # Errors
     /// If the file cannot be written. The error names the path.

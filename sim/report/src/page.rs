@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-/// Everything that a page shows.
+/// Everything that the HTML page shows.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     /// The name of the run, such as `Seed 17`.
@@ -16,7 +16,6 @@ pub struct Page {
     /// The members, in the order of their rows.
     pub members: Vec<Member>,
     pub faults: Vec<Fault>,
-    /// All operations of all clients.
     pub operations: Vec<Operation>,
     /// The broken laws. A run without any has passed.
     pub findings: Vec<Finding>,
@@ -48,7 +47,6 @@ impl Member {
 /// A time in which a member had one role in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleSpan {
-    /// When the member took the role.
     pub begin: Duration,
     /// When the role or the term changed.
     pub end: Duration,
@@ -59,23 +57,22 @@ pub struct RoleSpan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// It leads, or believes so.
+    /// The member leads, or believes so.
     Leader,
     Follower,
-    /// It asks for votes, or knows no leader.
+    /// The member asks for votes, or knows no leader.
     Candidate,
     Learner,
-    /// Its process exists, but does not run.
+    /// The member's process exists, but does not run.
     Paused,
-    /// Its process does not exist.
+    /// The member's process does not exist.
     Down,
-    /// It did not answer the observer.
+    /// The member did not answer the observer.
     Unknown,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Fault {
-    /// When the fault was injected.
     pub begin: Duration,
     /// When it was healed. Equal to `begin` for a single event.
     pub end: Duration,
@@ -92,7 +89,6 @@ pub struct Operation {
     pub begin: Duration,
     /// When the client got the answer or gave up.
     pub end: Duration,
-    /// What the client knows about the effect.
     pub outcome: Outcome,
     pub client: String,
     /// The name of the member that got the request.
@@ -121,7 +117,7 @@ pub enum Outcome {
 impl Outcome {
     pub(crate) const ALL: [Outcome; 3] = [Outcome::Ok, Outcome::Failed, Outcome::Unknown];
 
-    /// The word on the page, which is also the class in the style sheet.
+    /// The outcome's name on the HTML page, which is also its class in the style sheet.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Outcome::Ok => "ok",
@@ -140,6 +136,6 @@ pub struct Finding {
     pub explanation: String,
     /// When the law was broken, if the checker can tell.
     pub at: Option<Duration>,
-    /// The few operations that break the law. The page numbers them from 1, in this order.
+    /// The few operations that break the law. The HTML page numbers them from 1, in this order.
     pub operations: Vec<Operation>,
 }

@@ -4,7 +4,7 @@
 //! 1. No result has a character that HTML interprets, in an element or in a quoted attribute.
 //! 2. Control characters, characters that change the direction of writing, and bytes that are not
 //!    UTF-8 appear as escapes.
-//! 3. A long text loses its middle, because an operation's answer stands at its end.
+//! 3. A long text is shortened in the middle, because an operation's answer stands at its end.
 //!
 //! Worked example: the bytes `<b>`, 0 and 255 become `&lt;b&gt;\x00\xff`.
 
@@ -16,17 +16,17 @@ pub(crate) const SHORT: usize = 96;
 pub(crate) const LONG: usize = 600;
 const PARAGRAPH: usize = 8000;
 
-/// Keys and values. A backslash is doubled, so that no key looks like the escape of another.
+/// Escapes keys and values. A backslash is doubled, so that no key looks like the escape of another.
 pub(crate) fn data(bytes: &[u8], bytes_max: usize) -> String {
     shortened(bytes, bytes_max, &[])
 }
 
-/// One line that a program has written.
+/// Escapes one line of a program's output.
 pub(crate) fn line(text: &str, bytes_max: usize) -> String {
     shortened(text.as_bytes(), bytes_max, &['\\'])
 }
 
-/// Several lines that a program has written.
+/// Escapes several lines of a program's output.
 pub(crate) fn paragraph(text: &str) -> String {
     shortened(text.as_bytes(), PARAGRAPH, &['\\', '\n'])
 }

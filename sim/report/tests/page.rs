@@ -1,6 +1,7 @@
-//! Tests pages as text, and in a real browser.
+//! Tests the HTML pages as text, and in a real browser.
 //!
-//! The pages that the browser loads stay in `target/tmp/report`, for a look after a change of style.
+//! The HTML pages that the browser loads stay in `target/tmp/report`, for inspection after a change
+//! of style.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ fn member(name: &str, changes: &[(u64, Role, u64)]) -> Member {
     member
 }
 
-/// A minute in which a leader is cut off and answers a stale read.
+/// A run of one minute, in which a leader is cut off and answers a stale read.
 fn run(operations: u64) -> Page {
     use Role::{Candidate, Down, Follower, Leader};
     let operations = (0..operations).map(|count| {
@@ -77,7 +78,7 @@ fn run(operations: u64) -> Page {
     }
 }
 
-/// A page with `text` in every place that takes one.
+/// An HTML page with `text` in every place that takes one.
 fn page_of(text: &str, key: &[u8]) -> Page {
     let text = || text.to_owned();
     let operation =
@@ -95,7 +96,7 @@ fn page_of(text: &str, key: &[u8]) -> Page {
 }
 
 #[test]
-fn the_finding_comes_first_with_the_roles_and_faults_of_its_time() {
+fn a_broken_law_comes_first_with_the_roles_and_faults_of_its_time() {
     let html = run(100).html();
     let (finding, rest) = html.split_once("The whole run").expect("the chart of the run");
     for shown in ["Reads are linearizable", "get k4: 6", "leader, term 2", "n1 | n2 n3"] {
@@ -113,7 +114,7 @@ fn equal_observations_make_one_span() {
 }
 
 #[test]
-fn a_long_run_keeps_its_rare_operations_in_a_small_page() {
+fn a_long_run_keeps_its_rare_operations_in_a_small_html_page() {
     let mut page = run(100_000);
     page.operations.retain(|operation| operation.outcome != Outcome::Failed);
     page.operations.push(operation(7, 8, Outcome::Failed, b"the only failure"));
@@ -159,7 +160,7 @@ fn odd_times_and_empty_runs_have_finite_positions() {
 }
 
 #[test]
-fn a_huge_value_loses_its_middle() {
+fn a_huge_value_is_shortened_in_the_middle() {
     let value = format!("put {} = answer", "é".repeat(1 << 20));
     let html = page_of(&value, value.as_bytes()).html();
     assert!(html.contains("é [… 2,096,564 bytes …] é") && html.contains("é = answer"));
@@ -168,7 +169,7 @@ fn a_huge_value_loses_its_middle() {
 }
 
 #[test]
-fn a_page_that_cannot_be_written_names_its_path() {
+fn the_error_for_an_html_page_that_cannot_be_written_names_its_path() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let path = file.path().join("run.html");
     let error = Page::default().write(&path).expect_err("a file is no folder");
@@ -191,7 +192,8 @@ fn hostile_keys_stay_text_in_a_browser() {
     assert!(dom.contains(&format!(">{markup}\\x00\\r\\u{{202e}}\\\\\\xff</td>")), "{dom}");
     assert!(!dom.contains(['\u{202e}', '\u{fffd}', '\x1b']), "{dom}");
 
-    // The policy is the second defence: it stops a script that has got into the page.
+    // The content security policy is the second defence: it stops a script that has got into the
+    // HTML page.
     let example = folder.join("example.html");
     let script = "<script>document.title=6*7+'!'</script></body>";
     std::fs::write(&example, run(20_000).html().replace("</body>", script)).expect("a page");
@@ -233,7 +235,7 @@ fn load(browser: &Path, page: &Path) -> String {
     String::from_utf8(output.stdout).expect("the browser writes UTF-8")
 }
 
-/// Does what `holdfast_storage::test_aids::skipped` does, on which this crate does not depend.
+/// Repeats `holdfast_storage::test_aids::skipped`, on which this crate does not depend.
 fn skipped(reason: &str) {
     let line = format!("{}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     std::io::stdout().write_all(format!("skipped: {line}").as_bytes()).expect("an open output");

@@ -1,12 +1,13 @@
 //! A client that chooses its members as etcd's Go client does.
 //!
 //! Laws:
-//!  1. It keeps a connection to each endpoint. It dials again at once after a GOAWAY, or if a connection
-//!     that has greeted ends. Other failures are followed by a growing pause.
-//!  2. Calls and new watch streams go round robin over the connections that have greeted, and have sent no
-//!     GOAWAY. They wait if there is none. No error takes a connection out of the rotation.
-//!  3. It repeats a call that the server has not looked at. It repeats a read after `Unavailable`. It never
-//!     repeats a write that the server may have seen.
+//!  1. The client keeps a connection to each endpoint. It redials at once after a GOAWAY, or when a
+//!     connection ends on which the server has sent SETTINGS. After other failures it backs off.
+//!  2. Calls and new watch streams go round robin over the connections on which the server has sent
+//!     SETTINGS, and no GOAWAY. They wait if there is none. No error takes a connection out of the
+//!     rotation.
+//!  3. The client retries a call that the server has not processed, and a read after `Unavailable`.
+//!     It never retries a write that the server may have seen.
 //!  4. A watch stays on its stream until that ends. Then it resumes after its last event.
 //!
 //! Leaves out keep-alive pings, which every running member answers. Bytes travel in [`GoClient::step`],
@@ -35,7 +36,8 @@ use crate::config::{CLUSTER, member_id};
 use crate::hardware::clock::Moment;
 use crate::hardware::pipe::{Pipe, Shared, Socket};
 
-/// The longest wait for a greeting, and the first pause after a failed dial. Both are those of Go's gRPC.
+/// The timeout for the server's first SETTINGS, and the first backoff after a failed dial. Both are
+/// those of Go's gRPC.
 const GREETING_PATIENCE: Duration = Duration::from_secs(20);
 const FIRST_DIAL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -48,11 +50,10 @@ const REFUSED_STREAM: u32 = 7;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// A call that has ended.
 pub(crate) struct Finished {
     pub query: Query,
     pub asked: Moment,
-    /// The revision in the answer, or what the application learns instead.
+    /// The revision in the answer, or the error that the application gets.
     pub result: Result<i64, String>,
 }
 
@@ -62,9 +63,9 @@ pub(crate) struct GoClient {
     connections: BTreeMap<usize, Connection>,
     calls: BTreeMap<usize, Call>,
     watches: Vec<Watch>,
-    /// The last number that a connection or a call has got.
+    /// The last number assigned to a connection or a call.
     numbered: usize,
-    /// The number of choices among the connections.
+    /// The round-robin counter: how often a connection was picked.
     picks: usize,
     /// The server's ends of new connections, each with its member. Dropping one refuses the connection.
     pub dialled: Vec<(usize, Socket)>,

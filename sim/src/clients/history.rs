@@ -1,6 +1,6 @@
 //! The requests of all clients in a run, each with its time and outcome.
 //!
-//! Leaves out watch streams, which have a history of their own ([`crate::clients::workload::watch`]).
+//! Leaves out watch streams, which are recorded separately ([`crate::clients::workload::watch`]).
 //!
 //! Laws:
 //!  1. The outcome of a record is set once.
@@ -24,9 +24,8 @@ pub struct OpId(pub usize);
 /// What a client knows about the result of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing yet.
+    /// No answer has arrived yet.
     Pending,
-    /// The request succeeded, with this answer.
     Answered(Answer),
     /// A refusal that proves that nothing was changed.
     Rejected(Rejection),
@@ -34,11 +33,9 @@ pub enum Outcome {
     Unknown,
 }
 
-/// One request, with its outcome.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub client: usize,
-    /// The member that got the request.
     pub member: usize,
     /// The user whose token came with it.
     pub user: Option<String>,
@@ -48,17 +45,16 @@ pub struct Record {
     /// Whether it is a call that the member carries out with several requests
     /// ([`crate::clients::wire::multi_step`]).
     pub multi_step: bool,
-    /// The time at which the client sent it.
+    /// The time at which the client sent the request.
     pub invoked: Moment,
     /// The time at which the client got the outcome.
     pub returned: Option<Moment>,
     pub outcome: Outcome,
-    /// The highest revision that any client knew when this was sent.
+    /// The highest revision that any client knew when the request was sent.
     pub floor: Revision,
-    /// The number of commands that any member had applied when this was sent.
+    /// The number of commands that any member had applied when the request was sent.
     pub steps_before: usize,
-    /// The run of the member that sent the answer. The member may have restarted before the answer
-    /// arrives.
+    /// Which start of the member sent the answer. The member may have restarted before the answer arrives.
     pub run: u64,
 }
 
@@ -83,13 +79,11 @@ impl History {
         })
     }
 
-    /// Adds a request that a client sends.
     pub fn invoke(&mut self, record: Record) -> OpId {
         self.records.push(Record { floor: self.floor, ..record });
         OpId(self.records.len() - 1)
     }
 
-    /// Sets the outcome of a request.
     pub fn complete(&mut self, id: OpId, now: Moment, run: u64, outcome: Outcome) {
         let record = &mut self.records[id.0];
         assert_eq!(record.outcome, Outcome::Pending, "request {} has one outcome", id.0);

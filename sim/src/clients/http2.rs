@@ -14,13 +14,13 @@
 //! Leaves out sockets, time, and the content of messages.
 //!
 //! Laws:
-//!  1. Each call ends once: by its trailers, by a reset from the server, by a GOAWAY with a lower
-//!     stream, or with the connection. If the client resets a call, there is no [`Heard::Ended`].
+//!  1. Each call ends once: by its trailers, by a reset from the server, by a GOAWAY with a lower stream
+//!     id, or with the connection. If the client resets a call, there is no [`Heard::Ended`].
 //!  2. The client never exceeds the server's windows or its limit of open streams.
 //!
-//! Worked example: `call` for `/etcdserverpb.KV/Put` and `say` with the end make the frames HEADERS
-//! and DATA on stream 1. The server answers with HEADERS, DATA, and HEADERS with `grpc-status: 0`.
-//! The client reports one `Ended` with the message.
+//! Worked example: `call` for `/etcdserverpb.KV/Put`, and then `say` with `ends` set, make the
+//! frames HEADERS and DATA on stream 1. The server answers with HEADERS, DATA, and HEADERS with
+//! `grpc-status: 0`. The client reports one `Ended` with the message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +35,7 @@ use crate::clients::wire::{Breach, frame};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// A request of the history.
+    /// A request of the operation history.
     Op(OpId),
     Watch {
         client: usize,
@@ -46,7 +46,7 @@ pub enum Purpose {
     Probe(Probe),
 }
 
-/// Calls with a known answer, which are not in the history.
+/// Calls with a known answer, which are not in the operation history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
     /// Calls a method that does not exist.
@@ -67,13 +67,13 @@ pub enum Kind {
     Pieces,
     /// A stream that the client ends after the answer to its request.
     Asking,
-    /// A stream without an end of its own.
+    /// A stream that stays open until it is cancelled or breaks.
     Lasting,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// With trailers that contain this status and text.
+    /// The call ended with trailers that contain this status and text.
     Status(u32, String),
     /// The server has reset the stream, for this reason.
     Reset(u32),
@@ -88,39 +88,34 @@ pub enum End {
 pub enum Heard {
     /// A message of a call that can have several.
     Message(Purpose, Bytes),
-    /// A call has ended. A call with a single response has it here, if there was one.
+    /// A call has ended. For a call with a single response, this includes the response, if one came.
     Ended(Purpose, Option<Bytes>, End),
 }
 
 /// An event on a connection, as its client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// The client opens a stream.
     Opened(u32, Kind),
     /// The call that the client has just opened has this timeout.
     Timeout(u32, Duration),
     /// The client ends its side of a stream.
     HalfClosed(u32),
-    /// The client resets a stream.
     Reset(u32),
     /// The client sends SETTINGS, perhaps with a new initial window.
     Settings(Option<u32>),
-    /// The client sends a ping.
     Ping([u8; 8]),
     /// The client enlarges the window of a stream. Stream 0 is the connection.
     Window(u32, u32),
     /// The client receives a frame.
     Heard(Frame),
-    /// The connection has ended.
     Closed,
 }
 
-/// The behaviour of one client.
 #[derive(Clone, Debug)]
 pub struct Habits {
     /// The initial window of streams.
     pub window: u32,
-    /// The window of the connection, to which the client enlarges it when half of it is used.
+    /// The connection's flow-control window. The client restores this size when half of it is used.
     pub connection: u32,
     /// Whether the client enlarges windows only in [`Http2Client::ease`].
     pub slow: bool,
@@ -145,7 +140,6 @@ struct Call {
     grant: u32,
 }
 
-/// The client side of a connection.
 #[derive(Debug)]
 pub struct Http2Client {
     rng: Rng,
@@ -190,7 +184,6 @@ impl Http2Client {
         caller
     }
 
-    /// Whether the client may open another call.
     pub fn may_call(&self) -> bool {
         !self.is_leaving() && self.calls.len() < self.calls_max
     }
@@ -204,7 +197,7 @@ impl Http2Client {
         self.calls.len()
     }
 
-    /// Whether the client delays the enlarging of windows.
+    /// Whether the client delays its window updates.
     pub fn is_sparing(&self) -> bool {
         self.habits.slow
     }
@@ -263,7 +256,7 @@ impl Http2Client {
         stream
     }
 
-    /// Sends a message. `ends` ends the client's side of the call.
+    /// Sends a message. With `ends`, it also closes the client's side of the call.
     pub fn say(&mut self, stream: u32, message: &[u8], ends: bool) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| !call.ends) else { return };
         call.unsent.extend(frame::framed(message));
@@ -278,12 +271,11 @@ impl Http2Client {
         self.send(stream);
     }
 
-    /// The bytes of open calls that wait for a window.
+    /// The bytes of open calls that flow control keeps from being sent.
     pub(crate) fn unsent_bytes(&self) -> usize {
         self.calls.values().map(|call| call.unsent.len()).sum()
     }
 
-    /// Ends the client's side of a call.
     pub fn half_close(&mut self, stream: u32) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| !call.ends) else { return };
         call.ends = true;
@@ -311,7 +303,7 @@ impl Http2Client {
         self.notes.push(Note::Ping(data));
     }
 
-    /// Announces another initial window.
+    /// Announces a new initial window for streams.
     pub fn resize(&mut self, window: u32) {
         let by = i64::from(window) - i64::from(self.habits.window);
         self.habits.window = window;
@@ -342,7 +334,7 @@ impl Http2Client {
         self.habits.slow = slow;
     }
 
-    /// The connection has broken.
+    /// Handles the loss of the connection.
     pub fn lose(&mut self) -> Vec<Heard> {
         self.notes.push(Note::Closed);
         let calls = std::mem::take(&mut self.calls).into_values();
@@ -435,7 +427,7 @@ impl Http2Client {
         while let Some(message) = frame::take_message(&mut call.inbox)? {
             match call.kind {
                 Kind::Unary => call.message = Some(message),
-                // In protobuf, consecutive messages can be read as one.
+                // The pieces are concatenated, which protobuf decodes as one merged message.
                 Kind::Pieces => {
                     let before = call.message.take().unwrap_or_default();
                     call.message = Some([before, message].concat().into());
@@ -496,7 +488,7 @@ impl Http2Client {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         loop {
             let window = self.window.min(call.window).max(0) as usize;
-            // Padding also counts, so it needs room in the window.
+            // Padding counts for flow control, so it needs room in the window.
             let most = call.unsent.len().min(window).min(frame::PAYLOAD_MAX - 1);
             let odd = self.rng.chance(self.habits.irregular_percent);
             let count = if odd { self.rng.below(most as u64 + 1) as usize } else { most };
@@ -578,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn it_sends_no_more_than_it_may_and_all_of_it_in_the_end() {
+    fn the_client_keeps_to_the_flow_control_window_and_sends_everything_in_the_end() {
         for seed in 0..50 {
             let habits =
                 Habits { window: 70_000, connection: 65_535, slow: false, irregular_percent: 50 };

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-/// A key-value pair as a client sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pair {
     pub key: Bytes,
@@ -59,7 +58,7 @@ mod tests {
     use crate::model::{Version, encode};
 
     #[test]
-    fn reads_what_the_oracle_writes_and_refuses_what_is_cut_short() {
+    fn decode_reads_what_the_model_encodes_and_refuses_truncated_pairs() {
         let value = Some(Bytes::from_static(b"value"));
         let version = Version { at: RevSub::new(300, 1), created: 7, version: 2, lease: -9, value };
         let encoded = encode(b"key", &version);

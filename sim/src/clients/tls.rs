@@ -1,6 +1,6 @@
 //! TLS on simulated connections: the client's session, and the server's side for the members.
 //!
-//! Both sides are rustls, which does no I/O. The simulator tests how the shipped
+//! Both sides are rustls, which does no I/O. The simulator tests how the production
 //! [`TlsStream`](holdfast_net::tls::TlsStream) drives a session over pipes that are full, slow, and
 //! break at any byte.
 //!
@@ -66,7 +66,6 @@ impl ClientSession {
         }
     }
 
-    /// Decrypts received bytes.
     pub fn receive(&mut self, mut encrypted: &[u8]) -> Vec<u8> {
         let mut plain = Vec::new();
         while !encrypted.is_empty() {
@@ -104,7 +103,7 @@ fn configs() -> &'static (Arc<ClientConfig>, Arc<ServerConfig>) {
             .expect("the provider supports the default versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        // A remembered key exchange would change the first message of later runs in this process.
+        // TLS session resumption would change the first message of later runs in this process.
         client.resumption = rustls::client::Resumption::disabled();
         let secret = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let mut server = ServerConfig::builder_with_provider(provider())

@@ -1,7 +1,7 @@
 //! The simulated clients.
 //!
-//! Each sends one request after the other to a member of its choice, gives up after some time, and
-//! tries another member. Some clients hold watch streams instead.
+//! Each client sends one request after the other to a member of its choice, gives up after a
+//! timeout, and tries another member. Some clients hold watch streams instead.
 //!
 //! Clients are outside the cluster. They use the true clock, and know only the answers that they
 //! get.
@@ -56,8 +56,8 @@ pub struct Client {
     extra: Rng,
     /// Draws requests that are sent only over HTTP/2.
     parsed: Rng,
-    /// Its requests about alarms. They have a random generator of their own, so that other seeds do
-    /// not depend on them.
+    /// The client's requests about alarms. They have their own random generator, so that seeds
+    /// without them are not affected.
     space: space::SpaceRequests,
     /// Its requests for the lock, in seeds with a lock.
     pub lock: lock::Contender,
@@ -116,7 +116,7 @@ impl Client {
             return Query::MoveLeader { to };
         }
         if self.extra.below(60) == 0 {
-            // These are few different revisions, so several members compute the same hash.
+            // Rounding leaves few distinct revisions, so that several members compute the same hash.
             return Query::HashKv { revision: (known.revision / 64 * 64).max(known.compacted) };
         }
         if mix.parsed && self.parsed.below(100) == 0 {
@@ -132,7 +132,7 @@ impl Client {
         }
     }
 
-    /// The client gets no answer. It moves to another member, and may repeat its request there.
+    /// Handles a request without an answer. The client moves to another member, and may retry there.
     pub fn gave_up(&mut self, members: usize, query: &Query) {
         self.member = self.rng.below(members as u64) as usize;
         if matches!(query, Query::Write(Write::Put(_) | Write::DeleteRange(_)))
@@ -146,7 +146,7 @@ impl Client {
         self.space.refused(rejection);
     }
 
-    /// The member does not serve the client, so the client tries another one.
+    /// Moves the client to another member, because the present one does not serve it.
     pub fn move_on(&mut self, members: usize) {
         self.member = self.rng.below(members as u64) as usize;
     }
@@ -163,19 +163,20 @@ impl Client {
         mix.think * self.rng.below(200) as u32 / 100
     }
 
-    /// The client has got a lease. The lease that all clients share belongs to none of them.
+    /// Records a lease that the client was granted. The lease that all clients share belongs to
+    /// none of them.
     pub fn granted(&mut self, id: i64) {
         if !lease::is_shared(id) && !self.leases.contains(&id) {
             self.leases.push(id);
         }
     }
 
-    /// The shared lease is about to expire. One client revokes it, and the others grant it again.
+    /// Called when the shared lease is about to expire. One client revokes it, and the others grant
+    /// it again.
     pub fn contend(&mut self, revokes: bool) {
         self.again.get_or_insert_with(|| lease::at_the_end(revokes));
     }
 
-    /// The client learns that a lease has ended.
     pub fn lease_gone(&mut self, id: i64) {
         self.leases.retain(|lease| *lease != id);
     }
@@ -186,7 +187,7 @@ impl Client {
         let mut value = format!("c{}-{}", self.number, self.values).into_bytes();
         let len = self.rng.below(bytes_max + 1) as usize;
         while value.len() < len {
-            // The values of every other client can be compressed.
+            // The values of every second client are compressible.
             let word = self.rng.next();
             let word = if self.number.is_multiple_of(2) { word } else { word % 2 };
             value.extend_from_slice(&word.to_le_bytes());
@@ -195,7 +196,7 @@ impl Client {
     }
 }
 
-/// Tells the clients what the answer to one of them says about leases.
+/// Tells all clients what one client's answer says about leases.
 #[doc(hidden)]
 pub fn share_leases(clients: &mut [Client], client: usize, body: &AnswerBody, query: &Query) {
     match (body, query) {

@@ -1,4 +1,4 @@
-//! Connects the calls of clients over HTTP/2 with the requests that an edge makes for them.
+//! Maps the HTTP/2 calls of clients to the requests that an edge makes for them.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::laws::Requests;
 /// Finds the client request that belongs to each request of the edge.
 #[doc(hidden)]
 pub struct Asked {
-    /// Pairs that were found since the last [`Asked::report`].
+    /// Pairs of edge request and client request, found since the last [`Asked::report`].
     made: Vec<(RequestId, OpId)>,
     /// The newest request that was examined.
     last: RequestId,
@@ -29,7 +29,7 @@ impl Asked {
         Asked { made: Vec::new(), last, calls: BTreeMap::new() }
     }
 
-    /// Notes the client request of a call, and returns that of a call or a message.
+    /// Returns the client request that a call or a message carries. For a call, also records it.
     pub fn hear(&mut self, event: &FromClient) -> Option<OpId> {
         match event {
             FromClient::Call(call) => {

@@ -1,12 +1,11 @@
 //! Runs the edges of a member.
 //!
-//! The first edge has its turns together with the driver. The others have later turns behind the
-//! shipped router, as if they had threads of their own.
+//! The first edge runs together with the driver. The other edges get the driver's results through
+//! the shipped router and run later, as if they had their own threads.
 //!
-//! Threads meet only at a mailbox, so the order of their accesses to mailboxes is all that a
-//! scheduler can change. In some turns of the driver, the other edges run between any two accesses
-//! of the router ([`Interleaving`]). In some turns of an edge, the driver runs between the edge's
-//! look into its mailbox and its going to sleep.
+//! Threads share only the mailboxes, so a scheduler can change only the order of mailbox accesses. In some
+//! turns of the driver, the other edges run between any two accesses of the router ([`Interleaving`]). In
+//! some turns of an edge, the driver runs after the edge has checked its mailbox and before it sleeps.
 //!
 //! [`super::endpoint`] contains the edge itself.
 //!
@@ -84,7 +83,7 @@ impl MailboxAccess for Access {
     }
 }
 
-/// The other edges, while they run between the steps of the router.
+/// The edges that are not on the driver's thread, while they run between the steps of the router.
 struct Interleaving {
     further: Vec<Further>,
     rng: Rng,
@@ -108,7 +107,7 @@ impl Look {
 }
 
 impl Interleaving {
-    /// Lets a few edges, drawn at random, do what they do before they handle a request.
+    /// Lets a few random edges check their mailboxes, as they do before they handle a request.
     fn run(&mut self) {
         for _ in 0..self.rng.below(3) {
             let place = self.rng.below(self.further.len() as u64) as usize;
@@ -131,13 +130,13 @@ impl Interleaving {
 pub(crate) struct Further {
     pub endpoint: Endpoint,
     pub mailbox: Rc<SimMailbox>,
-    /// Its requests, until the driver's next turn.
+    /// The edge's requests, queued until the driver's next turn.
     offered: Vec<DriverInput>,
     /// The time of its next turn.
     due: Moment,
     /// Whether it has found work that needs another turn.
     is_busy: bool,
-    /// Whether it wants to be woken for states, if it has not told its mailbox yet.
+    /// Whether the edge wants a wake-up for each new state. `None` once it has told its mailbox.
     resting: Option<bool>,
 }
 
@@ -155,7 +154,8 @@ impl Further {
         self.due = clock.when(self.endpoint.deadline()).max(now.after(TURN));
     }
 
-    /// Does the last step of the edge's turn, if that is still to do.
+    /// Tells the mailbox that the edge goes to sleep, unless that is done. This is the last step of
+    /// its turn.
     fn rest(&mut self) {
         if let Some(attentive) = self.resting.take() {
             self.is_busy |= !self.mailbox.shared.with(|mailbox| mailbox.rest(attentive));
@@ -163,11 +163,10 @@ impl Further {
     }
 }
 
-/// All edges of a member.
 pub(crate) struct Edges {
     pub first: Endpoint,
     further: Vec<Further>,
-    /// Has the other edges while the router works in an interleaved turn.
+    /// Holds the edges of other threads while the router works in an interleaved turn.
     interleaving: Rc<RefCell<Option<Interleaving>>>,
     rng: Rng,
     /// Whether the driver's turn has saved a checkpoint, or published another member's.
@@ -193,7 +192,6 @@ impl Edges {
         }
     }
 
-    /// Creates the router that fills the mailboxes of these edges.
     pub(crate) fn new_router(&self) -> Router {
         let accesses = self.further.iter().map(|further| -> Rc<dyn MailboxAccess> {
             let (mailbox, interleaving) = (further.mailbox.clone(), self.interleaving.clone());
@@ -246,7 +244,6 @@ impl Edges {
         self.further.iter_mut().for_each(|further| inbox.append(&mut further.offered));
     }
 
-    /// Whether the other edges have requests for the driver.
     pub(crate) fn has_offered(&self) -> bool {
         self.further.iter().any(|further| !further.offered.is_empty())
     }
@@ -300,7 +297,7 @@ impl Edges {
                 let (edge, member, what) = (place + 1, slot.number, panic_message(&*panic));
                 cx.broke("P0", format!("edge {edge} of member {member} panics: {what}"));
             }
-            // Otherwise the driver has its next turn first.
+            // If the edge does not go to sleep here, the driver has its next turn first.
             if !self.rng.chance(INTERLEAVED) {
                 further.rest();
             }

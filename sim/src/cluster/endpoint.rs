@@ -17,11 +17,9 @@ use super::slot::OWN_CALL;
 use crate::clients::history::OpId;
 use crate::laws::Requests;
 
-/// An edge, with or without HTTP/2.
 pub(crate) enum Endpoint {
     /// Clients call the edge directly.
     Direct(Box<Direct>),
-    /// Clients use HTTP/2.
     Grpc(Box<GrpcServer>),
 }
 
@@ -92,7 +90,6 @@ impl Endpoint {
         }
     }
 
-    /// Whether the task of a connection was woken.
     pub(crate) fn is_woken(&self) -> bool {
         matches!(self, Endpoint::Grpc(server) if server.is_woken())
     }

@@ -79,7 +79,6 @@ struct Task {
     flag: Arc<Flag>,
 }
 
-/// The identity and the limits of a member.
 pub(crate) struct GrpcServerConfig<'a> {
     pub origin: Origin,
     pub limits: &'a Limits,
@@ -141,7 +140,6 @@ impl GrpcServer {
         self.begin(connection, Box::pin(serve(socket, first, services, streams, options)));
     }
 
-    /// Serves a connection that begins with a TLS handshake.
     pub(crate) fn accept_securely(&mut self, connection: u64, socket: Socket) {
         let (services, streams, options) = self.services();
         let server = async {
@@ -166,7 +164,6 @@ impl GrpcServer {
         Rc::new(MemberTimer(self.timers.clone()))
     }
 
-    /// Proposes an operation of the member itself.
     pub(super) fn propose(&mut self, op: Op) -> oneshot::Receiver<Answered> {
         self.services.borrow_mut().propose(op)
     }
@@ -179,7 +176,6 @@ impl GrpcServer {
         self.tasks.insert(connection, Task { future, flag: Arc::new(Flag(true.into())) });
     }
 
-    /// Polls all tasks that were woken.
     pub(crate) fn run(&mut self, now: Instant) {
         self.timers.ring(now);
         for _ in 0..PASSES {
@@ -244,7 +240,7 @@ impl GrpcServer {
         self.streams.drain();
     }
 
-    /// The resources that it holds.
+    /// The numbers of calls, watch streams and connections that this edge holds.
     pub(crate) fn held(&self) -> Held {
         let watches = self.services.borrow_mut().edge().watches().0.counts().streams;
         (self.streams.open(), watches, self.streams.connections())
@@ -282,7 +278,6 @@ impl Services for RecordingServices {
     }
 }
 
-/// Whether a task was woken.
 struct Flag(AtomicBool);
 
 impl Flag {

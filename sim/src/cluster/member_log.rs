@@ -9,7 +9,6 @@ use holdfast_member::driver::Driver;
 use crate::hardware::disk::SimDisk;
 use crate::laws::Terms;
 
-/// Gives the checkers access to a member's log.
 #[doc(hidden)]
 pub struct MemberLog<'a> {
     pub driver: &'a Driver,
@@ -17,7 +16,6 @@ pub struct MemberLog<'a> {
 }
 
 impl MemberLog<'_> {
-    /// An entry, from memory or from the disk.
     pub fn entry(&self, index: Index) -> Option<Entry> {
         if let Some(entry) = self.driver.node().log_entry(index) {
             return Some(entry);
@@ -26,8 +24,8 @@ impl MemberLog<'_> {
         read.ok()?.into_iter().next()
     }
 
-    /// The entry that this member is the first to apply. A damaged log may not have it any more, but
-    /// a leader has `sent` it. Forgets the sent entries up to this one.
+    /// Returns the entry that this member is the first to apply. If a damaged log has lost it,
+    /// takes the leader's copy from `sent`. Removes all entries up to `at` from `sent`.
     pub fn applied(&self, at: Position, sent: &mut BTreeMap<Position, Entry>) -> Option<Entry> {
         let copy = sent.remove(&at).filter(|_| self.disk.has_had_damaged_log());
         sent.retain(|other, _| other.index > at.index);

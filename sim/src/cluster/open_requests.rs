@@ -1,4 +1,4 @@
-//! Measures how long a member has owed answers, for law V4.
+//! Measures how long a member has had unanswered requests. Law V4 limits that time at the end of a run.
 //!
 //! The number of open requests at one moment says nothing. A member also sends requests of its own,
 //! even when clients are silent. What matters is whether there is a moment without open requests.
@@ -15,19 +15,18 @@ use crate::hardware::clock::Moment;
 /// The longest time for an answer in a cluster without faults.
 pub(crate) const PROMPT: Duration = Duration::from_secs(1);
 
-/// The time since which a member has always owed an answer.
+/// The time since which a member has continuously had an unanswered request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OpenRequests {
     since: Option<Moment>,
 }
 
 impl OpenRequests {
-    /// A turn of the member has ended with `pending` open requests.
+    /// Records that a turn of the member has ended with `pending` open requests.
     pub(crate) fn turned(&mut self, now: Moment, pending: usize) {
         self.since = (pending > 0).then(|| self.since.unwrap_or(now));
     }
 
-    /// Whether the member has owed answers for longer than [`PROMPT`].
     pub(crate) fn is_overdue(self, now: Moment) -> bool {
         self.since.is_some_and(|since| now.since(since) > PROMPT)
     }

@@ -119,8 +119,8 @@ impl Cluster {
         cx.after(delay, Event::DialLost { at, peer });
     }
 
-    /// A member that has lost a connection dials again. If only the process of the peer has ended,
-    /// its machine refuses the connection. Sometimes a healthy peer is refused, too, as by a proxy.
+    /// Redials a peer after a lost connection. If only the peer's process has ended, its machine refuses
+    /// the connection. Sometimes the dial to a healthy peer is refused too, as a proxy might do.
     pub(crate) fn dial_lost(&mut self, at: usize, peer: usize, cx: &mut Context) {
         let slot = &self.members[peer];
         let has_ended = slot.process.is_none() && slot.has_power && !self.network.is_cut(at, peer);
@@ -274,8 +274,8 @@ impl Cluster {
         if let Message::Raft(raft) = &message {
             slot.reads.note(raft, from, connection, frame);
         }
-        // A new member cannot recognise a wiped peer yet. The description of an empty log changes nothing.
-        // The same holds for a learner that replays the log from before that peer's removal.
+        // A new member cannot recognise a wiped peer yet, and neither can a learner that replays the log
+        // from before that peer's removal. Accepting the peer's summary of an empty log is harmless.
         let is_successor = || {
             cx.model().removed().contains(&member_id(from))
                 && cx.model().members().get(&member_id(to)).is_some_and(|it| it.is_learner)
@@ -310,8 +310,7 @@ impl Cluster {
         self.wake_soon(to, cx);
     }
 
-    /// The messages of the last confirmed read arrive at a leader again and again, as if they had
-    /// been delayed.
+    /// Repeatedly delivers the messages of the last confirmed read to a leader, as delayed duplicates.
     pub(crate) fn repeat_reads(&mut self, leader: usize, lasts: Duration, cx: &mut Context) {
         let pause = cx.config.limits.election_timeout / 2;
         let round = self.members[leader].reads.last_answered().to_vec();
@@ -355,7 +354,7 @@ impl ReadRounds {
         }
     }
 
-    /// The messages of the newer read that has an answer.
+    /// The messages of the newest read that has an answer.
     fn last_answered(&self) -> &[(usize, u64, Bytes)] {
         if self.last.len() > 1 { &self.last } else { &self.before }
     }

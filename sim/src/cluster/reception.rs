@@ -1,12 +1,12 @@
-//! Runs the shipped reception of client connections, which decides whether a connection is greeted.
+//! Runs the shipped reception, which decides whether a new client connection gets the HTTP/2 greeting.
 //!
-//! The server's start and loop tell the reception when a member is ready, and when it has withdrawn.
-//! This world has neither, so [`Reception::hand_over_connections`] does that.
+//! In the server, the start code and the driver loop tell the reception when a member is ready, and when
+//! it has withdrawn (sent its clients away). Here [`Reception::hand_over_connections`] does that.
 //!
 //! Leaves out TLS and HTTP/1. The connections of a seed's main run do not pass through it.
 //!
-//! Worked example: m1 has withdrawn. A new connection sends its preface, and gets no byte. m1 serves
-//! again, and the connection gets the server's SETTINGS.
+//! Worked example: m1 has withdrawn. A new connection sends its preface, and gets no reply. When m1
+//! serves again, the connection gets the server's SETTINGS.
 
 use std::cell::RefCell;
 use std::io;
@@ -35,7 +35,6 @@ use crate::hardware::pipe::Socket;
 /// The pause after which the server proposes its name and URLs again.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
-/// The reception of one process.
 #[derive(Default)]
 pub(crate) struct Reception {
     ready: Readiness,
@@ -47,7 +46,6 @@ pub(crate) struct Reception {
 }
 
 impl Reception {
-    /// Takes a new connection.
     pub(crate) fn receive(&mut self, socket: Socket, edges: &mut Edges) {
         let Endpoint::Grpc(server) = &mut edges.first else { return };
         let (services, streams, options) = server.services();

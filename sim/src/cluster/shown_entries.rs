@@ -11,12 +11,11 @@ use holdfast_storage::disk::FileName;
 
 use crate::hardware::clock::Moment;
 
-/// The age of the oldest entry whose loss may stay unnoticed.
+/// A member may fail to notice the loss of an entry only while the entry is younger than this.
 const UNPROVEN: Duration = Duration::from_secs(1);
 /// The longest write of a disk that does not count as slow.
 const PROMPT: Duration = Duration::from_millis(100);
 
-/// The entries that one process of a member has shown to clients.
 #[derive(Debug, Default)]
 pub(crate) struct ShownEntries {
     pub newest: Index,
@@ -24,7 +23,7 @@ pub(crate) struct ShownEntries {
     pub old: Index,
     /// The last term in which the process has voted, for itself or another member.
     pub voted_in: Term,
-    /// An entry that is becoming old, and the time on the member's clock since which it does.
+    /// The next candidate for `old`, and the time on the member's clock from which its age counts.
     ageing: Option<(Index, Instant)>,
     /// The member cannot write promptly before this time.
     hindered_until: Moment,
@@ -48,7 +47,7 @@ impl ShownEntries {
         }
     }
 
-    /// The log has begun an operation that takes this long.
+    /// Records that the log has begun a disk operation of the duration `takes`.
     pub(crate) fn began(&mut self, now: Moment, file: Option<FileName>, takes: Duration) {
         if takes > PROMPT {
             self.hindered(now.after(takes));
@@ -58,7 +57,7 @@ impl ShownEntries {
         }
     }
 
-    /// A disk operation has found the disk full. The log repeats it within a second.
+    /// Records that an operation has found the disk full. The log retries it within a second.
     pub(crate) fn refused(&mut self, now: Moment) {
         self.hindered(now.after(UNPROVEN));
     }
@@ -68,7 +67,7 @@ impl ShownEntries {
         self.ageing = None;
     }
 
-    /// The member has had a turn, at the time `own` of its clock.
+    /// Records a turn of the member. `own` is the time on the member's clock.
     pub(crate) fn turned(&mut self, now: Moment, own: Instant, has_room: bool) {
         self.had_room |= has_room;
         if let Some((index, _)) = self.ageing.take_if(|(_, since)| own >= *since + UNPROVEN) {

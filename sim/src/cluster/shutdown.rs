@@ -12,7 +12,6 @@ use crate::laws::Seen;
 pub(crate) const STOP_LOOKS: Duration = Duration::from_millis(150);
 
 impl Cluster {
-    /// Tells a member to stop, as an operator does.
     pub(crate) fn begin_shutdown(&mut self, member: usize, lasts: Duration, cx: &mut Context) {
         let slot = &mut self.members[member];
         let (now, process, asked) = (slot.clock.read(cx.now()), slot.process_number, cx.now());

@@ -37,7 +37,7 @@ use crate::hardware::clock::{Clock, Moment};
 use crate::hardware::disk::{Loss, SimDisk};
 use crate::laws::Seen;
 
-/// The failed writes of the state after which a member must have stopped (D6).
+/// A member must have stopped after this many failed writes of its state (law D6).
 const FAILED_WRITES_MAX: u64 = 15;
 
 /// The pause after which an operation of a hung disk tries again to end.
@@ -57,7 +57,7 @@ impl Process {
         matches!(&self.edges.first, Endpoint::Grpc(server) if server.stopping)
     }
 
-    /// Whether clients can reach it. The server accepts none while it waits for a lost state.
+    /// Whether the member has a state. The server accepts no clients while it waits for a lost state.
     pub(crate) fn has_state(&self) -> bool {
         !self.driver.node().lacks_state()
     }
@@ -87,12 +87,12 @@ pub(crate) struct Slot {
     pub over: bool,
     /// It has lost its data, and restarts with an empty disk.
     pub wiped: bool,
-    /// It is the last member of its cluster. It starts with the order to continue alone until the
-    /// log contains this.
+    /// The member is the last of its cluster. Each start is forced, until the log records the
+    /// forced start.
     pub forced: bool,
-    /// `--accept-copy`.
+    /// The value of the flag `--accept-copy`.
     pub(crate) accepted_copy: Option<u32>,
-    /// The fault with which it has stopped by itself for the first time.
+    /// The fatal error with which the member first stopped by itself.
     pub halt: Option<Fault>,
     pub started: bool,
     /// Whether it runs etcd. It has no `process` then.
@@ -123,7 +123,6 @@ pub(crate) struct Slot {
     pub has_power: bool,
     /// The number of restarts during which the power fails again.
     pub power_failures_left: u8,
-    /// Whether a fault has filled the disk.
     pub full: bool,
     /// Whether the disk has ever refused an operation of the log for lack of space.
     pub has_refused_log: bool,
@@ -135,9 +134,10 @@ pub(crate) struct Slot {
     pub has_discarded_state: bool,
     /// The failures of its disk before the last start.
     pub failures_at_start: u64,
-    /// The writes of the state that this process has seen fail, during the present fault.
+    /// The failed writes of the state in this process, during the present fault.
     pub failed_writes: u64,
-    /// `Some` if a write of the log has failed in this process: whether a turn has seen that.
+    /// `Some` if a log write has failed in this process, and `Some(true)` once a turn has seen the
+    /// failure.
     pub failed_log: Option<bool>,
     /// The connection on which each other member has sent its greeting, and whether this member's log
     /// was empty then.
@@ -329,7 +329,6 @@ impl Cluster {
         cx.after(delay, Event::Boot { member, process });
     }
 
-    /// Pauses a member's process until the time `until`.
     pub(crate) fn pause(&mut self, member: usize, until: Moment, cx: &mut Context) {
         let slot = &mut self.members[member];
         slot.paused_until = slot.paused_until.max(until);
@@ -389,7 +388,7 @@ impl Cluster {
             slot.failed_writes += u64::from(token.owner == Owner::Engine);
             if token.owner == Owner::Wal {
                 slot.failed_log.get_or_insert(false);
-                // D6 forbids every later write of this log.
+                // Law D6 forbids any further write to a log that has failed.
                 slot.shown.hindered(Moment::NEVER);
             }
         }

@@ -159,7 +159,6 @@ pub(crate) fn new_edges(
     (Edges::new(new_endpoint((member, 0, None), now, first, cx), further, rng), inbox)
 }
 
-/// Creates the part of an edge that clients use.
 fn new_endpoint(
     (member, place, mailbox): (usize, usize, Option<Rc<SimMailbox>>),
     now: Instant,
@@ -204,7 +203,7 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
             catchup_bytes: 8 << 10,
             log_bytes: 16 << 10,
             catchup_watchers: 2,
-            // Watchers resume from all history, from their own changes, or in both ways.
+            // Resuming watchers scan all past events, only the changes of their own keys, or both.
             search_rows: [0, 8, 1000][(config.seed % 3) as usize],
             fragment_bytes: 400,
             stream_responses_max: 4,

@@ -1,6 +1,7 @@
-//! What the shared parts of a run know about members of etcd. `world/takeover.rs` runs these members.
+//! The hooks that common simulator code needs for etcd members. `world/takeover.rs` runs these members.
 //!
-//! Faults and peers use this file, and `world` uses them. So it cannot lie in `world/takeover`.
+//! The code for faults and peers imports this file, and `world` imports that code. So this file
+//! cannot be in `world/takeover`.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::slot::Slot;
 pub(crate) enum TakeoverWork {
     /// A member of Holdfast has sent a message to an etcd.
     Sent { from: usize, to: usize, message: Message },
-    /// The committed log has got this entry.
+    /// This entry was added to the committed log.
     Committed(Entry),
     /// A fault ends the process of an etcd.
     Crash { member: usize, lasts: Duration },
@@ -30,14 +31,14 @@ impl Slot {
 }
 
 impl Cluster {
-    /// Has no effect outside a take-over.
+    /// Queues work for the take-over. Has no effect in other runs.
     pub(crate) fn leave_for_takeover(&mut self, work: impl FnOnce() -> TakeoverWork) {
         if let Some(waiting) = &mut self.takeover {
             waiting.push_back(work());
         }
     }
 
-    /// The member that a number means. A take-over replaces all members, so it counts the present ones.
+    /// Maps a number to one of the present members, because a take-over replaces all original members.
     pub(crate) fn present(&self, number: usize) -> usize {
         self.among(number, |slot| slot.started && !slot.over)
     }

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_says_something_else_has_another_number() {
+    fn different_answers_have_different_hashes() {
         let header = Header { revision: Revision(5), ..Header::default() };
         let range = |pairs: &[&'static str]| {
             let kvs = pairs.iter().map(|pair| Bytes::from_static(pair.as_bytes())).collect();

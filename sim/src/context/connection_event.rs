@@ -3,7 +3,6 @@
 use super::event::Event;
 use crate::hardware::pipe::Piece;
 
-/// A future event of a client connection.
 #[derive(Debug)]
 pub(crate) enum ConnectionEvent {
     /// The first packet of a connection arrives at a member.
@@ -21,14 +20,12 @@ pub(crate) enum ConnectionEvent {
     Closed {
         connection: u64,
     },
-    /// A slow client reads again.
     ResumeReading {
         connection: u64,
     },
     /// Clients send pings.
     KeepAlive,
     HostileConnect,
-    /// A hostile client makes its next step.
     HostileStep {
         connection: u64,
         first: bool,
@@ -53,7 +50,8 @@ impl ConnectionEvent {
             ConnectionEvent::Connect { connection } => (22, *connection, 0),
             ConnectionEvent::Arrive { connection, up, encrypted, piece } => {
                 let digest = match piece {
-                    // The seed does not determine the bytes, see [`crate::clients::tls`].
+                    // Encrypted bytes do not follow from the seed, so only their length counts. See
+                    // [`crate::clients::tls`].
                     Piece::Bytes(bytes) if *encrypted => bytes.len() as u64,
                     Piece::Bytes(bytes) => u64::from(crc32fast::hash(bytes)),
                     Piece::End => 1 << 32,

@@ -11,7 +11,6 @@ pub const OPERATIONS_MIN: u64 = 200;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Simulated events.
     pub events: u64,
     pub simulated: Duration,
     /// Requests that were answered.
@@ -20,12 +19,10 @@ pub struct Counts {
     pub unknown: u64,
     /// The last revision.
     pub revisions: u64,
-    /// Committed log entries.
     pub entries: u64,
     pub elections: u64,
     /// Orders of a leader to another member to take over.
     pub handovers: u64,
-    /// Faults begun.
     pub faults: u64,
     /// Processes that started.
     pub boots: u64,
@@ -43,8 +40,9 @@ pub struct Counts {
     pub damage_found: u64,
     /// Reports that a repair is impossible or takes long.
     pub damage_unrepaired: u64,
-    /// For each fault of bad disks: how often it has happened, and how often it has mattered. Damage
-    /// matters if a member notices it or a read fails, and a failure if an operation meets it.
+    /// For each kind of disk fault: how often it was injected, and how often it had an effect.
+    /// Damage has an effect if a member notices it or a read fails. An I/O error has an effect if
+    /// an operation hits it.
     pub bad_disks: BTreeMap<String, (u64, u64)>,
     /// Members that have stopped because their disk has failed.
     pub stopped_by_disk: u64,
@@ -53,11 +51,9 @@ pub struct Counts {
     /// Membership changes whose success the operator knows.
     pub members_changed: u64,
     pub members_stopped: u64,
-    /// Members that have lost their data.
     pub wiped: u64,
     /// Members that have lost their data, have learnt that from the others, and have stopped.
     pub wiped_stopped: u64,
-    /// Members that were forced to continue alone.
     pub forced: u64,
     /// Members that have restarted with an older copy of their disk.
     pub older_copies: u64,
@@ -74,14 +70,12 @@ pub struct Counts {
     pub reclaims: u64,
     /// Moments that were restored from archives and compared with the model.
     pub restored: u64,
-    /// Clusters that have started from such a moment.
+    /// Clusters that have started from a restored moment.
     pub restored_clusters: u64,
-    /// Installed snapshots of other members.
     pub snapshots: u64,
     /// Installed snapshots that had more than one chunk.
     pub snapshots_chunked: u64,
     pub leases_expired: u64,
-    /// Messages between members.
     pub messages: u64,
     pub watch_events: u64,
     /// 1 if clients used HTTP/2. In totals, the number of such runs.
@@ -95,9 +89,9 @@ pub struct Counts {
     pub hostile: u64,
     /// Members that were told to stop.
     pub stops: u64,
-    /// Registers whose histories were searched for a linearizable order.
+    /// Registers whose operation histories were searched for a linearizable order.
     pub windows: u64,
-    /// Searches that were given up.
+    /// Linearizability searches that were given up.
     pub windows_undecided: u64,
     /// Operations that ran during a fault.
     pub races: Races,

@@ -22,26 +22,22 @@ pub(crate) enum Event {
         member: usize,
         ticket: u64,
     },
-    /// A disk operation ends.
     Disk {
         member: usize,
         process: u64,
         token: Token,
     },
-    /// A message arrives at a member.
     Arrive {
         from: usize,
         to: usize,
         connection: u64,
         frame: Bytes,
     },
-    /// A part of a long message arrives at a member.
     ArrivePart {
         from: usize,
         to: usize,
         connection: u64,
     },
-    /// Two members try to connect.
     Dial {
         a: usize,
         b: usize,
@@ -68,7 +64,7 @@ pub(crate) enum Event {
         member: usize,
         process: u64,
     },
-    /// A member crashes, as a fault has ordered before.
+    /// A crash that a fault has scheduled earlier.
     Crash {
         member: usize,
         process: u64,
@@ -89,12 +85,10 @@ pub(crate) enum Event {
         fault: usize,
         on: bool,
     },
-    /// A request arrives at its member.
     Request {
         op: OpId,
         by: Credential,
     },
-    /// An answer arrives at its client.
     Answer {
         op: OpId,
         run: u64,
@@ -123,7 +117,6 @@ pub(crate) enum Event {
         client: usize,
         stream: u64,
     },
-    /// A watching client makes its next step.
     WatchAct {
         client: usize,
     },
@@ -132,13 +125,11 @@ pub(crate) enum Event {
     Probe,
     /// An event on a client's HTTP/2 connection.
     Connection(ConnectionEvent),
-    /// The operator makes its next step.
     Operate,
-    /// An event whose content a take-over keeps under this number.
+    /// An event of a take-over, which stores the event's content under this number.
     Scripted(u64),
 }
 
-/// The parts of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     /// Faults begin and end.
@@ -225,7 +216,6 @@ fn describe_message(frame: &[u8]) -> String {
     }
 }
 
-/// The message in a frame between members.
 pub(crate) fn decode(frame: &[u8]) -> Option<Message> {
     let mut reader = FrameReader::new(FRAME_MAX);
     reader.push(frame);

@@ -1,11 +1,11 @@
 //! The queue of future events. Every event of a run passes through it, in order of time.
 //!
 //! Laws:
-//!  1. Of simultaneous events the one with the lowest tie comes first. If the ties are equal too,
-//!     the event that was inserted first comes first.
+//!  1. Among simultaneous events, the lowest tie-breaker (`tie`) comes first. With equal
+//!     tie-breakers, the event that was inserted first comes first.
 //!  2. The heap moves only keys, because the events are several times as large.
 //!
-//! The caller draws the ties.
+//! The caller draws the tie-breakers.
 //!
 //! Worked example: after `insert(5, tie 9, a)`, `insert(5, tie 2, b)` and `insert(4, tie 7, c)`,
 //! `pop` returns c, b, a.
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instants_then_ties_then_arrival_decide_the_order() {
+    fn events_are_ordered_by_time_then_tie_breaker_then_insertion() {
         let mut queue = EventQueue::default();
         let places = [(5, 9), (5, 2), (4, 7), (5, 2), (6, 0)];
         for (n, (when, tie)) in places.into_iter().enumerate() {

@@ -19,13 +19,10 @@ pub enum Race {
     Auth,
     /// The addition or removal of a member, or a change of its URLs.
     Members,
-    /// The promotion of a learner to a voter.
     Promotion,
     Transfer,
-    /// The raising or clearing of an alarm.
     Alarm,
     Compaction,
-    /// The installation of another member's snapshot.
     Snapshot,
 }
 
@@ -59,9 +56,8 @@ impl Race {
 pub struct Trouble {
     /// A member is down.
     pub crash: bool,
-    /// A link between two members is cut.
     pub partition: bool,
-    /// A member's process stands still.
+    /// A member's process is paused.
     pub pause: bool,
 }
 
@@ -104,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_counted_for_each_trouble_it_meets() {
+    fn an_operation_counts_once_for_each_kind_of_fault_that_is_present() {
         let mut races = Races::default();
         races.note(Race::Compaction, Trouble::default());
         races.note(Race::Compaction, Trouble { crash: true, pause: true, ..Trouble::default() });

@@ -3,12 +3,13 @@
 //! A fault that destroys data is an *episode*. It ends when a start from a copy of each damaged disk
 //! would lack nothing.
 //!
-//! [`BadDisk::Ruin`] keeps only rule 4, and spares the witness. The cluster need not recover from it,
-//! but no client may get a wrong answer.
+//! [`BadDisk::Ruin`] keeps only rule 4 (log damage must be detectable), and spares the witness (the
+//! file `wal/end`, which names a durable batch). The cluster need not recover from it, but no
+//! client may get a wrong answer.
 //!
 //! Worked example: a bit is to flip in the log of m1. The fault selects a byte, and flips it 400 ms
-//! later, when the witness has been written. m1 crashes, starts with a virtual tail, and gets its
-//! entries again. The next episode may begin.
+//! later, when `wal/end` has been written. m1 crashes, notices the lost entries at its start, and
+//! gets them again. The next episode may begin.
 
 pub mod places;
 
@@ -31,7 +32,7 @@ use crate::hardware::disk::SimDisk;
 use crate::laws::Seen;
 use places::{Place, has_identity};
 
-/// The time between two steps of an episode, and between two checks whether a member has healed.
+/// The time between two steps of a damage fault, and between two checks whether a member has healed.
 const STEP: Duration = Duration::from_millis(10);
 const HEALING_STEP: Duration = Duration::from_millis(500);
 
@@ -39,7 +40,8 @@ const HEALING_STEP: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct BadDisks {
     episode: Option<Episode>,
-    /// The members whose writes or flushes fail: the fault, and the failures of the disk before it.
+    /// For each member whose writes or flushes fail: the member, the fault, and its disk's earlier
+    /// failure count.
     failing: Vec<(usize, usize, u64)>,
     is_ruined: bool,
 }
@@ -58,11 +60,12 @@ struct Victim {
 }
 
 enum Stage {
-    /// The disk as it was when the episode began. Some of its content will come back.
+    /// A copy of the disk from the beginning of the fault. The damage will bring back some of this
+    /// old content.
     Ageing(Arc<SimDisk>),
-    /// Rule 4: the damage waits for this process.
+    /// The damage waits until this process has written enough for a start to detect it (rule 4).
     Proving { places: Vec<Place>, process: u64, proof: Proof },
-    /// The disk will fake a flush or garble a write. It has had so many failures before.
+    /// The disk will fake a flush or garble a write. `failures` is its failure count before that.
     Armed { failures: u64, process: u64 },
     /// The member is damaged. Its log went up to this entry.
     Healing(Position),
@@ -161,13 +164,12 @@ impl FaultHandler<'_> {
         }
     }
 
-    /// The members of the cluster whose processes run.
     fn running_members(&self) -> Vec<usize> {
         let members = self.cx.model().members().keys().filter_map(|id| place_of(*id));
         members.filter(|member| self.cluster[*member].process.is_some()).collect()
     }
 
-    /// Rule 1.
+    /// Whether the other members keep good copies if `victim` loses data (rule 1).
     fn has_spare_copies(&self, victim: usize) -> bool {
         let all = self.cx.model().members();
         let has_lost = self
@@ -198,7 +200,7 @@ impl FaultHandler<'_> {
         let is_harmless = what == BadDisk::Failure(Failure::GarbledWrite);
         let may_begin = match what {
             BadDisk::Ruin => {
-                // A ruined run cannot go on until it has tested enough.
+                // A run cannot continue after this fault, so it must have tested enough before.
                 let has_tested = self.cx.history().completed() as u64 >= OPERATIONS_MIN
                     && self.cx.counts.crashes_dirty > 0;
                 has_tested
@@ -241,7 +243,7 @@ impl FaultHandler<'_> {
         }
     }
 
-    /// Selects the places of a damage, if rule 3 allows it.
+    /// Selects the places to damage, unless the member would lose too many kinds of files (rule 3).
     fn select(
         &mut self,
         member: usize,
@@ -259,7 +261,8 @@ impl FaultHandler<'_> {
         self.proving(member, places)
     }
 
-    /// Rule 2. Nobody is removed in these seeds, so the good copies stay.
+    /// Selects values to damage on all members, so that each keeps a good copy (rule 2). Does so
+    /// only in seeds that remove no member.
     fn select_values(&self, damage: Damage, rng: &mut Rng) -> Vec<Victim> {
         let members = self.running_members();
         if self.cx.config.spares > 0 {

@@ -1,10 +1,10 @@
 //! Faults that destroy data: a member loses its disk, or a cluster loses all members except one.
 //!
-//! R12, R13 and all other laws check what follows.
+//! The laws R12 (lost data) and R13 (forced start), and all other laws, check what follows.
 //!
 //! Worked example: m1 of the members m0, m1 and m2 loses its disk, and starts with an empty one. m0
-//! notices the other birth, closes the connection and says why. m1 stops. The operator removes m1,
-//! and adds m3 in its place.
+//! notices the new birth (random id of the data directory), closes the connection and says why. m1
+//! stops. The operator removes m1, and adds m3 in its place.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,6 @@ impl FaultHandler<'_> {
         }
     }
 
-    /// A member loses its disk, and restarts with an empty one.
     pub(crate) fn lose_disk(&mut self, member: usize, lasts: Duration) {
         self.cx.say(|| format!("m{member} loses its disk"));
         let disks = RngPurpose::Disks.rng(self.cx.config.seed).fork(1_000 + member as u64);
@@ -43,7 +42,7 @@ impl FaultHandler<'_> {
     }
 
     /// Whether a member may lose its disk: the others must have a majority without it, and must
-    /// know its birth.
+    /// know its birth (random id of its data directory).
     fn may_wipe(&self, member: usize) -> bool {
         let id = member_id(member);
         let all = self.cx.model().members();
@@ -54,7 +53,7 @@ impl FaultHandler<'_> {
             || self.cluster.other_has_lost_log_file(member)
             || self.faults.has_damage();
         let listed = self.cluster.iter().filter(|slot| all.contains_key(&member_id(slot.number)));
-        // With an empty disk it asks the first members for votes, also a removed one that still runs.
+        // A wiped member asks the founding members for votes, including a removed one that still runs.
         let asked = self.cluster.iter().take(self.cx.genesis.len()).filter(|slot| !slot.over);
         let knows = |slot: &Slot| slot.admission.membership().births.contains_key(&id);
         let known = listed.clone().chain(asked).all(knows);

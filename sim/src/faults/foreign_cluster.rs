@@ -1,7 +1,7 @@
 //! A member of another cluster that is a copy of one of this cluster's members.
 //!
-//! It has the same ids and the same birth, but another cluster id. It connects to a member, and
-//! sends a proposal if the shipped handshake accepts it.
+//! The copy has the same ids and the same birth (random id of the data directory), but another
+//! cluster id. It connects to a member, and sends a proposal if the shipped handshake accepts it.
 //!
 //! Nobody ever answers the copy, so it does nothing else.
 //!
@@ -22,7 +22,6 @@ use crate::context::Context;
 
 const OTHER: ClusterId = ClusterId(0x0bad_c1a5);
 
-/// The copy of a member connects to another member.
 pub(super) fn connect_foreign_member(
     at: usize,
     copy: usize,

@@ -13,8 +13,8 @@
 //!     After another restart, one of the two cases must be true again.
 //!
 //! Otherwise the member waits. If the faults end before it has returned, it gets its newest disk
-//! again, and nothing has happened. R3 forgets the earlier votes and terms of the member. All other
-//! laws remain.
+//! back, and the fault has no effect. The checker of R3 (terms and votes) forgets the member's
+//! earlier votes and terms. All other laws still apply.
 //!
 //! Leaves out cases for which nothing is promised: older copies on a majority of the members, and
 //! copies from before a membership change.
@@ -42,18 +42,17 @@ use crate::laws::Seen;
 /// The interval between two checks whether a member may return, or may connect to all members.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// An older copy of a member's disk, and the promises that the copy lacks.
+/// An older copy of a member's disk, and the votes and acknowledgements that the copy lacks.
 pub(super) struct OlderCopy {
     member: usize,
-    /// The copy. While the member uses the copy, this is the disk that it has replaced.
+    /// The copy. Once the member uses the copy, this field holds the replaced disk.
     disk: Arc<SimDisk>,
     /// The members when the copy was made, and whether each was a learner.
     voters: Vec<(MemberId, bool)>,
-    /// The member's term and the end of its log when it stopped to use the copy.
+    /// The member's term and the end of its log just before its disk was replaced by the copy.
     promised: Option<(Term, Position)>,
     /// Whether the member has started with the copy.
     has_run: bool,
-    /// The links that are cut for this fault.
     cuts: Vec<(usize, usize)>,
     /// Whether the leader crashes as soon as the member knows which entries it lacks.
     early: bool,
@@ -98,7 +97,8 @@ impl FaultHandler<'_> {
             Some(OlderCopy { member, disk, voters, promised, has_run, cuts, early });
         self.cluster[member].power_failures_left = 0;
         self.cluster[member].disk.admit_faked_flush();
-        // D2 would add a second fault, and does not hold for one that leaves no trace.
+        // The check of D2 (lost log is noticed) would add a second fault, and a faked flush cannot
+        // be noticed.
         self.cluster[member].shown = ShownEntries::default();
         self.crash(member, true, Duration::from_millis(50));
         self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on: true });
@@ -128,7 +128,7 @@ impl FaultHandler<'_> {
         self.faults.older_copy.as_ref().map(|copy| copy.member)
     }
 
-    /// The copy is old enough to be used. Before an early return, another follower is cut off.
+    /// Schedules the replacement of the disk by the copy. With `early`, first cuts off another follower.
     pub(super) fn end_of_copy(&mut self, place: usize, early: bool) {
         let Some(member) = self.copied_member() else { return };
         if early && let Some(absent) = self.another_follower(member) {
@@ -246,8 +246,7 @@ impl FaultHandler<'_> {
         self.cx.log().last().is_some_and(|entry| entry.at > rules::promised(term, last))
     }
 
-    /// The leader has told a member which entries it lacks. The member may now connect to all
-    /// members.
+    /// Lets a member connect to all others, once the leader has told it which entries it lacks.
     pub(crate) fn reminded(&mut self, member: usize) {
         let Some(copy) = self.faults.older_copy.as_mut().filter(|copy| copy.member == member)
         else {
@@ -265,7 +264,7 @@ impl FaultHandler<'_> {
         }
     }
 
-    /// Ends the fault. The member is like all others again.
+    /// Ends the fault, so that the member gets no special treatment any more.
     fn forget_copy(&mut self) {
         if let Some(copy) = self.faults.older_copy.take() {
             self.cluster.undo_cuts(&copy.cuts);

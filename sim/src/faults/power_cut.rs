@@ -40,7 +40,6 @@ impl FaultHandler<'_> {
         true
     }
 
-    /// Begins a crash of one member, or a power cut of all members.
     pub(super) fn begin_crash(&mut self, fault: Fault) {
         let FaultKind::Crash { target, power, when, again } = fault.kind else {
             for member in 0..self.cluster.len() {

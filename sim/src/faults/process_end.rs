@@ -39,7 +39,7 @@ impl FaultHandler<'_> {
         self.cluster.schedule_boot(member, Duration::from_millis(500), self.cx);
     }
 
-    /// The driver of a member has returned a fatal error.
+    /// Handles a fatal error of a member's driver.
     pub(crate) fn halted(&mut self, member: usize, fault: &Fault) {
         self.cx.say(|| format!("m{member} halts: {fault}"));
         if self.cluster.has_stopped_for_good(member, fault, self.cx) {

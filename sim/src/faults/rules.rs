@@ -1,16 +1,18 @@
-//! The rules that keep faults within what a cluster promises to survive. Both worlds follow them.
+//! The rules that keep faults within what a cluster promises to survive. Both simulators follow them.
 //!
 //! Only one fault that destroys data runs at a time. These rules keep one good copy of each thing:
-//!  1. The cluster has three voters or more, and no member has lost data in another way. A removed
-//!     etcd counts as a lost voter while nobody leads and no Holdfast knows of its removal. A member
-//!     that may write to a deleted or cut log file keeps no copy for the others.
+//!  1. The cluster has three voters or more, and no member has lost data in another way. A removed etcd
+//!     counts as a lost voter while there is no leader and no Holdfast member knows of the removal. A
+//!     member that may write to a deleted or truncated log file does not count as a good copy.
 //!  2. Only one member is damaged, except in values of which another member keeps a good copy.
-//!  3. No member loses both its witness and its log, or its superblock and anything else.
+//!  3. No member loses both its witness (the file `wal/end`, which names a durable batch) and its
+//!     log, or its superblock and anything else.
 //!  4. Damage to a log waits until the witness names the damaged batch. Earlier damage leaves no trace.
 //!  5. After a faked flush, the member returns like one with an older copy of its disk.
 //!
 //! Leaves out how a fault is carried out: the event loop does that in steps, and madsim in a task.
-//! [`SimDisk::explains`] and [`SimDisk::lacks_room_to_start`] excuse a member that a disk has stopped.
+//! [`SimDisk::explains`] and [`SimDisk::lacks_room_to_start`] tell whether its disk justifies a
+//! member's stop.
 
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
@@ -23,8 +25,8 @@ use super::schedule::{BadDisk, Failure, Files};
 use crate::hardware::disk::SimDisk;
 use crate::model::{Model, Step};
 
-/// Errors of writes and flushes lose nothing that was acknowledged, so they may hit any member at any
-/// time.
+/// Write and flush errors do not count: they lose no acknowledged data, so they may hit any member
+/// at any time.
 pub fn destroys_data(what: BadDisk) -> bool {
     match what {
         BadDisk::Failure(failure) => matches!(failure, Failure::FakedFlush | Failure::GarbledWrite),
@@ -42,12 +44,12 @@ pub fn votes<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<(MemberId, bo
     members.map(|member| (member.id, member.is_learner)).collect()
 }
 
-/// Rule 3, for damage to these files.
+/// Rule 3: whether the member can still recover if these files are damaged too.
 pub fn may_damage(disk: &SimDisk, files: Files, has_whole_log: impl FnOnce() -> bool) -> bool {
     has_identity(disk) && (!matches!(files, Files::Superblock | Files::Witness) || has_whole_log())
 }
 
-/// Rule 3, for a failure. A garbled write may be that of the witness.
+/// Rule 3: a garbled write may hit `wal/end`, so it is not allowed after the loss of a log file.
 pub fn may_fail(disk: &SimDisk, failure: Failure) -> bool {
     failure != Failure::GarbledWrite || !disk.has_lost_log_file()
 }
@@ -78,8 +80,8 @@ impl Proof {
     }
 }
 
-/// A snapshot that is arriving counts as damage, because the member checks it only after the
-/// installation.
+/// Whether the member knows of no damage. An arriving snapshot counts as damage, because the member
+/// verifies it only after the installation.
 pub fn knows_no_damage(driver: &Driver) -> bool {
     driver.node().virtual_tail().is_none()
         && driver.engine().damage().places == 0
@@ -98,8 +100,8 @@ pub fn has_on_disk(driver: &Driver, entry: Position) -> bool {
     node.durable_last().index >= entry.index && node.log_term(entry.index) == Some(entry.term)
 }
 
-/// A forced start empties a refused removal of its member, if it does not know that the entry is
-/// committed. R2 would report a changed entry, so such a member is not forced.
+/// Whether the commands try to remove `member`. Such a member is not forced: a forced start would empty
+/// the refused removal unless it knows that it is committed, and R2 would report a changed entry.
 pub fn has_removal(steps: &[Step], member: MemberId) -> bool {
     steps
         .iter()

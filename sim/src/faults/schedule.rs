@@ -7,7 +7,7 @@
 //! `faults.rs` carries out the faults.
 //!
 //! Laws:
-//!  1. `schedule(swarm)[n]` depends only on the swarm and on `n`.
+//!  1. `schedule(swarm)[n]` depends only on the seed's configuration `swarm` and on `n`.
 //!  2. The first two faults are power failures during a write. A later fault can cancel them, so
 //!     the last one is [`FaultKind::FinalPowerCut`]. So every seed loses an unsynced write.
 //!
@@ -49,9 +49,7 @@ pub enum Direction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     Now,
-    /// While the member is writing to its disk.
     Writing,
-    /// While the member is receiving a snapshot.
     Receiving,
 }
 
@@ -76,7 +74,6 @@ pub enum FaultKind {
         target: Target,
         /// Whether the machine loses its power. Otherwise only the process ends.
         power: bool,
-        /// The exact moment.
         when: When,
         /// The number of restarts during which the power fails again.
         again: u8,
@@ -86,12 +83,11 @@ pub enum FaultKind {
     /// Happens only if no crash has interrupted or lost a write by the end of all other faults. The
     /// next member that writes loses its power during this write.
     FinalPowerCut,
-    /// A member's process stands still, but its clock continues.
+    /// A member's process is paused, but its clock continues.
     Pause {
         target: Target,
-        /// Waits until the member has asked the others to confirm a read, and begins at once after
-        /// that. So the member later receives their answers together with new requests from
-        /// clients.
+        /// Whether the pause begins right after the member has asked the others to confirm a read.
+        /// The member later receives their answers together with new requests from clients.
         asking: bool,
     },
     /// A member is cut off from the others.
@@ -101,7 +97,7 @@ pub enum FaultKind {
     },
     /// A partition separates the members in the bit set from all others.
     Split {
-        /// One side.
+        /// The bit set of the members on one side.
         side: u32,
     },
     /// A member is cut off repeatedly, at intervals of about an election timeout.
@@ -121,17 +117,15 @@ pub enum FaultKind {
         target: Target,
         bytes_per_ms: u64,
     },
-    /// A clock changes its rate.
     Drift {
         target: Target,
-        /// The new rate.
         rate: u64,
     },
     /// The operator changes the membership. This is not a fault, but it disturbs the cluster.
     Members(MemberOrder),
     /// A member loses its disk, and restarts under its old id with an empty one. This happens to
-    /// one member at a time. The other members must know its birth, because otherwise they could
-    /// not distinguish it from a new member.
+    /// one member at a time. The others must know its birth (random id of its data directory), or
+    /// they could not distinguish it from a new member.
     Wipe {
         target: Target,
     },
@@ -177,9 +171,9 @@ pub enum FaultKind {
     /// After the duration of the fault, it restarts with the copy.
     OlderCopy {
         target: Target,
-        /// The member returns before the others have committed entries without it. Another member
-        /// was away, and lacks entries that this one had acknowledged. The leader crashes as soon
-        /// as it has told this member of them.
+        /// Whether the member returns before the others have committed entries without it. Another
+        /// follower was cut off, and lacks entries that the returning member had acknowledged. The
+        /// leader crashes as soon as it has told the returning member of these entries.
         early: bool,
     },
     /// A fixed combination: the leader is cut off. While the others elect a new one, they briefly
@@ -192,7 +186,7 @@ pub enum FaultKind {
         target: Target,
         /// Whether another follower is away for the same time.
         both: bool,
-        /// The event that follows its return.
+        /// What happens to the follower after its return.
         then: Then,
     },
     /// A disk damages durable data, or fails.
@@ -246,7 +240,6 @@ pub enum Then {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub ordinal: u32,
-    /// The time at which it begins.
     pub at: Moment,
     pub lasts: Duration,
     pub kind: FaultKind,
@@ -300,8 +293,8 @@ pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
     faults
 }
 
-/// Adds, in a fifth of the seeds, ten seconds in which connections between members break again and
-/// again. They never last as long as an election timeout.
+/// Adds, in a fifth of the seeds, ten seconds in which connections between members break
+/// repeatedly. No connection then lasts as long as an election timeout.
 fn add_resets(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let mut rng = RngPurpose::Faults.rng(swarm.seed).fork(7);
     let chaos = swarm.chaos.as_nanos() as u64;
@@ -331,8 +324,8 @@ fn add_slow_links(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     faults.push(Fault { ordinal, at, lasts, kind: FaultKind::SlowLinks { target, bytes_per_ms } });
 }
 
-/// Adds, in a quarter of the seeds, a member whose disk becomes an older copy of itself. It returns
-/// so early that it can catch up before the faults end.
+/// Adds, in a quarter of the seeds, a member whose disk becomes an older copy of itself. The member
+/// returns early enough to catch up before the faults end.
 fn add_older_copy(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let mut rng = RngPurpose::Faults.rng(swarm.seed).fork(5);
     let chaos = swarm.chaos.as_nanos() as u64;
@@ -567,7 +560,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schedule_is_the_same_every_time_and_begins_with_power_cuts() {
+    fn a_schedule_is_deterministic_and_begins_with_power_cuts() {
         for seed in 0..50 {
             let faults = schedule(&SeedConfig::draw(seed));
             assert_eq!(faults, schedule(&SeedConfig::draw(seed)));
@@ -579,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn masks_read_what_they_write() {
+    fn masks_round_trip_through_text_and_malformed_masks_are_refused() {
         for text in ["", "3", "0-2", "0-2,5,7-8"] {
             assert_eq!(Mask::parse(text).expect("it is well formed").to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! Starts copies of the disk of a member that has just crashed, each with a fault of its own.
+//! Runs trial starts on copies of a crashed member's disk. Each copy gets a fault of its own.
 //!
 //! The run goes on with the real disk. So these faults need no peers with good copies, and may
 //! remove the whole log.
@@ -81,7 +81,7 @@ impl Trial<'_> {
         }
     }
 
-    /// Lets a few starts meet a power cut, a full disk or a failed write, and removes each cause.
+    /// Interrupts a few starts by a power cut, a full disk or a failed write, and removes each cause.
     fn interrupt_starts(&mut self, disk: &Arc<SimDisk>) {
         for _ in 0..self.rng.between(1, 3) {
             let scale = 8 << self.rng.below(7);
@@ -125,13 +125,13 @@ impl Trial<'_> {
         started
     }
 
-    /// D7.
+    /// Requires that a start succeeds once the causes of earlier failures are gone (D7).
     fn must_start(&mut self, disk: &Arc<SimDisk>) -> Option<Booted> {
         self.count("D7");
         self.start(disk).inspect_err(|_| self.broke("D7", "does not start any more".into())).ok()
     }
 
-    /// D2, for the entries up to `needed`.
+    /// Requires that the member has the entries up to `needed`, or votes as if it had them (D2).
     fn must_remember(&mut self, booted: &Booted, needed: Index) {
         let (last, term) = (booted.wal.last().index, booted.node.status().term);
         if last.max(booted.node.virtual_tail().map_or(last, |tail| tail.index)) < needed {

@@ -33,7 +33,6 @@ pub struct Quality {
     pub loss: u64,
     /// Duplicated messages.
     pub duplicate: u64,
-    /// The shortest delay.
     pub delay: Duration,
     /// The highest additional delay, evenly distributed.
     pub jitter: Duration,
@@ -43,7 +42,6 @@ pub struct Quality {
     pub tail_delay: Duration,
     /// Whether messages arrive in order, as in a TCP stream.
     pub ordered: bool,
-    /// The bandwidth, in bytes per millisecond.
     pub bytes_per_ms: u64,
 }
 
@@ -63,7 +61,6 @@ impl Quality {
     }
 }
 
-/// One direction between two ends.
 #[derive(Clone, Debug)]
 pub struct Link {
     rng: Rng,
@@ -101,7 +98,6 @@ impl Link {
         self.cuts += 1;
     }
 
-    /// Reverses one `cut`.
     pub(crate) fn undo_cut(&mut self) {
         self.cuts = self.cuts.saturating_sub(1);
     }
@@ -140,7 +136,6 @@ impl Link {
     }
 }
 
-/// The connection between two members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Connection {
     /// A number that increases whenever the connection is made or lost.
@@ -148,7 +143,6 @@ pub struct Connection {
     pub up: bool,
 }
 
-/// All links and connections between members.
 pub struct Network {
     members: usize,
     links: Vec<Link>,
@@ -193,7 +187,6 @@ impl Network {
         self.links.iter().skip(to).step_by(self.members).map(|link| link.sent_bytes).sum()
     }
 
-    /// Sets the quality of every link.
     pub fn set_quality(&mut self, quality: &Quality) {
         for link in &mut self.links {
             link.set_quality(quality.clone());
@@ -225,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_link_passes_nothing_until_every_cut_is_mended() {
+    fn a_cut_link_delivers_nothing_until_every_cut_is_undone() {
         let mut link = link(|_| ());
         link.cut();
         link.cut();
@@ -236,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_and_duplication_come_as_often_as_said() {
+    fn loss_and_duplication_happen_at_the_configured_rates() {
         let mut link = link(|quality| (quality.loss, quality.duplicate) = (1_000, 500));
         let sent: Vec<_> = (0..10_000).map(|n| link.send(Moment(n), 10)).collect();
         let lost = sent.iter().filter(|arrivals| arrivals[0].is_none()).count();

@@ -29,17 +29,14 @@ use bytes::Bytes;
 use holdfast_core::support::rng::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Something that travels through the pipe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     Bytes(Bytes),
     End,
 }
 
-/// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// This number of bytes.
     Bytes(usize),
     /// No bytes have arrived.
     Nothing,
@@ -47,7 +44,6 @@ pub enum Found {
     Broken,
 }
 
-/// One direction of a connection.
 #[derive(Debug)]
 pub struct Pipe {
     room: usize,
@@ -84,7 +80,6 @@ impl Pipe {
         }
     }
 
-    /// The number of bytes that the pipe accepts now.
     pub fn room(&self) -> usize {
         if self.broken || self.ending || self.deaf {
             return 0;
@@ -139,7 +134,6 @@ impl Pipe {
         wake(&mut self.writer);
     }
 
-    /// Closes the reader's end.
     pub fn stop_reading(&mut self) {
         self.deaf = true;
         self.arrived.clear();
@@ -150,7 +144,6 @@ impl Pipe {
         self.broken || self.ended && self.arrived.is_empty()
     }
 
-    /// Reads all bytes that have arrived.
     pub fn read_all(&mut self) -> Vec<u8> {
         if !self.arrived.is_empty() {
             wake(&mut self.writer);
@@ -184,7 +177,6 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-/// A pipe that is shared by its two ends.
 pub type Shared = Rc<RefCell<Pipe>>;
 
 /// The server's end of a connection.
@@ -291,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_comes_after_what_was_written_and_a_break_does_not_wait() {
+    fn an_end_of_stream_follows_the_written_bytes_but_a_break_is_immediate() {
         let mut rng = Rng::new(1);
         let mut pipe = Pipe::new(10, 10);
         assert_eq!(pipe.write(b"abc"), 3);

@@ -1,7 +1,7 @@
 //! The states that a member had between a request and its answer.
 //!
-//! A member that answers by itself uses one of them, and A4, A5, A7 and K9 accept any of them.
-//! Usually there is only one.
+//! A member that answers locally uses one of these states, and the laws A4, A5, A7 and K9 accept
+//! any of them. Usually there is only one.
 //!
 //! Worked example: m2 has applied entry 40 when it gets a request, and entry 44 when the answer
 //! arrives. The answer may come from any state between 40 and 44. If m2 restarted with entry 38 in
@@ -31,7 +31,6 @@ pub(super) struct PossibleStates {
 pub(super) struct Newest(BTreeMap<usize, Index>);
 
 impl Newest {
-    /// The newest state that a member has published.
     pub fn of(&self, member: usize) -> Index {
         self.0.get(&member).copied().unwrap_or_default()
     }
@@ -58,7 +57,7 @@ impl Newest {
         }
     }
 
-    /// A member may restart with an older state than it had.
+    /// Adjusts the open requests after a restart, because a member may restart with an older state.
     fn booted<'a>(
         &mut self,
         member: usize,

@@ -1,7 +1,8 @@
-//! Runs the illegal histories in `tests/illegal`, which show that checkers notice wrong behaviour.
+//! Runs the illegal operation histories in `tests/illegal`, which show that checkers notice wrong
+//! behaviour.
 //!
-//! Each file in `tests/illegal/LAW/` describes in its first line what is wrong. The history must
-//! break its law with its last line, and not earlier.
+//! Each file in `tests/illegal/LAW/` describes in its first line what is wrong. The file must break
+//! its law with its last line, and not earlier.
 //!
 //! ```text
 //! at 10                        the time is 10 s
@@ -22,7 +23,7 @@
 //! settled                      the run is over
 //! ```
 //!
-//! There are only the commands that the laws with such files need.
+//! This language has only the commands that the existing files need.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -333,13 +334,13 @@ fn answer(query: &Query, words: &[&str]) -> AnswerBody {
 }
 
 #[test]
-fn every_illegal_history_breaks_its_law_with_its_last_line() {
+fn every_illegal_operation_history_breaks_its_law_with_its_last_line() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/illegal");
     let read = |folder: &Path| {
         let files = std::fs::read_dir(folder).expect("the folder is there");
         files.map(|file| file.expect("its files can be listed").path()).collect::<Vec<_>>()
     };
-    // Histories of locks and of registers have other formats (`src/clients/history`).
+    // Operation histories of locks and of registers have other formats (`src/clients/history`).
     let is_law = |path: &Path| !path.ends_with("lock") && !path.ends_with("register");
     let laws = read(&folder).into_iter().filter(|path| is_law(path));
     let mut broken = BTreeMap::<String, usize>::new();

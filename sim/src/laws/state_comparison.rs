@@ -79,7 +79,7 @@ pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
     Ok(crc32fast::hash(&bytes))
 }
 
-/// The import of a snapshot of etcd counts the stored bytes anew.
+/// Whether a row may differ after importing an etcd snapshot, which recounts the stored bytes.
 fn depends_on_import(table: Table, key: &[u8]) -> bool {
     table == Table::Meta && (key == b"ledger" || key.starts_with(b"garbage/"))
 }

@@ -1,4 +1,4 @@
-//! Notes the roles of the members and the faults over time, for the page of a run.
+//! Records the roles of the members and the faults over time, for the HTML page of a run.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Makes histories by hand, for tests that show that a checker can fail.
+//! Builds operation histories by hand, for tests that show that a checker can fail.
 //!
 //! A checker that accepts everything proves nothing.
 //!
@@ -58,7 +58,7 @@ impl Trial {
         step
     }
 
-    /// Does the same for the command of a request.
+    /// Adds the command of the client request `op` to the log.
     pub fn commit_of(&mut self, op: OpId, what: Op) {
         let step = self.commit(what);
         self.requests.steps.insert(op, step);
@@ -87,12 +87,10 @@ impl Trial {
         })
     }
 
-    /// The client learns the outcome of its request.
     pub fn answer(&mut self, op: OpId, outcome: Outcome) {
         self.history.complete(op, self.now, 0, outcome);
     }
 
-    /// Shows an event to a checker.
     pub fn see(&self, checker: &mut dyn Checker, seen: &Seen<'_>) -> Result<(), String> {
         let mut swarm = SeedConfig::draw(0);
         // Settings under which every checker examines the events, and all clocks are exact.
@@ -114,7 +112,6 @@ impl Trial {
     }
 }
 
-/// An answer with `revision` in its header.
 pub(super) fn answered(revision: Revision, body: AnswerBody) -> Outcome {
     Outcome::Answered(Answer { header: Header { revision, ..Header::default() }, body })
 }

@@ -75,7 +75,7 @@ impl Verifier {
         &self.requests
     }
 
-    /// For the edges, which note the client request behind each of their requests.
+    /// Lets the edges record the client request behind each of their requests.
     pub fn requests_mut(&mut self) -> &mut Requests {
         &mut self.requests
     }
@@ -114,7 +114,8 @@ impl Verifier {
         self.history.raise_floor(revision);
     }
 
-    /// W0: a member may end a watcher for damage only if it has had some since the stream was opened.
+    /// Checks W0: a member may cancel a watcher as corrupt only if it has had damage since the
+    /// stream was opened.
     pub fn check_watch_end(
         &self,
         member: usize,
@@ -149,12 +150,11 @@ impl Verifier {
         step
     }
 
-    /// Ends the checking of some laws.
+    /// Stops checking these laws.
     pub(crate) fn leave_out(&mut self, laws: &[&str]) {
         self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
     }
 
-    /// Notes that a member runs etcd.
     pub(crate) fn add_etcd(&mut self, member: usize) {
         self.checkers.etcds.insert(member);
     }
@@ -225,7 +225,7 @@ pub fn log_place(index: Index) -> Option<usize> {
 /// The commands of an entry that a member has applied as `at`, with this digest.
 ///
 /// # Errors
-/// The member has another entry, or none. That breaks R2.
+/// The member has another entry, or none. That breaks R2 (committed entries never change).
 #[doc(hidden)]
 pub fn commands_of(
     member: usize,
@@ -246,7 +246,7 @@ pub fn commands_of(
         _ => codec::decode_change(&entry.data).map(|command| vec![command]),
     };
     let mut commands = commands.map_err(|_| format!("{at} cannot be read"))?;
-    // The command that carries the time of the entry is nobody's request.
+    // The command that carries the entry's timestamp belongs to no request.
     commands.drain(..usize::from(codec::time_of(&entry.data).is_some()));
     Ok(commands)
 }

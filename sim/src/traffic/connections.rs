@@ -45,7 +45,7 @@ pub(super) enum ClientKind {
 pub(super) struct Connection {
     pub host: usize,
     pub member: usize,
-    /// The process of the member that has accepted it.
+    /// The number of the member's process that has accepted the connection.
     pub process: u64,
     /// The index of the edge that serves it.
     place: usize,
@@ -73,8 +73,8 @@ const USELESS_FRAMES_MAX: u64 = 500;
 enum Acceptance {
     /// The member does not know the connection yet.
     No,
-    /// The operating system has accepted it. The process reads the first bytes to detect the
-    /// protocol.
+    /// The operating system has accepted the connection. The process reads the first bytes to
+    /// detect the protocol.
     Sniffed,
     Served,
 }
@@ -121,7 +121,6 @@ impl Connections {
         self.links.calm();
     }
 
-    /// Opens a connection from a client process to a member.
     pub(super) fn open_connection(
         &mut self,
         host: usize,
@@ -307,7 +306,6 @@ impl Connections {
         cx.counts.connections_broken += 1;
     }
 
-    /// Breaks all client connections of a member.
     pub(crate) fn break_connections(
         &mut self,
         member: usize,
@@ -369,8 +367,8 @@ impl TrafficHandler<'_> {
         connection.up.borrow_mut().arrive(piece);
         let (member, process) = (connection.member, connection.process);
         if connection.phase == Acceptance::Sniffed && self.cluster[member].is_running(process) {
-            // The process has read the piece from the socket if it is HTTP/2. Otherwise the piece
-            // is still there.
+            // If the piece is HTTP/2, protocol detection has consumed it. Otherwise it stays in the
+            // socket.
             let sniffed = !first.is_empty() && sniff(&first) == Sniffed::Http2;
             let first = if sniffed { first } else { Bytes::new() };
             if !first.is_empty() {
@@ -383,7 +381,6 @@ impl TrafficHandler<'_> {
         self.traffic.connections.flush_connection(number, self.cluster, self.cx);
     }
 
-    /// A client reads the bytes that have arrived.
     pub(super) fn read_at_client(&mut self, number: u64) {
         let Some(connection) = self.traffic.connections.all.get_mut(&number) else { return };
         if self.cx.now() < connection.rests_until {

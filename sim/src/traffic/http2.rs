@@ -38,7 +38,7 @@ pub(super) struct Watching {
 type Named = (u64, usize, u64);
 
 impl TrafficHandler<'_> {
-    /// The process of a client. Watching clients have numbers after those of the others.
+    /// The client process that hosts a client. Watching clients are numbered after the other clients.
     fn host_of(&self, client: usize) -> usize {
         let mix = self.cx.transport();
         let watches = client >= self.traffic.clients.len();
@@ -134,7 +134,6 @@ impl TrafficHandler<'_> {
         }
     }
 
-    /// A slow client reads nothing for some time.
     fn pause_reading(&mut self, connection: u64) {
         let lasts = Duration::from_millis(self.traffic.connections.rng.between(5, 2_500));
         let until = self.cx.now().after(lasts);
@@ -244,7 +243,7 @@ impl TrafficHandler<'_> {
                             let what = format!("request {} ends with {code}: {text}", op.0);
                             self.cx.broke("H1", what);
                         }
-                        // If the text comes from the transport, the outcome is unknown.
+                        // If the error text comes from the transport, the outcome is unknown.
                         self.refused(named, op, rejection.unwrap_or(Rejection::Timeout));
                     }
                     _ => self.refused(named, op, Rejection::Stopped),
@@ -367,7 +366,6 @@ impl TrafficHandler<'_> {
         self.flush_client(connection);
     }
 
-    /// Whether a watching client can only receive.
     pub(super) fn is_half_closed(&self, client: usize) -> bool {
         self.traffic
             .connections
@@ -404,7 +402,7 @@ impl TrafficHandler<'_> {
         self.cx.broke("V6", format!("connection {connection}, watching client {client}: {breach}"));
     }
 
-    /// Honest clients with open calls send pings from time to time.
+    /// Sends the periodic pings of honest clients with open calls.
     pub(super) fn keep_alive(&mut self) {
         if self.cx.phase() > Phase::Heal {
             return;
@@ -436,7 +434,6 @@ impl TrafficHandler<'_> {
         self.cx.counts.hostile += 1;
     }
 
-    /// A hostile client makes its next step.
     pub(super) fn step_hostile(&mut self, connection: u64, first: bool) {
         let pause = Duration::from_millis(self.traffic.connections.rng.between(1, 300));
         let Some(of) = self.traffic.connections.all.get_mut(&connection) else { return };

@@ -41,7 +41,6 @@ pub(crate) enum Goal {
     Return,
 }
 
-/// One request of a goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Add { place: usize, learner: bool },
@@ -74,12 +73,10 @@ impl Operator {
         }
     }
 
-    /// Adds a goal after all others.
     pub fn add_goal(&mut self, goal: Goal) {
         self.goals.push_back(goal);
     }
 
-    /// Adds a goal before all others.
     pub fn add_urgent_goal(&mut self, goal: Goal) {
         self.goals.push_front(goal);
     }
@@ -89,7 +86,6 @@ impl Operator {
         self.goals = goals.iter().copied().collect();
     }
 
-    /// Whether the operator has no goal in progress.
     pub fn is_idle(&self) -> bool {
         self.steps.is_empty() && self.waits_for.is_none()
     }
@@ -123,8 +119,8 @@ impl Operator {
         if let Step::Add { place, .. } = step
             && (done || *outcome == Outcome::Unknown)
         {
-            // If the outcome is unknown, the member may have been added. At the end of a run, all
-            // members must run.
+            // If the outcome is unknown, the member may have been added. So it is started: at the
+            // end, all members must run.
             cluster.start_spare(place, cx);
         }
         if done {
@@ -155,7 +151,6 @@ impl Traffic {
 }
 
 impl TrafficHandler<'_> {
-    /// The operator makes its next step.
     pub(crate) fn operate(&mut self) {
         if self.cx.phase() > Phase::Heal {
             return;
@@ -211,7 +206,7 @@ fn may_serve(member: usize, cluster: &Cluster) -> bool {
     process.is_some_and(|process| !process.is_learner())
 }
 
-/// The requests that reach a goal.
+/// The requests that achieve a goal.
 fn steps_of(goal: Goal, cluster: &Cluster, cx: &Context) -> Vec<Step> {
     let spare = cluster.spare(cx);
     let lost = cluster

@@ -85,7 +85,7 @@ impl TrafficHandler<'_> {
         let record = self.cx.history().record(op);
         let (member, query) = (record.member, record.query.clone());
         let process = self.cluster[member].process.as_mut().filter(|process| process.has_state());
-        // In the server, the services in front of the edge refuse this.
+        // In the server, the gRPC services in front of the edge refuse this request on a learner.
         if process.as_ref().is_some_and(|process| process.is_learner() && !may_answer(&query)) {
             let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);
             return self.traffic.send_answer(&self.cluster[member], op, refused, self.cx);
@@ -178,7 +178,8 @@ impl TrafficHandler<'_> {
         if let Outcome::Answered(answer) = &record.outcome {
             let revision = answer.header.revision;
             self.traffic.writes_answered += u64::from(is_write(&record.query));
-            // This also holds for a serializable read, because its revision existed.
+            // Later linearizable requests must be at least this new. Even a serializable read
+            // proves that its revision exists.
             self.cx.verifier.raise_floor(revision);
         } else {
             self.cx.counts.unknown += 1;
@@ -222,7 +223,7 @@ pub(super) fn show_compaction(op: OpId, answered: &Answered, view: &Snapshot, cx
     }
 }
 
-/// Copies an answer, so that the history does not keep a member's memory alive.
+/// Copies an answer, so that the operation history does not keep a member's memory alive.
 fn taken(mut answer: Answer) -> Answer {
     match &mut answer.body {
         AnswerBody::Range(range) => copy(&mut range.kvs),

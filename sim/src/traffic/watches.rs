@@ -286,8 +286,8 @@ impl Traffic {
         }
     }
 
-    /// Whether a client receives nothing. After the faults have ended, this is so for one of
-    /// several watching clients, and the others must catch up in spite of it.
+    /// Whether a client has stopped reading. After the faults have ended, one of several watching
+    /// clients stops, and the others must still catch up.
     fn has_stopped_reading(&self, client: usize, cx: &Context) -> bool {
         let several = self.watchers.len() > 1 && cx.config.transport.is_none();
         several && client == 0 && cx.phase() > Phase::Chaos
@@ -312,9 +312,9 @@ impl Traffic {
             .collect()
     }
 
-    /// The last time at which a watching client was behind for a reason of its own. A connection
-    /// with a small window needs long for a long history. A client that picks members at random can
-    /// pick a learner again and again.
+    /// The last time at which a watching client was behind through its own fault. A connection with
+    /// a small window needs long for many past events. A client that picks members at random can
+    /// pick a learner repeatedly.
     pub(crate) fn last_watcher_progress(&self, cluster: &Cluster, cx: &Context) -> Option<Moment> {
         let progress = self.waiting_watchers(cx).into_iter().filter_map(|(client, _)| {
             let process = cluster[self.watchers[client].member].process.as_ref();

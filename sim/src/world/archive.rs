@@ -7,9 +7,9 @@
 //!
 //! Leaves out encryption, and real directories and buckets.
 //!
-//! Worked example: revision 812 is restored from a snapshot at revision 640 and two log objects of the
-//! log. A second model applies the commands up to revision 812. Both must have the same keys,
-//! history, leases and hash.
+//! Worked example: revision 812 is restored from a snapshot at revision 640 and two log objects. A
+//! second model applies the commands up to revision 812. Both must have the same keys, old
+//! revisions, leases and hash.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -81,7 +81,6 @@ pub(super) struct SimArchive {
     origin: Option<Model>,
     /// The commands of the log, each with the index of its entry.
     commands: Vec<(Index, Command)>,
-    /// The timeline that the cluster writes.
     timeline: Timeline,
     clocks: WallClocks,
     /// The times that the leaders have given the entries of the log.
@@ -92,7 +91,7 @@ pub(super) struct SimArchive {
 }
 
 impl SimArchive {
-    /// For a run whose faults end after `chaos`.
+    /// Creates the archive of a run whose faults end after `chaos`.
     pub(super) fn new(rng: Rng, chaos: Duration) -> SimArchive {
         let clocks = WallClocks::new(rng.fork(11), chaos);
         let losses = Losses::new(rng.fork(12));
@@ -125,7 +124,7 @@ impl SimArchive {
         self.origin.is_some()
     }
 
-    /// Whether the last second has brought more log objects than one writer makes with pauses.
+    /// Whether the last second has produced more log objects than one writer could at its normal pace.
     pub(super) fn is_written_without_pauses(&self, now: Moment) -> bool {
         let (store, now) = (self.store.borrow(), self.clocks.at(now));
         let objects = store.objects.values().map(|(object, _)| object);
@@ -146,7 +145,6 @@ impl SimArchive {
         self.commands.push((at, command.clone()));
     }
 
-    /// Connects a starting member to the archive.
     pub(super) fn archive_of(
         &self,
         member: usize,
@@ -229,9 +227,9 @@ impl SimArchive {
         let Some((timeline, inventory)) = catalog.timelines().next_back() else {
             return cx.broke("B3", "there is nothing in the archive");
         };
-        // If all members are replaced while the archive is away, the new ones do not know whose it
-        // is, and may begin another timeline.
-        // A forced member that restarts before it reaches the archive cannot compare their ends.
+        // If all members are replaced while the archive is unreachable, the new members do not
+        // recognise it as theirs, and may begin another timeline. A forced member that restarts
+        // before it reaches the archive cannot compare the end of its log with the archive's.
         let needless = self.store.borrow().needless.filter(|_| cx.counts.forced == 0);
         if let Some(needless) = needless {
             return cx.broke("B3", format!("the cluster has begun the timeline {}", needless.0));
@@ -266,5 +264,5 @@ fn log_object(objects: &Objects, log: &Object) -> Result<LogObject, String> {
 
 type Objects = BTreeMap<String, (Object, Bytes)>;
 
-/// The beginning of the error if a restore has succeeded and its result is wrong.
+/// The prefix of the error for a restore that has succeeded with a wrong result.
 const WRONG: &str = "the restored state is wrong: ";

@@ -15,7 +15,6 @@ use crate::cluster::slot::{Process, panic_message};
 use crate::cluster::start::new_edges;
 
 impl World {
-    /// The process starts and recovers.
     pub(super) fn boot(&mut self, member: usize, process: u64) {
         let slot = &mut self.cluster[member];
         if slot.process.is_some() || slot.process_number != process || slot.over {
@@ -40,7 +39,8 @@ impl World {
         self.cluster.inspect_disk(member, &mut self.cx);
         let slot = &mut self.cluster[member];
         match started {
-            // A recovery goes on after some failed reads, but no process runs without power.
+            // Recovery tolerates some failed reads, so it may succeed after a power cut. The
+            // process must still end.
             Ok(Ok(_)) if slot.disk.is_cut() => {
                 let fault = Fault::new("starting", "the machine", "the power is gone");
                 self.cluster.start_failed(member, &fault, &mut self.cx);

@@ -17,14 +17,14 @@
 //! A quarter of these runs begin with a firewall and a clone (`clumsy/firewall.rs`, with the laws N2 and N3).
 //! The other seeds get a run in which the operator copies files (`clumsy/copies.rs`, with O8 and O9).
 //!
-//! Clients write a new key with each put. So the *history* of a member is the list of its keys in the order
-//! of their revisions, which any client can read (`clumsy/clients.rs`).
+//! Clients write a new key with each put. So a member's list of keys in revision order shows its
+//! *history*, and any client can read it (`clumsy/clients.rs`).
 //!
 //! The other runs have one log, and give each member id one disk and one address. So these runs have their
 //! own machines and connections around the shipped driver (`clumsy/site.rs`). They leave out edges, damage
 //! and members of earlier releases.
 //!
-//! The operator never takes a remedy that restores a snapshot.
+//! The operator never applies a remedy that restores a snapshot.
 //!
 //! Worked example: the disk of m2 is copied a second later than the others, and all are rolled back. m0 and
 //! m1 take writes before m2 starts. m2 is fenced, and the operator replaces it.
@@ -56,7 +56,7 @@ pub(super) const LAWS: [&str; 9] = ["O1", "O2", "O3", "O4", "O5", "O8", "O9", "N
 /// Machines without a member, which can run clones.
 const SPARES: usize = 2;
 
-/// Longer than any wait of a member before it is fenced.
+/// Longer than any delay after which a member is fenced.
 const MEETING: Duration = Duration::from_secs(12);
 
 /// Does the run of a seed, if it has one, and adds the result to its report.
@@ -85,7 +85,7 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
         *report.counts.compared.entry(law).or_default() += times;
     }
     let is_checked = |broken: &Violation| options.only.is_none_or(|only| only == broken.checker);
-    // A panic leaves no run to check.
+    // A panic is always reported, because it leaves no run to check.
     for broken in site.broken.into_iter().filter(|it| is_checked(it) || it.checker == "P0") {
         let what = format!("in the run with a clumsy operator: {}", broken.what);
         let broken = Violation { what, ..broken };

@@ -70,8 +70,8 @@ impl World {
         }
     }
 
-    /// A member that has discarded its state cannot show one, like a damaged member. The checkers read its
-    /// state again as soon as it has one.
+    /// Treats a member that has discarded its state like a damaged one: the checkers skip its state
+    /// until it has a new one.
     pub(super) fn observe_discarding(&mut self, member: usize, driver: &Driver) {
         let slot = &mut self.cluster[member];
         if driver.output.facts.iter().any(|fact| matches!(fact, Fact::StateDiscarded { .. })) {
@@ -98,7 +98,7 @@ impl World {
         self.cx.see(&Seen::Leads { member, term, commit, durable, terms: &terms });
     }
 
-    /// Counts a change by the command that was just applied, if a fault is present.
+    /// Counts the command that was just applied, if it has changed something during a fault.
     fn note_race(&mut self, op: &Op, (users, alarms): &(u64, BTreeSet<Alarm>)) {
         let accepted = self.cx.model().steps().last().is_some_and(|step| step.verdict.is_ok());
         let race = match op {
@@ -112,7 +112,8 @@ impl World {
         self.faults.count_race(race, &self.cluster, &mut self.cx);
     }
 
-    /// The only voter sends its entries to nobody, and its damaged log may lose them.
+    /// Keeps a copy of the only voter's unapplied entries. It sends them to nobody, and a damaged
+    /// log may lose them.
     pub(super) fn keep_unapplied_entries(&mut self, member: usize, driver: &Driver) {
         if self.faults.is_ruined() && self.cluster[member].disk.has_had_damaged_log() {
             let indexes = (self.cx.log().len() as u64 + 1..).map(Index);

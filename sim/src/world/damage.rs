@@ -35,7 +35,7 @@ use crate::faults::bad_disk::places::Place;
 use crate::hardware::disk::damage::Damage;
 use crate::laws::state_comparison::{digest, equals_model};
 
-/// The ends of the names of all kinds of files.
+/// The name suffixes of all kinds of files.
 const KINDS: [&str; 9] =
     [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end", "reserve", "peers"];
 
@@ -44,7 +44,8 @@ const ROUNDS: usize = 4;
 const HEALS_WITHIN: Duration = Duration::from_secs(30);
 const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After this time a member knows that its last write was durable, and no torn one.
+/// After this time a member knows that its last write was durable, and does not mistake damage for
+/// a torn write.
 const CONFIRMED: Duration = Duration::from_millis(1_500);
 
 /// The laws whose checkers expect that each state can be read, that each start succeeds, and that
@@ -119,7 +120,7 @@ impl Scenario {
         opened.is_ok_and(|engine| digest(&engine.snapshot()).is_ok())
     }
 
-    /// Rule 2.
+    /// Requires that each member has the model's state and intact files within 30 s (rule 2).
     fn must_heal(&mut self) -> Verdict {
         let end = self.world.cx.now().after(HEALS_WITHIN);
         for member in 0..MEMBERS {

@@ -40,8 +40,8 @@ const FLOOD_BYTES: usize = 6 << 20;
 const AHEAD_BYTES_MAX: usize = 3 << 20;
 const WRITE_BYTES: usize = 1 << 10;
 
-/// The connection, the key and the size of the value for each kind of quiet client. The last value is
-/// too large for the reserve.
+/// The connection, key and value size for each kind of quiet client. The last value is too large
+/// for the capacity that the edge reserves for small writes.
 const QUIET: [(u64, &str, usize); 3] = [
     (CONNECTIONS + 1, "/flood/events/quiet", 100),
     (1, "/flood/leases/quiet", 100),

@@ -3,7 +3,7 @@
 //! | id | law |
 //! |---|---|
 //! | V1 | All members know the same leader after four election timeouts and a second. |
-//! | V2 | A write succeeds within a second and a client's patience after that. |
+//! | V2 | A write succeeds within a second and a client's timeout after that. |
 //! | V3 | At the end, all members have applied the whole log. |
 //! | V4 | At the end, no member has owed an answer for longer than a second. |
 //! | V5 | At the end, each watcher has all its events, and progress requests are answered. |
@@ -31,7 +31,6 @@ use crate::faults::Faults;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::traffic::Traffic;
 
-/// The progress of the cluster's recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Liveness {
     healed: Option<Moment>,
@@ -175,10 +174,10 @@ pub(super) fn check_campaign(
     cx: &mut Context,
 ) {
     let (status, node) = (driver.output.status, driver.node());
-    // It must not campaign while it has entries to apply, because these may remove its vote.
+    // A member must not campaign while it has entries to apply, because these may remove its vote.
     let applies = facts.iter().any(|fact| matches!(fact, Fact::Applied { .. }))
         || status.applied.index != status.commit;
-    // It ignores the order while it asks for votes itself.
+    // A member ignores the order to campaign while it is already asking for votes.
     let asked = facts.iter().any(
         |fact| matches!(fact, Fact::BecameRole { role: Role::Follower, term: at } if *at == term),
     );
@@ -205,7 +204,7 @@ mod tests {
     use crate::world::scenario::Scenario;
 
     #[test]
-    fn only_who_was_started_must_know_the_leader() {
+    fn only_members_that_were_started_must_know_the_leader() {
         let mut swarm = SeedConfig::draw(1);
         let spare = swarm.members;
         swarm.spares = 1;

@@ -14,8 +14,8 @@
 //!
 //! Leaves out TLS, the files of a member that has lost its identity, and members of earlier releases.
 //!
-//! Worked example: m1 loses its disk, and its machine claims it. The leader adds m6 and crashes. The
-//! next leader removes m1, the machine starts as m6, and m6 gets its vote.
+//! Worked example: m1 loses its disk, and its machine asks to replace it. The leader adds m6 and
+//! crashes. The next leader removes m1, the machine starts as m6, and m6 becomes a voter.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(super) const LAWS: [&str; 2] = ["R23", "R24"];
 /// The difference between the indexes of a member and its successor.
 const STEP: usize = 5;
 
-/// The most successors of one member, with those of cancelled replacements.
+/// The most successors of one member, including those of cancelled replacements.
 const SUCCESSORS_MAX: usize = 4;
 
 /// The most faults in the middle of the replacements of a run. Each may cancel one.
@@ -52,7 +52,7 @@ const FAULTS_MAX: u64 = 2;
 /// The pause between two rounds of questions of a process without data.
 const ROUND: Duration = Duration::from_millis(250);
 
-/// The time after which the script believes that something does not happen.
+/// How long the script waits before it concludes that something does not happen.
 const LONG: Duration = Duration::from_secs(12);
 
 /// A broken law, and how it was broken.
@@ -74,7 +74,7 @@ struct Run {
     applicants: Vec<Applicant>,
     /// The members that have lost their disks, or that the operator removes.
     may_go: BTreeSet<usize>,
-    /// The members and the learners after the commands that were checked, and the number of those.
+    /// The members after the first `checked` commands. `learners` has the learners among them.
     listed: BTreeSet<usize>,
     learners: BTreeSet<usize>,
     checked: usize,
@@ -119,20 +119,20 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
         run.scenario.world.cx.broke(law, what);
     }
     let mut own = run.scenario.world.finish();
-    // R8 knows only the changes that an operator asks for. R23 judges those of these runs.
+    // R8 accepts only membership changes that an operator has requested. R23 checks the automatic
+    // ones instead.
     own.broken.remove("R8");
     if !options.all {
         own.violation =
             std::mem::take(&mut own.broken).into_values().min_by_key(|broken| broken.at);
     }
-    // The trace of a seed stays that of its other runs.
+    // This run must not change the seed's trace.
     let trace = report.trace;
     report.add_verdict("the run with replacements", own);
     report.trace = trace;
     *report.counts.compared.entry(LAWS[0]).or_default() += run.checked as u64;
 }
 
-/// The scripts.
 impl Run {
     fn prepare(&mut self) -> Outcome {
         live(self.scenario.know_births(0..self.machines))?;
@@ -162,8 +162,8 @@ impl Run {
         self.must_heal()
     }
 
-    /// A second process has the name of m1. First its claims reach the leader while m1 runs, as if
-    /// the peer URL had moved. Then m1 is down, and the URL leads to the machine of m1.
+    /// A second process has the name of m1. First its requests to replace m1 reach the leader while m1
+    /// runs, as if the peer URL had moved. Then m1 is down, and the URL leads to the machine of m1.
     fn clone_starts(&mut self) -> Outcome {
         let end = self.now().after(LONG);
         while self.now() < end {
@@ -177,8 +177,8 @@ impl Run {
         self.must_heal()
     }
 
-    /// m1 is down for long, and a single claim for it arrives. The operator removes m1. Then its
-    /// machine starts with an empty disk.
+    /// m1 is down for long, and a single request to replace it arrives. The operator removes m1.
+    /// Then its machine starts with an empty disk.
     fn silent_member_is_removed_by_operator(&mut self) -> Outcome {
         self.scenario.world.faults().crash(1, true, PATIENCE * 10);
         self.run_for(LONG / 2)?;
@@ -208,7 +208,7 @@ impl Run {
         }
     }
 
-    /// R24.
+    /// Requires that each member that has lost its disk becomes a voter again, with all keys (R24).
     fn must_heal(&mut self) -> Outcome {
         self.until("a voter on each machine", |run| run.is_whole() && run.cuts.is_empty())?;
         let members: Vec<usize> = self.listed.iter().copied().collect();
@@ -229,7 +229,6 @@ impl Run {
     }
 }
 
-/// The faults, and the processes without data.
 impl Run {
     fn now(&self) -> Moment {
         self.scenario.world.cx.now()
@@ -285,12 +284,12 @@ impl Run {
         }
     }
 
-    /// One round of questions. Returns whether the process has started as a member.
+    /// Lets a process without data query the members once. Returns whether it has started as a member.
     fn ask(&mut self, applicant: &mut Applicant) -> Result<bool, (&'static str, String)> {
         applicant.next_round = self.now().after(ROUND);
         let url = format!("http://m{}:2380", applicant.machine);
         let is_own = |member: &Member| member.peer_urls == [url.as_str()];
-        // One machine keeps its disk in every run, so never all answer that they are empty.
+        // One machine keeps its disk in every run, so the peers never all report that they are empty.
         let mut survey = Survey { have_all_answered: true, ..Survey::default() };
         for member in 0..self.scenario.world.cluster.len() {
             let is_cut = self
@@ -334,7 +333,7 @@ impl Run {
         }
     }
 
-    /// R23, for the commands that were committed since the last call.
+    /// Checks that the membership changes committed since the last call were justified (R23).
     fn check_changes(&mut self) -> Outcome {
         let steps = &self.scenario.world.cx.model().steps()[self.checked..];
         self.checked += steps.len();
@@ -400,7 +399,7 @@ impl Run {
     }
 }
 
-/// A wait of the operator that fails breaks R24.
+/// Reports a failed wait as a violation of R24 (a member without its disk becomes a voter again).
 fn live(verdict: Verdict) -> Outcome {
     verdict.map_err(|what| ("R24", what))
 }

@@ -90,10 +90,8 @@ impl Report {
     }
 }
 
-/// The totals of many runs.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
-    /// The number of runs.
     pub seeds: u64,
     pub sum: Counts,
     /// The number of runs with a snapshot of several chunks.
@@ -115,7 +113,6 @@ impl Totals {
         self.failures.extend(report.failure());
     }
 
-    /// The row of `sim/LEDGER.md` for these runs.
     pub fn ledger_row(&self, commit: &str, range: &str) -> String {
         let sum = &self.sum;
         let hours = sum.simulated.as_secs() / 3600;

@@ -35,10 +35,8 @@ use crate::cluster::slot::OWN_CALL;
 use crate::config::{SeedConfig, member_id};
 use crate::hardware::disk::SimDisk;
 
-/// The result of the test.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// The member with the wrong value.
     pub rotten: MemberId,
     pub alarms: BTreeSet<Alarm>,
     /// The time from the member's restart to the first alarm.
@@ -144,9 +142,9 @@ impl Scenario {
         });
     }
 
-    /// Writes new keys for some time. It also compacts if the members compare hashes of
-    /// compactions, and only then: a starting member may have a state from before the last
-    /// compaction, and the others could not tell it a hash of that state.
+    /// Writes new keys for some time. Compacts only if the members compare hashes at compactions: a
+    /// starting member may have a state from before the last compaction, and the others could not
+    /// give it a hash of that state.
     fn write_for(&mut self, time: Duration) {
         let end = self.world.cx.now().after(time);
         while self.world.cx.now() < end {

@@ -39,7 +39,7 @@ pub(super) const REPEAT: Duration = Duration::from_millis(500);
 /// The settings of a seed, without clients and with good links and clocks.
 pub(super) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
     let (mut drawn, places) = (SeedConfig::draw(seed), members + spares);
-    // Scenarios choose the kept log by its number of entries.
+    // Scenarios limit the retained log only by its number of entries.
     drawn.limits.catchup_bytes = None;
     SeedConfig {
         members,
@@ -58,12 +58,10 @@ pub(super) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
     }
 }
 
-/// A run that a script controls.
 pub(super) struct Scenario {
     pub world: World,
 }
 
-/// The command that writes a key.
 pub(super) fn put(key: &str) -> Op {
     Op::Put(Put {
         key: key.to_owned().into(),
@@ -75,7 +73,7 @@ pub(super) fn put(key: &str) -> Op {
     })
 }
 
-/// The entry that a restored state counts as.
+/// The log position that a restored state gets.
 const RESTORED_AT: Position = Position::new(1, 1);
 
 fn import(from: &dyn View, into: &mut dyn Store, members: &[Member]) {
@@ -83,7 +81,6 @@ fn import(from: &dyn View, into: &mut dyn Store, members: &[Member]) {
     copy::import(from, &target, into, &mut |_, _| ()).expect("the disks work");
 }
 
-/// A backup of a state.
 pub(super) fn backup_of(state: &dyn View, founders: &[Member]) -> MemoryStore {
     let mut backup = MemoryStore::default();
     import(state, &mut backup, founders);
@@ -107,7 +104,6 @@ pub(super) fn restore_onto(
 }
 
 impl Scenario {
-    /// Schedules the starts of the members.
     pub(super) fn start(options: RunOptions, config: SeedConfig) -> Scenario {
         let mut world = World::of(options, config, Vec::new());
         world.prepare();
@@ -172,7 +168,7 @@ impl Scenario {
         })
     }
 
-    /// Requires that these members have never stopped by themselves, and get a key.
+    /// Requires that these members have never stopped by themselves, and that they receive `key`.
     pub(super) fn must_continue(&mut self, members: Range<usize>, key: &str) -> Verdict {
         let have = |scenario: &Scenario| members.clone().all(|member| scenario.has(member, key));
         let waited = self.wait(PATIENCE, &format!("{key:?} on the members {members:?}"), have);

@@ -35,7 +35,7 @@ const VOTERS: usize = 3;
 
 const FACTOR: u64 = 2;
 
-/// A heartbeat and an append without entries, with their frames.
+/// The bytes of a heartbeat and an empty append, with their frames.
 const ROUND_BYTES: u64 = 400;
 
 const PUTS: usize = 64;
@@ -64,7 +64,6 @@ enum Case {
 const CASES: &[Case] =
     &[Case::Snapshot, Case::Entries, Case::LargeValues, Case::Restart, Case::FullDisk];
 
-/// Counts the bytes that are sent to one member.
 struct Meter {
     to: usize,
     since: Moment,

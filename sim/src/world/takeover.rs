@@ -11,8 +11,8 @@
 //! | [`links`] | messages and snapshots, through the shipped translation |
 //! | [`operator`] | the shipped steps in both directions, wrong requests, and the switch |
 //!
-//! Leaves out HTTP, the shadow's comparisons, etcd 3.6, quotas, the archive, lost disks, older copies
-//! of disks, and faked flushes.
+//! Leaves out HTTP, the comparisons that a Holdfast learner makes with etcd, etcd 3.6, quotas, the
+//! archive, lost disks, older copies of disks, and faked flushes.
 //!
 //! The run also leaves out floods, forced starts and the strict check of membership changes. The
 //! simulated etcd has no watches and no disk, so the laws about a member's own state judge only
@@ -21,7 +21,7 @@
 //! | law | skips |
 //! |---|---|
 //! | equal states (R5, A2) | the counts of stored bytes, which an import makes anew |
-//! | the time of leases (L1, L4, L10) | the expiry of a lease that has reused an id before the switch |
+//! | the time of leases (L1, L4, L10) | the expiry of a lease that has reused an id before the switch to Holdfast's log |
 //! | only requested commands (R8) | the operator's changes, and etcd's own commands |
 //! | permissions (A1) | the users that etcd checks before the log |
 
@@ -189,8 +189,8 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Whether a voter of etcd has not applied a committed removal. The removed member is a failed one
-    /// for that voter, so a lost log would be the second failure among four voters.
+    /// Whether an etcd voter has not applied a committed removal. That voter counts the removed
+    /// member as failed, so a lost log would be the second failure among four voters.
     fn counts_removed_member(&self) -> bool {
         let model = self.world.cx.model();
         let is_voter = |id| model.members().get(&MemberId(id)).is_some_and(|it| !it.is_learner);
@@ -248,7 +248,7 @@ fn configuration(seed: u64) -> SeedConfig {
     }
 }
 
-/// The faults of a cluster of four. Each number in them means one of the present members.
+/// The faults of a cluster of four. Their member numbers are mapped to the members present at the time.
 fn faults(config: &SeedConfig) -> Vec<Fault> {
     let mut faults = schedule(&SeedConfig { members: 4, spares: 0, ..config.clone() });
     faults.retain_mut(|fault| match &mut fault.kind {
@@ -260,7 +260,8 @@ fn faults(config: &SeedConfig) -> Vec<Fault> {
         FaultKind::BadDisk { what: BadDisk::Damage { files, .. }, .. } => {
             matches!(files, Files::Log | Files::EndOfLog)
         }
-        // A mixed cluster repairs no state. So such damage ends the steps, and only answers are judged.
+        // A cluster on etcd's log repairs no state. So such damage ends the take-over, and only
+        // answers are checked.
         FaultKind::BadDisk { what: BadDisk::Ruin, .. } => {
             fault.at = Moment(fault.at.0 / 2);
             true

@@ -1,15 +1,16 @@
-//! Short runs beside members that are up and connected, but cannot follow the log: the laws C1 to C5.
+//! Short runs with members that are up and connected, but cannot follow the log. They check the
+//! laws C1 to C5.
 //!
 //! | seeds | script | laws |
 //! |---|---|---|
 //! | one in 6 | [`clients`]: Go clients with all endpoints call and watch | C1, C2 |
 //! | one in 12 | [`deletes`]: a full member that the cluster needs | C3 |
 //! | one in 6 | [`changes`]: an operator changes the membership | C4 |
-//! | one in 12 | [`left_behind`]: the member that has filled first returns | C5 |
+//! | one in 12 | [`left_behind`]: the member whose disk has filled first returns | C5 |
 //!
-//! A member is *troubled* if the script has given it a [`Trouble`]. The laws never ask a member for its
-//! condition. They hold from [`Run::grace`] after the member could know of its trouble. The checkers of the
-//! other laws watch, too.
+//! A member is *troubled* if the script has given it a [`Trouble`]. The checks never ask a member
+//! for its condition. The laws apply once [`Run::grace`] has passed since the member could know of
+//! its trouble. The checkers of the other laws run, too.
 //!
 //! Leaves out members that are cut off. Such a member keeps its clients, as in etcd.
 //!
@@ -75,7 +76,7 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     }
 }
 
-/// A cluster whose clients come through the shipped reception.
+/// A cluster whose client connections pass through the shipped code that accepts them.
 struct Run {
     scenario: Scenario,
     rng: Rng,
@@ -135,7 +136,8 @@ impl Run {
             troubled: BTreeMap::new(),
             written: 0,
         };
-        // The requests of these runs are not in the history, from which R8 knows what was asked.
+        // R8 (only requested commands are applied) needs the operation history, which lacks the
+        // requests of these runs.
         run.scenario.world.cx.verifier.leave_out(&["R8"]);
         if let Err(what) = run.scenario.know_births(0..members).and_then(|()| script(&mut run)) {
             run.broke(law, &what);
@@ -234,7 +236,7 @@ impl Run {
         }
     }
 
-    /// Gives a request to a member's edge, whether the member greets clients or not.
+    /// Passes a request directly to a member's edge, even if the member accepts no new connections.
     fn propose(&mut self, member: usize, op: Op) {
         self.scenario.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
     }

@@ -1,5 +1,5 @@
-//! Runs a turn of a member, in the order of the server's loop: the shipped driver, the shipped end
-//! of a turn ([`end_turn`]), and idle slices. The turns of the member's other edges follow.
+//! Runs a turn of a member, in the order of the server's loop: the shipped driver, the shipped end of a
+//! turn ([`end_turn`]), and background work when idle. The turns of the member's other edges follow.
 //!
 //! If the driver halts, the orders of its last turn are dropped. The server submits them, but its
 //! process may end before they take effect.

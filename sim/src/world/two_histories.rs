@@ -1,4 +1,4 @@
-//! Faults that leave two histories with one cluster id, and the laws R20 to R22.
+//! Faults that leave two histories with one cluster id. Their runs check the laws R20 to R22.
 //!
 //! The model and the other laws know one log. So each of these faults gets a short run of its own
 //! after the main run of a seed, with the seed's sizes, periods and disks. An operator writes a few
@@ -76,8 +76,8 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
 }
 
 impl Scenario {
-    /// R20. Before the copy is made, m0 has founded its cluster, has added a learner, was forced,
-    /// or has removed another voter.
+    /// Returns an old copy of m0's disk, which must stop (R20). Before the copy is made, m0 has
+    /// founded its cluster, added a learner, been forced, or removed another voter.
     fn old_copy_returns(&mut self, past: u64) -> Verdict {
         self.write(0, "first")?;
         match past {
@@ -124,8 +124,8 @@ impl Scenario {
         self.lack(1..3, "alone")
     }
 
-    /// R21. The majority is restored; it is restored a second time from the same snapshot; or it is
-    /// founded anew.
+    /// Lets members return with old data, which must stop them (R21). Before that, the majority is
+    /// restored, restored twice from the same snapshot, or founded anew.
     fn stale_members_return(&mut self, how: u64) -> Verdict {
         let all = self.world.cluster.len();
         let (fresh, stale) = (0..all / 2 + 1, all / 2 + 1..all);
@@ -140,12 +140,12 @@ impl Scenario {
         self.must_continue(0..all, "broken")?;
         (0..all).for_each(|member| self.world.faults().crash(member, true, DOWN));
         fresh.clone().for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
-        // Members that begin without data cannot know that they have not lost theirs, until a
-        // majority has their births.
+        // Members that begin without data cannot rule out that they have lost data, until a
+        // majority knows their births (random ids of their data directories).
         if how == 2 || self.world.cx.chance.chance(50) {
             self.know_births(fresh.clone())?;
         }
-        // An empty cluster must give way to a member with keys (O5).
+        // An empty cluster would have to yield to a member with keys (O5), so the new cluster gets a key.
         if how == 2 {
             self.write(0, "founded")?;
         }
@@ -158,7 +158,7 @@ impl Scenario {
         self.lack(fresh, "broken")?;
         for member in stale.clone() {
             let halt = &self.world.cluster[member].halt;
-            // Only the victim of a restore may be told to restore.
+            // A stale member may be advised to restore only if the majority was restored.
             let is_right = |fault: &Fault| {
                 let restore = FaultKind::Finding(Finding::OtherHistory, Case::OthersWereRestored);
                 fault.finding() == Some(Finding::OtherHistory)
@@ -175,8 +175,8 @@ impl Scenario {
         self.must_continue(0..all, "after")
     }
 
-    /// R22. While m0 is away, the old cluster adds m3. Then it keeps its members, removes m0, or
-    /// removes all others that m0 knows.
+    /// Forces m0 to go on alone, and later lets it meet the old cluster (R22). Meanwhile the old
+    /// cluster adds m3. Then it keeps its members, removes m0, or removes all others that m0 knows.
     fn forced_member_meets_its_past(&mut self, how: u64) -> Verdict {
         self.know_births(0..3)?;
         self.write(0, "first")?;
@@ -209,7 +209,7 @@ impl Scenario {
             self.must_continue(member..member + 1, "last")?;
             self.lack(member..member + 1, "old")?;
         }
-        // One peer that says "removed" does not stop a majority.
+        // A single peer that calls the others removed must not stop their majority.
         if how == 2 { Ok(()) } else { self.must_continue(1..4, "old") }
     }
 

@@ -40,7 +40,7 @@ fn token(number: u64) -> Token {
 }
 
 #[test]
-fn it_behaves_as_every_disk_does() {
+fn the_simulated_disk_passes_the_conformance_tests_of_all_disks() {
     conformance(&disk(1));
 }
 
@@ -104,7 +104,7 @@ fn a_sync_of_the_log_covers_its_own_write_alone() {
 
 /// The disk refuses the superblock even if no crash follows.
 #[test]
-fn a_superblock_that_leads_to_what_is_not_durable_is_refused() {
+fn a_superblock_that_refers_to_unsynced_data_is_refused() {
     let disk = Arc::new(disk(1));
     let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
     let meta =
@@ -134,7 +134,7 @@ fn a_superblock_that_leads_to_what_is_not_durable_is_refused() {
 }
 
 #[test]
-fn what_is_overwritten_needs_space_on_some_disks() {
+fn an_overwrite_needs_free_space_on_copy_on_write_disks() {
     for overwrites in [Overwrites::InPlace, Overwrites::Elsewhere, Overwrites::ElsewhereUnseen] {
         let disk = disk(1).overwriting(overwrites);
         create(&disk, 2);
@@ -157,7 +157,7 @@ fn what_is_overwritten_needs_space_on_some_disks() {
 }
 
 #[test]
-fn what_is_under_way_at_a_crash_is_torn_and_never_completes() {
+fn a_write_in_progress_at_a_crash_may_be_torn_and_never_completes() {
     let mut torn = 0;
     for seed in 0..50 {
         let disk = disk(seed);
@@ -184,7 +184,7 @@ fn a_killed_process_loses_nothing_that_was_written() {
 }
 
 #[test]
-fn the_power_can_go_in_the_middle_of_blocking_work_and_space_can_run_out() {
+fn blocking_operations_fail_after_a_power_cut_and_when_they_need_space_on_a_full_disk() {
     let disk = disk(1);
     create(&disk, 1);
     disk.cut_after(1);

@@ -32,7 +32,6 @@ use holdfast_storage::wal::WalOptions;
 const ROOM: u64 = 64 << 20;
 const TURN: Duration = Duration::from_millis(10);
 
-/// The member and its disk.
 struct Alone {
     disk: Arc<SimDisk>,
     driver: Driver,
@@ -154,7 +153,7 @@ impl Alone {
         self.ask(Ask::Propose(Op::DeleteRange(DeleteRange { keys, prev_kv: false })))
     }
 
-    /// The existing keys, of all keys in these tests.
+    /// The keys that exist, among all keys that these tests use.
     fn keys(&self) -> Vec<&'static str> {
         let state = self.driver.engine().snapshot();
         let is_there =
@@ -205,7 +204,7 @@ fn refuses_puts_and_nothing_else(overwrites: Overwrites) {
 /// The data directory has no `wal/reserve`, because an old release made it, and the disk is almost
 /// full.
 #[test]
-fn a_missing_reserve_needs_no_more_room_than_its_own() {
+fn a_start_recreates_a_missing_reserve_file_on_an_almost_full_disk() {
     let mut alone = Alone::new(Overwrites::Elsewhere);
     let reserve = FileName::new("wal", "reserve");
     alone.disk.perform(DiskOp::Remove { file: reserve.clone() }).expect("it is there");
@@ -264,7 +263,7 @@ fn a_checkpoint_that_has_failed_for_minutes_is_made_when_there_is_room() {
 
 /// Other users of the disk have taken the space of the reserve. Writes must wait for space.
 #[test]
-fn without_a_reserve_reads_go_on_and_the_rest_waits_for_room() {
+fn without_a_reserve_file_reads_go_on_and_writes_wait_for_room() {
     let mut alone = Alone::new(Overwrites::ElsewhereUnseen);
     let reserve = FileName::new("wal", "reserve");
     alone.disk.perform(DiskOp::Remove { file: reserve }).expect("it is there");

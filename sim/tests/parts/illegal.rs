@@ -1,9 +1,8 @@
-//! Tests that the searches for illegal histories find them, in the files of `tests/illegal/`.
+//! Tests that the checkers reject the illegal operation histories in `tests/illegal/`.
 //!
-//! Each file describes in its first line what is wrong. The files in `register/` are
-//! histories of a register that no real register could have. Those in `lock/` are histories of a
-//! lock, and are legal except for their last line. So are those in the folders that are named after
-//! laws, which `src/laws/script.rs` tests.
+//! Each file describes in its first line what is wrong. The files in `register/` are operation histories
+//! that no real register could have. Those in `lock/` belong to a lock, and are legal except for their
+//! last line. The same holds for the folders that are named after laws, which `src/laws/script.rs` tests.
 
 use std::path::{Path, PathBuf};
 
@@ -25,7 +24,7 @@ fn histories(folder: &str) -> Vec<(PathBuf, String)> {
 }
 
 #[test]
-fn every_committed_illegal_history_is_rejected() {
+fn every_illegal_operation_history_of_a_register_is_rejected() {
     let mut rejected = 0;
     for (path, text) in histories("tests/illegal/register") {
         let accesses = parse(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -39,7 +38,7 @@ fn every_committed_illegal_history_is_rejected() {
 }
 
 #[test]
-fn every_illegal_history_of_a_lock_is_rejected_at_its_last_event() {
+fn every_illegal_operation_history_of_a_lock_is_rejected_at_its_last_event() {
     let histories = histories("tests/illegal/lock");
     assert!(histories.len() >= 4, "only {} histories are there", histories.len());
     for (path, text) in histories {
@@ -51,9 +50,9 @@ fn every_illegal_history_of_a_lock_is_rejected_at_its_last_event() {
     }
 }
 
-/// The search must also accept histories: these have the answers of a real register.
+/// The search must also accept legal operation histories. These have the answers of a real register.
 #[test]
-fn histories_of_a_real_register_are_legal() {
+fn operation_histories_of_a_real_register_are_legal() {
     let mut rng = holdfast_core::support::rng::Rng::new(7);
     for round in 0..200 {
         let mut value = None;

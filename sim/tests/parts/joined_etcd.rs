@@ -9,7 +9,7 @@ use holdfast_sim::config::SeedConfig;
 use holdfast_storage::disk::{Disk, DiskOp, MemoryDisk};
 
 #[test]
-fn it_starts_with_a_lost_log_and_waits_for_its_entries() {
+fn a_member_that_has_joined_etcd_starts_with_a_lost_log_and_waits_for_its_entries() {
     let (drawn, disk) = (SeedConfig::draw(0), Arc::new(MemoryDisk::new()));
     let config = |run| BootConfig {
         cluster: ClusterId(1),

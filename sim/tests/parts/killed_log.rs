@@ -53,7 +53,7 @@ impl Log<'_> {
 }
 
 #[test]
-fn a_segment_that_was_given_up_does_not_come_back() {
+fn a_deleted_segment_does_not_come_back_after_a_kill_and_a_power_failure() {
     for seed in 0..200 {
         let disk = SimDisk::new(Rng::new(seed), Latency::default(), 64 << 20);
         let wal = Wal::create(&disk, identity(1), OPTIONS).expect("an empty disk takes a log");

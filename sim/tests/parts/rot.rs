@@ -31,17 +31,17 @@ fn names_the_rotten(checks: HashChecks) {
 }
 
 #[test]
-fn the_periodic_check_names_whose_data_have_rotted() {
+fn the_periodic_hash_check_names_the_member_with_corrupt_data() {
     names_the_rotten(HashChecks { every: Some(EVERY), compactions_every: None });
 }
 
 #[test]
-fn the_check_of_compactions_does_so_too() {
+fn the_hash_check_of_compactions_names_the_member_with_corrupt_data() {
     names_the_rotten(HashChecks { every: None, compactions_every: Some(EVERY) });
 }
 
 #[test]
-fn a_member_whose_data_have_rotted_does_not_begin_to_serve() {
+fn a_member_with_corrupt_data_fails_the_hash_check_at_its_start() {
     for seed in SEEDS {
         let [before, after] = compared_at_start(seed);
         assert_eq!(before, Ok(()), "seed {seed}: nothing is wrong yet");

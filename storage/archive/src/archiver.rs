@@ -1,17 +1,17 @@
 //! Decides when a member writes which object of the archive.
 //!
 //! The member's log is the queue: it keeps the entries that the archive may lack, and the archiver
-//! reads them from there. The leader writes the archive. The other members look at it from time to
+//! reads them from there. The leader writes the archive. The other members check it from time to
 //! time. They write the entries that have waited too long, because the leader cannot reach the
-//! archive or no longer has them. A member that stops writes the rest, too. Committed entries are
-//! the same on all members, so it does no harm if two members write the same ones.
+//! archive or no longer has them. A stopping member writes its remaining entries. Committed entries
+//! are the same on all members, so it does no harm if two members write the same ones.
 //!
 //! So the writers need no lock, and each object says which entries it has. The archiver keeps only
-//! the terms and revisions of the waiting entries, and has them read from the log one log object at a
-//! time.
+//! the terms and revisions of the waiting entries. It requests the entries from the log, one log
+//! object at a time.
 //!
-//! One order is under way at a time. Beside it, one snapshot may be written, and one order may look
-//! for expired objects or remove them.
+//! One order (request to the object store) is in progress at a time. In addition, one snapshot may
+//! be written, and one order may list or remove expired objects.
 //!
 //! Laws:
 //!  1. Only entries that are durable on this member are written.
@@ -20,12 +20,12 @@
 //!  3. The pause before the next attempt grows with each failure, up to [`Pace::patience`]. For
 //!     snapshots and for removals it grows up to [`Pace::clean`].
 //!  4. No write waits for a listing of the whole archive.
-//!  5. The member that writes the archive checks every [`Pace::look`] that it is still there.
+//!  5. The member that writes the archive checks every [`Pace::look`] that the archive still exists.
 //!  6. A member continues a timeline only if its log has the timeline's last entry with the same
 //!     content. If the content differs, the member never writes that timeline again. If the log no
 //!     longer has that entry, the member leaves a gap and writes a snapshot.
 //!
-//! Worked example: the bucket is away for an hour, and the member restarts meanwhile. Its log keeps
+//! Worked example: the bucket is down for an hour, and the member restarts meanwhile. Its log keeps
 //! the entries of that hour, although checkpoints contain them. Then a listing shows where the
 //! archive ends, and the member writes the entries after that end without pauses.
 //!
@@ -69,13 +69,13 @@ struct Charge {
     /// The newest snapshot, if the archive's log and this member's log lead from there to the last
     /// entry.
     base: Option<Base>,
-    /// There is no such snapshot yet, but the log is written for the one that is under way.
+    /// `base` is still missing, but log objects are already written to follow the snapshot in progress.
     follows_saving: bool,
-    /// Bytes of the log after that snapshot.
+    /// Bytes of the log after the snapshot `base`.
     log_bytes: u64,
-    /// The last object of the log, while it can still grow.
+    /// The last log object, while it can still grow.
     log_object: Option<OpenLogObject>,
-    /// The archive's objects, if some of them lie beyond entries that it lacks.
+    /// The archive's objects, if some of them follow a range of missing entries.
     ahead: Option<Inventory>,
 }
 
@@ -86,22 +86,23 @@ struct Base {
     bytes: u64,
 }
 
-/// An order or a question that has not ended.
+/// A request to the object store or to the log that has not ended.
 #[derive(Clone, Debug)]
 enum UnderWay {
-    /// Surveys all timelines, to find the one of this cluster.
+    /// Lists all timelines, to find the timeline of this cluster.
     Search {
-        /// Whether the member could begin a timeline when it gave the order. Otherwise it may have
-        /// known too few births, even if it has become the leader meanwhile.
+        /// Whether the member was allowed to begin a timeline when it gave the order. Otherwise it
+        /// may have known too few of its cluster's births (ids of data directories), even if it has
+        /// become the leader since.
         may_begin: bool,
     },
-    /// Surveys that timeline, to begin writing it.
+    /// Lists this timeline, to begin writing it.
     Resume(Timeline),
-    /// Surveys the end of that timeline, from this entry on.
+    /// Lists the end of this timeline, from this entry on.
     Look(Timeline, Index),
     /// Reads the log up to this entry.
     Read(Index),
-    /// Reads this entry to find an anchor.
+    /// Reads this entry to find an anchor (the last entry with commands).
     Anchor(Index, Option<anchors::Surveyed>),
     Write(Name),
     Complete(Name),
@@ -113,29 +114,29 @@ enum UnderWay {
 struct Stop {
     /// The last entry that the member's clients can have seen.
     last: Index,
-    /// The archive fails, or this member cannot continue it.
+    /// Whether the member has given up, because the archive fails or the member cannot continue it.
     is_given_up: bool,
 }
 
-/// Decides when this member writes which object.
 #[derive(Debug)]
 pub struct Archiver {
     cluster: ClusterId,
     retention: Retention,
     pace: Pace,
     backlog: Backlog,
-    /// Whether the backlog lacks the entries that the log had before the backlog began.
+    /// Whether the log's older entries have yet to be added to the backlog.
     is_backlog_new: bool,
-    /// The backlog's entries, until the caller tells where its log begins.
+    /// In-memory copies of the backlog's entries, until the caller reports where its log begins.
     copies: Option<Copies>,
     /// The archive needs none of this member's entries up to this moment.
     archived: Moment,
-    /// Bytes of the entries that were applied since the last read of the log, or the last look.
+    /// Bytes of the entries applied since the last read of the log, or the last check of the
+    /// archive's end.
     fresh_bytes: u64,
-    /// The last entry that this follower had when entries had waited too long.
+    /// The last entry that this follower had when it found entries overdue for the archive.
     late_upto: Index,
     timelines: Timelines,
-    /// The next order surveys this timeline after this entry, to begin writing it.
+    /// The next order lists this timeline after this entry, to begin writing it.
     resume: Option<(Timeline, Index)>,
     charge: Option<Charge>,
     under_way: Option<UnderWay>,
@@ -155,7 +156,8 @@ pub struct Archiver {
     read_failures: u32,
     /// When this member took over an archive that it has not listed yet, or that needs a snapshot.
     incomplete_since: Option<Instant>,
-    /// The oldest snapshot of its history when this member last saw one in the archive.
+    /// The oldest snapshot of this cluster's timeline, when this member last saw a snapshot in the
+    /// archive.
     oldest_base: Option<Name>,
     /// Whether the present gap is counted. A snapshot ends the gap.
     is_gap_counted: bool,
@@ -246,7 +248,7 @@ impl Archiver {
         self.unreported_gap.take()
     }
 
-    /// Takes the reason for a timeline that this member has begun since the last call, unless the
+    /// Takes the reason why this member has begun a new timeline since the last call. `None` if the
     /// operator has asked for a new history.
     #[doc(hidden)]
     pub fn take_fork(&mut self) -> Option<Fork> {
@@ -259,13 +261,13 @@ impl Archiver {
         self.stop.map_or(0, |stop| stop.last.0.saturating_sub(self.stored_upto().0))
     }
 
-    /// Takes a question that [`Archiver::next`] has left.
+    /// Takes a request that [`Archiver::next`] has queued for the caller.
     pub fn take_question(&mut self) -> Option<Question> {
         self.questions.pop()
     }
 
-    /// Tells the archiver that the member has answered its last client. Then it writes the waiting
-    /// entries without pauses, whether it leads or not.
+    /// Tells the archiver that the member has answered its last client. The archiver then writes
+    /// the waiting entries without pauses, whether the member leads or not.
     pub fn stop(&mut self) {
         if self.stop.is_none() {
             self.stop = Some(Stop { last: self.backlog.last().index, is_given_up: false });
@@ -299,7 +301,8 @@ impl Archiver {
         let (index, time) = (at.index, Some(time));
         self.backlog.push(at, Note { index, revision, time, has_own_time, anchor, since: now });
         self.keep_copy(now, entry);
-        // A member that does not write looks early, so that its log need not keep a whole burst.
+        // A member that does not write checks the archive early, so that its log need not keep a
+        // whole burst.
         let enough = if self.leads { self.pace.piece_bytes } else { self.pace.base_bytes };
         let is_full = before < enough && self.fresh_bytes >= enough && self.failures == 0;
         if is_full || self.timelines.is_proven_by(at.index) {
@@ -310,8 +313,8 @@ impl Archiver {
     /// Tells the archiver, after the applied entries of a turn, that the log begins with the entry
     /// `first`. `terms` returns the entry before that one, then the first entry of each later term.
     ///
-    /// Without this call, the archiver keeps the applied entries in memory, and no question needs
-    /// an answer.
+    /// Without this call, the archiver keeps the applied entries in memory, and the caller need not
+    /// answer its questions.
     pub fn log_begins(&mut self, now: Instant, first: Index, terms: &dyn Fn() -> Vec<Position>) {
         self.copies = None;
         if std::mem::take(&mut self.is_backlog_new) {
@@ -350,7 +353,7 @@ impl Archiver {
         if self.under_way.is_some() { Instant::NEVER } else { self.next }
     }
 
-    /// The next order, if it is time for one. It may leave a question instead.
+    /// The next order, if it is time for one. May queue a question for the caller instead.
     pub fn next(&mut self, seen: &Seen) -> Option<Order> {
         self.use_copies(seen.now);
         if self.under_way.is_some() || seen.now < self.next {
@@ -441,8 +444,8 @@ impl Archiver {
         self.charge.as_ref().is_some_and(|charge| charge.base.is_some())
     }
 
-    /// Whether this member writes the archive now. A follower that has begun also writes its younger
-    /// entries: the leader may lack them, and the follower may be removed before they are late.
+    /// Whether this member writes the archive now. A follower that has begun writing also writes its newer
+    /// entries: the leader may lack them, and the follower may be removed before they become overdue.
     fn is_in_charge(&self, now: Instant) -> bool {
         let is_catching_up = self.has_base() && self.archived() < self.late_upto;
         self.may_begin(now) || self.delays_stop() || is_catching_up
@@ -505,8 +508,8 @@ impl Archiver {
         })
     }
 
-    /// Whether a snapshot should wait for an entry with commands. Without an anchor, other members
-    /// could not recognise the snapshot by its name.
+    /// Whether a snapshot should wait for an entry with commands. Without such an entry, other
+    /// members could not recognise the snapshot by its name.
     fn awaits_anchor(&self, seen: &Seen) -> bool {
         let applied = self.backlog.note_upto(seen.applied.index).filter(|note| note.time.is_some());
         self.backlog.anchor(seen.applied.index) == Ok(None)
@@ -532,8 +535,8 @@ impl Archiver {
     fn saved(&mut self, now: Instant, saved: Result<u64, ()>) {
         let saving = self.saving.take().expect("it was ordered");
         if !self.has_base() {
-            // A survey shows from where the log continues. A request that has failed may have
-            // stored the snapshot, and another member may have stored an earlier one.
+            // A new listing must show where the log continues. A failed request may have stored the
+            // snapshot, and another member may have stored an earlier one.
             self.forget_archive();
             self.next = self.next.min(now);
         }
@@ -551,7 +554,7 @@ impl Archiver {
         }
     }
 
-    /// The member no longer knows which of its entries the archive has.
+    /// Forgets which of the member's entries the archive has.
     fn forget_archive(&mut self) {
         (self.resume, self.charge) = (None, None);
         self.archived = Moment { at: self.backlog.before(), ..Moment::default() };
@@ -566,14 +569,14 @@ impl Archiver {
         self.counts.bytes += bytes;
     }
 
-    /// A snapshot of another member has replaced the state, and the log.
+    /// Restarts the backlog after another member's snapshot has replaced the state and the log.
     fn replace_backlog(&mut self, at: Position, revision: Revision) {
         self.backlog = Backlog::new(at, revision);
         self.clear_copies();
         self.forget_archive();
     }
 
-    /// The log no longer has the entries up to `upto`.
+    /// Records that the log no longer has the entries up to `upto`.
     fn lose(&mut self, now: Instant, upto: Index) {
         if upto <= self.backlog.before().index {
             return;

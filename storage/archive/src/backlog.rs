@@ -25,7 +25,7 @@ use crate::time::Time;
 /// With more notes, every second one is dropped. They take 5 MiB.
 const NOTES_MAX: usize = 1 << 16;
 
-/// The most entries without commands that the search for an anchor passes.
+/// The most empty entries that the search for an anchor (the last entry with commands) skips.
 const EMPTY_MAX: u64 = 64;
 
 /// The most results of reads that are kept.
@@ -35,11 +35,11 @@ const READ_MAX: usize = 1 << 14;
 #[derive(Clone, Copy, Debug)]
 enum Read {
     NoCommands,
-    /// The anchor of the state after the entry. `None` if the entry cannot be read.
+    /// The anchor (last entry with commands) up to this entry. `None` if the entry cannot be read.
     Anchor(Option<Anchor>),
 }
 
-/// What applying an entry has shown.
+/// What the member has learnt by applying an entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Note {
     pub(crate) index: Index,
@@ -49,13 +49,12 @@ pub(crate) struct Note {
     pub(crate) time: Option<Time>,
     /// Whether the entry itself contains that time, so that all members agree on it.
     pub(crate) has_own_time: bool,
-    /// The anchor of the state after the entry, if the anchor was applied in this run.
+    /// The anchor (last entry with commands) up to this entry, if the anchor was applied in this run.
     pub(crate) anchor: Option<Anchor>,
     /// When the entry began to wait for the archive.
     pub(crate) since: Instant,
 }
 
-/// Consecutive entries.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     /// The entry before the first one, then the first entry of each later term.
@@ -116,12 +115,12 @@ impl Backlog {
         (index <= self.last().index).then(|| Position { term: self.terms[run].term, index })
     }
 
-    /// The note of an entry, or else the next one.
+    /// The note of an entry, or else the next note.
     pub(crate) fn note_from(&self, index: Index) -> Option<&Note> {
         self.notes.get(self.notes.partition_point(|note| note.index < index))
     }
 
-    /// The note of an entry, or else the one before.
+    /// The note of an entry, or else the previous note.
     pub(crate) fn note_upto(&self, index: Index) -> Option<&Note> {
         self.notes.get(self.notes.partition_point(|note| note.index <= index).checked_sub(1)?)
     }
@@ -137,7 +136,7 @@ impl Backlog {
         self.note_from(index).filter(|note| note.index == index)
     }
 
-    /// The anchor of the state after an entry. `None` if the log cannot tell.
+    /// The anchor (last entry with commands) up to `index`. `None` if the log cannot tell.
     ///
     /// # Errors
     /// The returned entry must be read first.
@@ -157,7 +156,7 @@ impl Backlog {
         Ok(None)
     }
 
-    /// Takes consecutive entries from the log, to find the anchor after the last one.
+    /// Takes consecutive entries from the log, to find the last entry with commands up to their end.
     pub(crate) fn advance_anchor(&mut self, entries: &[Entry]) {
         match (entries.iter().rev().find_map(Anchor::of), entries.last()) {
             (Some(anchor), Some(last)) => self.remember(last.at.index, Read::Anchor(Some(anchor))),
@@ -177,13 +176,13 @@ impl Backlog {
         self.read.insert(index, read);
     }
 
-    /// Whether this member has applied another entry than the one that leads to `moment`.
+    /// Whether this member has applied a different entry at the index of `moment`.
     pub(crate) fn differs(&self, moment: &Moment) -> bool {
         self.at(moment.at.index).is_some() && !self.follows(moment)
     }
 
-    /// Whether a timeline has another history than this member, from its newest snapshot on. Of the
-    /// objects before the last one, only those with a note are compared.
+    /// Whether a timeline, from its newest snapshot on, has another history than this member. Objects
+    /// before the last one are compared only if the backlog has a note for their last entry.
     pub(crate) fn contradicts(&self, inventory: &Inventory) -> bool {
         let newest = inventory.bases().last().map(|base| base.name.end().at);
         let is_other = |end: Moment| {
@@ -197,25 +196,27 @@ impl Backlog {
     /// Whether this member's log has the entry that leads to `moment`, and all entries after it.
     pub(crate) fn follows(&self, moment: &Moment) -> bool {
         let agrees = |note: &Note| {
-            // A member without a note has named the log object by an earlier revision.
+            // A writer that did not know the entry's revision has put an earlier one into the log
+            // object's name.
             let is_same_time = !note.has_own_time || note.time == Some(moment.time);
             moment.revision == note.revision || (moment.revision < note.revision && is_same_time)
         };
         let note = self.note_at(moment.at.index);
         let fits = |anchor: Anchor| {
-            // A writer without the anchor has dated an entry without commands by its own clock,
-            // which is later. That proves nothing, but it is no contradiction either.
+            // A writer that lacked the last entry with commands has dated an empty entry by its
+            // own, later clock. Such a time neither confirms nor contradicts this history.
             let is_guess = |time| anchor.index < moment.at.index && time < moment.time;
             anchor.time.is_none_or(|time| time == moment.time || is_guess(time))
         };
-        // Before the anchor was read, this member may have named a snapshot by its own clock.
+        // Before it had read the last entry with commands, this member may have dated a snapshot by
+        // its own clock.
         let has_anchor = self.anchor(moment.at.index).ok().flatten().is_none_or(fits)
             || note.is_some_and(|note| note.time == Some(moment.time));
         self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees) && has_anchor
     }
 
-    /// Whether the log shows by content that it continues `moment`. The moment must have the time of
-    /// the anchor in the log, or a time that this member has chosen.
+    /// Whether the log's content proves that it continues `moment`. The moment must have the time
+    /// of the last entry with commands up to it, or a time that this member has chosen.
     pub(crate) fn proves(&self, moment: &Moment) -> bool {
         let time = self.note_at(moment.at.index).and_then(|note| note.time);
         let is_own = time == Some(moment.time) || self.own_snapshot == Some(*moment);
@@ -229,7 +230,6 @@ impl Backlog {
         self.note_from(index.next()).map(|note| note.since)
     }
 
-    /// Drops the entries up to `upto`.
     pub(crate) fn forget(&mut self, upto: Index) {
         let Some(before) = self.at(upto.min(self.last().index)) else { return };
         while self.terms.get(1).is_some_and(|run| run.index <= before.index) {

@@ -21,7 +21,7 @@ use crate::inventory::{Inventory, Object, Plan, Retention, Target};
 use crate::name::{Content, Moment, Owner, Timeline};
 use crate::time::Time;
 
-/// A timeline that begins this many revisions after another one was restored from it.
+/// A timeline that begins at least this many revisions after another's end counts as restored from it.
 const RAISED_MIN: i64 = 100_000_000;
 
 /// The archive's objects in an object store.
@@ -58,7 +58,6 @@ impl Listing {
     }
 }
 
-/// All timelines of an archive.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     inventories: BTreeMap<Timeline, Inventory>,
@@ -89,13 +88,12 @@ impl Catalog {
         self.inventories.get(&timeline)
     }
 
-    /// The owners of all timelines.
     pub fn owners(&self) -> &BTreeSet<Owner> {
         &self.owners
     }
 
-    /// The births of the members that own a timeline. An archive from before timelines has no
-    /// owners.
+    /// The births (ids of the data directories) of the members that own a timeline. An archive from
+    /// before timelines has no owners.
     pub fn owners_of(&self, timeline: Timeline) -> impl Iterator<Item = u64> {
         let of_it = self.owners.iter().filter(move |owner| owner.timeline == timeline);
         of_it.map(|owner| owner.birth)
@@ -119,7 +117,8 @@ impl Catalog {
         let found = match target {
             Target::Newest => None,
             Target::Revision(_) => find(&|inventory| inventory.spans(target)),
-            // The timeline that ended last before that time tells how far it is complete.
+            // The timeline that ended last before that time supplies the error, which says how far
+            // it is complete.
             Target::Time(_) => find(&|inventory| inventory.spans(target)).or_else(|| {
                 last_written(self.timelines().filter(|(_, one)| one.has_begun(target)))
                     .map(|(_, one)| one)
@@ -131,7 +130,7 @@ impl Catalog {
     /// Whether the cluster of `timeline` was not restored, and has no member of the cluster of an
     /// `earlier` timeline. It has probably started empty.
     fn is_stranger(&self, timeline: Timeline, earlier: Timeline) -> bool {
-        // The signature of a forced start proves nothing: an empty cluster can be forced, too.
+        // The owner object of a forced start proves no descent: an empty cluster can be forced, too.
         let is_heir = |birth: u64| {
             matches!(Marker::decode(birth), Some(Marker::Restored(_)))
                 || self.owners.contains(&Owner { timeline: earlier, birth })
@@ -140,12 +139,13 @@ impl Catalog {
         earlier < timeline && owners.peek().is_some() && !owners.any(is_heir)
     }
 
-    /// An earlier timeline that has the moment, too, and whose data `timeline` has begun without.
+    /// An earlier timeline that also has the moment, if `timeline` has begun without that timeline's data.
     #[doc(hidden)]
     pub fn hidden_by(&self, timeline: Timeline, target: Target) -> Option<Timeline> {
         let first = self.inventory(timeline)?.bases().first()?.name.end();
         let is_lost = |end: Moment| {
-            // Members may have been replaced one by one. Earlier releases do not sign a restore.
+            // An unknown owner is no proof of a loss: members may have been replaced one by one,
+            // and earlier releases write no owner for a restore.
             let rise = first.revision.0.saturating_sub(end.revision.0);
             let goes_on = rise >= RAISED_MIN || (rise >= 0 && first.at.term > end.at.term);
             end.revision > Revision(1) && !goes_on
@@ -176,10 +176,10 @@ impl Catalog {
     /// The objects that can be deleted by `retention`, for the cluster that writes the timeline
     /// `own`. `time` is the member's clock.
     ///
-    /// Another timeline is removed as a whole, once `own` covers the time that is kept. Until then
-    /// it may be needed to restore a moment before `own` began. It also stays while another cluster
-    /// writes it. A cluster that was founded by mistake must not push out the data that is needed.
-    /// So it removes no earlier timeline, and the size limit applies to each timeline separately.
+    /// Another timeline is removed as a whole, once `own` covers the retention time. Until then it
+    /// may be needed to restore a moment before `own` began. It also stays while another cluster
+    /// writes it. A cluster that was founded by mistake must not displace needed data. So such a
+    /// cluster removes no earlier timeline, and the size limit applies to each timeline separately.
     pub fn expired(&self, own: Timeline, retention: Retention, time: Time) -> Vec<Object> {
         let Some(inventory) = self.inventories.get(&own) else { return Vec::new() };
         let last_write =
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_that_of_the_newest_timeline_that_has_it() {
+    fn a_moment_is_restored_from_the_newest_timeline_that_has_it() {
         let [first, second] = [(1, 50, (1, 900), (10, 90)), (2, 2, (500, 700), (200, 290))];
         let catalog = [first, second]
             .map(|(one, index, revisions, times)| objects(one, index, revisions, times));
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeline_that_has_ended_in_a_jump_is_not_the_newest() {
+    fn a_timeline_that_has_ended_while_its_clock_was_far_ahead_is_not_the_newest() {
         let newest = |end| {
             let both = [objects(1, 50, (1, 900), (0, end)), objects(2, 2, (500, 700), (20, 30))];
             let catalog = Catalog::new(Listing { objects: both.concat(), owners: Vec::new() });

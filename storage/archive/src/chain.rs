@@ -5,8 +5,8 @@
 //! history only. The *anchor* of a state is its last entry with commands.
 //!
 //! Laws:
-//!  1. A log object continues a state only if both have the same anchor. A log object tells the anchor by its
-//!     link, or by the entries that the state already has.
+//!  1. A log object continues a state only if both have the same anchor. A log object shows its
+//!     anchor by its link field, or by the entries that it shares with the state.
 //!  2. The name of a snapshot has the time of its anchor.
 //!  3. A log object of format 1 has no link. But each process publishes its attributes before it serves
 //!     clients. So a write by a new process without that entry shows that entries are missing.
@@ -25,7 +25,7 @@ use holdfast_core::takeover::Release;
 use crate::log_object::{Anchor, Link, LogObject};
 use crate::name::Moment;
 
-/// A run of Holdfast. The commands of etcd name only its release.
+/// Identifies the process that has proposed a command. The commands of etcd name only its release.
 type Process = (Incarnation, Option<Release>);
 
 /// Checks the entries that a restore applies to a snapshot.
@@ -33,7 +33,7 @@ type Process = (Incarnation, Option<Release>);
 pub struct Chain {
     base: Moment,
     anchor: Option<Anchor>,
-    /// The number of log objects that were joined without a proof (law 3).
+    /// The number of log objects that were joined without a link that proves their continuity (law 3).
     doubts: u64,
     /// For each member, its known processes, and the value of `doubts` at its last command.
     processes: BTreeMap<MemberId, (BTreeSet<Process>, u64)>,
@@ -67,7 +67,6 @@ impl Chain {
         }
     }
 
-    /// Takes the next entry.
     pub fn push(&mut self, entry: &Entry) {
         self.anchor = Anchor::of(entry).or(self.anchor);
     }

@@ -10,8 +10,9 @@
 //!     had no timelines, and went on after `--force-new-cluster`.
 //!  2. The newest snapshot and everything after it are never too old.
 //!  3. The revision in a log object's name may be too low, if its writer had restarted since those
-//!     entries. So the log reaches the highest revision of any log object or snapshot on its way. If
-//!     the last log object on that way may have such a name, a restore looks for the revision in it.
+//!     entries. So the log counts as reaching the highest revision that any of its log objects or
+//!     snapshots names. If its last log object may have too low a name, a restore looks for the
+//!     revision in that object.
 //!
 //! Worked example: there are snapshots after the entries 100 and 900, and the log from 101 to 1500.
 //! A restore of the state after entry 700 takes the first snapshot and 600 entries.
@@ -27,7 +28,8 @@ pub mod dates;
 
 use dates::Dates;
 
-/// The addition to a revision in a message, if the log may have later ones (law 3).
+/// The text appended to a revision in a message, if the log may have later revisions than its names
+/// show (law 3).
 const HIDDEN: &str = ", unless its last pieces have later revisions than their names say";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +40,6 @@ pub struct Object {
     pub written: Time,
 }
 
-/// Which moment to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Newest,
@@ -84,7 +85,7 @@ pub struct Retention {
     pub bytes: Option<u64>,
 }
 
-/// A part of the history without a gap.
+/// A part of a timeline without a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
     /// Its first snapshot.
@@ -96,9 +97,9 @@ pub struct Stretch {
 /// The objects of one timeline.
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
-    /// In the order of their last entries (term, then index), then of their times.
+    /// The snapshots, in the order of their last entries (term, then index), then of their times.
     bases: Vec<Object>,
-    /// In the order of their first entries.
+    /// The log objects, in the order of their first entries.
     logs: Vec<Object>,
     completions: Vec<Object>,
 }
@@ -141,7 +142,7 @@ impl Inventory {
         ends.max_by_key(|end| end.at)
     }
 
-    /// Whether the history begins early enough to have the moment.
+    /// Whether the timeline begins early enough to have the moment.
     pub fn has_begun(&self, target: Target) -> bool {
         match target {
             Target::Time(time) => Dates::of(self).base_for(time).is_some(),
@@ -149,7 +150,7 @@ impl Inventory {
         }
     }
 
-    /// Whether the moment is between the beginning and the end of the history.
+    /// Whether the moment is between the beginning and the end of the timeline.
     pub fn spans(&self, target: Target) -> bool {
         let is_behind = |last: Moment| match target {
             Target::Newest => true,
@@ -161,8 +162,8 @@ impl Inventory {
         self.has_begun(target) && self.last().is_some_and(is_behind)
     }
 
-    /// The first log object that ends after `end`, where the log without a gap ends.
-    /// Something between them is missing.
+    /// The first log object that ends after `end`, the end of the gapless log. Entries between them
+    /// are missing.
     fn first_after_gap(&self, end: &Moment) -> Option<&Object> {
         self.logs.iter().find(|log| log.name.end().at > end.at)
     }
@@ -185,7 +186,6 @@ impl Inventory {
         self.bases.iter().chain(&self.logs)
     }
 
-    /// The size of all objects in bytes.
     pub fn bytes(&self) -> u64 {
         self.objects().map(|object| object.bytes).sum()
     }
@@ -270,8 +270,8 @@ impl Inventory {
                 }
             }
         }
-        // A restore refuses the times that a wrong clock has given. So a stretch that has only such times
-        // is listed with the first time of the next stretch.
+        // A restore refuses the times that come from a wrong clock. So a stretch that has only such
+        // times is listed with the first time of the next stretch.
         let (dates, mut next) = (Dates::of(self), None);
         for stretch in stretches.iter_mut().rev() {
             *stretch = dates.dated(*stretch, next.unwrap_or(stretch.first.time));
@@ -285,8 +285,8 @@ impl Inventory {
         reaches(&self.end_after(base, &self.log_objects_after(base.name.end().at)), target)
     }
 
-    /// The objects that restore a moment. For a time, [`Inventory::locate`] also finds the entry. The
-    /// log may turn out to end before a revision (law 3).
+    /// The objects that restore a moment. For a time, [`Inventory::locate`] also finds the entry.
+    /// For a revision, the log may turn out to end before it, because names can be inexact (law 3).
     ///
     /// # Errors
     /// The timeline cannot restore the moment. The text says why.
@@ -344,8 +344,8 @@ impl Inventory {
         let mut kept = 0;
         if let Some(age) = retention.age {
             let is_old = |base: &Object| now.since(base.written) >= age;
-            // A snapshot that follows a young one only looks old: its clock was behind. One that is
-            // dated far ahead must not keep all later ones.
+            // A snapshot that follows a young one only looks old, because its clock was behind. A
+            // snapshot that is dated far ahead must not keep all later ones from expiring.
             let is_young = |base: &Object| !is_old(base) && base.written.since(now) < age;
             let young = self.bases.iter().position(is_young).unwrap_or(self.bases.len());
             kept = self.bases[..young].iter().rposition(is_old).unwrap_or(0);
@@ -363,7 +363,7 @@ impl Inventory {
         self.bases[..kept].iter().chain(old).chain(records).copied().collect()
     }
 
-    /// The snapshot at the place `base`, the later ones, and the log after the first of them.
+    /// The snapshot at the index `base`, the later snapshots, and the log after the first of them.
     fn from(&self, base: usize) -> impl Iterator<Item = &Object> {
         let first = self.bases[base].name.end().at;
         let logs = self.logs.iter().filter(move |log| log.name.end().at > first);
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worked_example() {
+    fn a_plan_has_the_snapshot_before_the_target_and_the_log_objects_up_to_it() {
         let inventory =
             Inventory::new([base(100, 1), base(900, 1), log(101, 800, 1), log(801, 1500, 1)]);
         let plan = |target| inventory.plan(target).map(|plan| names(&plan));
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn log_objects_may_overlap_and_come_twice() {
+    fn log_objects_may_overlap_and_be_duplicated() {
         let logs = [log(11, 20, 1), log(11, 30, 1), log(11, 30, 1), log(25, 60, 2), log(31, 40, 1)];
         let inventory = Inventory::new(logs.into_iter().chain([base(10, 1)]));
         assert_eq!(
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_was_given_up_is_not_followed() {
+    fn a_restore_does_not_follow_the_entries_of_an_abandoned_history() {
         // Entries 41 to 50 of term 1 were lost with the majority. Term 2 went on from 40.
         let inventory = Inventory::new([base(10, 1), log(11, 50, 1), base(45, 2), log(46, 48, 2)]);
         assert_eq!(
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_no_restore_needs_is_given_up() {
+    fn only_objects_that_no_restore_needs_expire() {
         let all = [
             base(100, 1),
             log(101, 200, 1),

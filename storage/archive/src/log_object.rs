@@ -1,7 +1,7 @@
-//! Encodes and decodes a log object as an object ([format](../FORMAT.md)).
+//! Encodes and decodes log objects ([format](../FORMAT.md)).
 //!
-//! Laws: (1) a torn or changed object is refused; (2) decoding copies no data, and its memory is
-//! bounded by the object's size: some 64 bytes for each entry, which has at least 21 in the object.
+//! Laws: (1) a torn or changed object is refused; (2) decoding copies no data, and its memory is bounded
+//! by the object's size: about 64 bytes for each entry, which takes at least 21 bytes in the object.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_core::entry::{Entry, EntryKind, codec};
@@ -13,7 +13,7 @@ use crate::time::Time;
 
 const MAGIC: &[u8; 8] = b"HFARCLOG";
 const FORMAT: u32 = 2;
-/// Bytes of the head without the link, which format 1 lacks.
+/// Bytes of the header without the link field, which format 1 lacks.
 const HEAD: usize = 40;
 const LINK: usize = 20;
 const SUM: usize = 32;
@@ -42,8 +42,8 @@ fn has_commands(entry: &Entry) -> bool {
     entry.kind == EntryKind::Normal && !entry.data.is_empty()
 }
 
-/// Identifies an entry with commands by its content. The last one of a state identifies the history
-/// of that state.
+/// Identifies an entry with commands by its content. A state's last such entry identifies that
+/// state's history.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Anchor {
@@ -71,7 +71,7 @@ impl Anchor {
 pub enum Link {
     /// The log object has format 1.
     Absent,
-    /// The writer's log began after the anchor.
+    /// The writer's log did not reach back to the last entry with commands.
     Unknown,
     To(Anchor),
 }
@@ -253,12 +253,12 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_log_object_is_read_back(log_object in log_objects()) {
+        fn a_log_object_round_trips(log_object in log_objects()) {
             prop_assert_eq!(LogObject::decode(&log_object.encode()), Ok(log_object));
         }
 
         #[test]
-        fn what_was_changed_or_cut_off_is_refused(log_object in log_objects(), place in any::<prop::sample::Index>(), cut in any::<bool>()) {
+        fn a_changed_or_truncated_log_object_is_refused(log_object in log_objects(), place in any::<prop::sample::Index>(), cut in any::<bool>()) {
             let mut bytes = log_object.encode().to_vec();
             let place = place.index(bytes.len());
             match cut {
@@ -269,7 +269,7 @@ mod tests {
         }
 
         #[test]
-        fn hostile_bytes_with_a_right_sum_do_not_panic(mut bytes in vec(any::<u8>(), 0..120), count in 0_u32..4) {
+        fn hostile_bytes_with_a_right_checksum_do_not_panic(mut bytes in vec(any::<u8>(), 0..120), count in 0_u32..4) {
             let mut head = MAGIC.to_vec();
             head.extend(FORMAT.to_le_bytes());
             head.extend(count.to_le_bytes());

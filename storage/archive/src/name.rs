@@ -8,7 +8,7 @@
 //! 2/base/00000000000000000002-t1-r9002-20261225T080000.000Z.db
 //! ```
 //!
-//! The last one belongs to a second timeline, which began when the cluster was restored.
+//! The last name belongs to a second timeline, which began when the cluster was restored.
 //!
 //! Laws: (1) an object is written once, and never changed; (2) the names in a folder sort in the
 //! order of their last entries.
@@ -77,8 +77,7 @@ pub enum Content {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
     pub timeline: Timeline,
-    /// The member's birth: a random number that its data directory keeps. So a restored member has
-    /// a different birth.
+    /// The member's birth: a random id of its data directory. A restored member has a different birth.
     pub birth: u64,
 }
 
@@ -100,10 +99,8 @@ impl fmt::Display for Owner {
 }
 
 pub const OWNERS: &str = "member";
-/// The folder of the snapshots.
 pub const BASES: &str = "base";
 pub const LOGS: &str = "log";
-/// The folder of the completion records.
 pub const COMPLETE: &str = "complete";
 
 impl Name {
@@ -115,7 +112,7 @@ impl Name {
     }
 
     /// Whether a listing contains this name. `None` lists everything. Otherwise the listing has
-    /// only the log objects of a timeline's log that end after the given entry.
+    /// only the log objects of one timeline that end after the given entry.
     pub fn is_in(&self, listing: Option<(Timeline, Index)>) -> bool {
         listing.is_none_or(|(timeline, after)| {
             let is_log = matches!(self.content, Content::Log { .. });
@@ -143,10 +140,9 @@ impl Name {
         (name.to_string() == text && timeline >= Timeline::FIRST).then_some(name)
     }
 
-    /// The place in a sorted listing after which the log objects of the timeline's log end after
-    /// `index`.
+    /// The key after which a sorted listing has the timeline's log objects that end after `index`.
     pub fn after(timeline: Timeline, index: Index) -> String {
-        // A dot sorts after the dash that follows the index, and no store encodes it.
+        // A dot sorts after the dash that follows the index, and no object store escapes it.
         format!("{}{LOGS}/{:020}.", timeline.folder(), index.0)
     }
 }
@@ -189,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back() {
+    fn object_names_round_trip() {
         let base = "base/00000000000000004711-t3-r9001-20251224T080000.250Z.db";
         let content = Content::Base(end());
         assert_eq!(Name::parse(base), Some(Name { timeline: Timeline::FIRST, content }));
@@ -208,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_are_read_back() {
+    fn owner_names_round_trip() {
         for (text, timeline) in [("member/00c0ffee00c0ffee", 1), ("12/member/00c0ffee00c0ffee", 12)]
         {
             let owner = Owner { timeline: Timeline(timeline), birth: 0xc0_ffee_00c0_ffee };
@@ -225,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn other_objects_are_left_alone() {
+    fn foreign_and_malformed_names_are_not_parsed() {
         let others = [
             "",
             "base",

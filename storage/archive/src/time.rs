@@ -28,9 +28,8 @@ impl Time {
         (time.in_name().to_string() == text).then_some(time)
     }
 
-    /// Parses a time that a person typed, such as `2026-12-24T08:00:00Z`. Any offset from UTC is
-    /// allowed. Without an offset the time is in UTC. Without one or with `Z`, the seconds may be
-    /// missing.
+    /// Parses a time that a person typed, such as `2026-12-24T08:00:00Z`. Any offset from UTC is allowed,
+    /// and the default is UTC. The seconds may be missing if there is no offset, or only `Z`.
     pub fn of_text(text: &str) -> Option<Time> {
         let text = text.trim();
         let with_offset = DateTime::parse_from_rfc3339(text).ok().map(|time| time.to_utc());
@@ -74,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_are_read_back() {
+    fn a_time_round_trips_in_a_name_and_as_text() {
         let time = Time(1_766_563_200_250);
         assert_eq!(time.in_name().to_string(), "20251224T080000.250Z");
         assert_eq!(Time::of_name("20251224T080000.250Z"), Some(time));
@@ -83,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn people_may_leave_out_what_they_do_not_need() {
+    fn a_typed_time_may_omit_the_offset_and_the_seconds() {
         let minute = Time(1_766_563_200_000);
         let texts = [
             "2025-12-24T08:00:00Z",

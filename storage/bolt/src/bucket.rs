@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::reader::{Reader, Root, unnoticed};
 use crate::source::ReadAt;
 
-/// A bucket: sorted pairs, and further buckets.
+/// A bucket: sorted key-value pairs, and nested buckets.
 pub struct Bucket<'r, S> {
     reader: &'r Reader<S>,
     root: Root,

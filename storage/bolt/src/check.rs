@@ -17,7 +17,6 @@ const LIST_BYTES: usize = 64 << 10;
 pub struct Summary {
     /// Buckets, without the one that contains all others.
     pub buckets: u64,
-    /// Pairs in all buckets.
     pub pairs: u64,
     /// Bytes of all keys and values.
     pub pair_bytes: u64,
@@ -29,7 +28,7 @@ pub struct Summary {
 impl<S: ReadAt> Reader<S> {
     /// Reads everything. Each page must be reached once or be free, and all pages must be sound.
     ///
-    /// The memory that it takes grows by 3 bits with each page of the file.
+    /// Uses 3 bits of memory for each page of the file.
     ///
     /// # Errors
     /// The first fault that it finds.

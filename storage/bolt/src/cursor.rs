@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 32;
 /// A position in a bucket.
 pub struct Cursor<'r, S> {
     reader: &'r Reader<S>,
-    /// From the root down. It is never empty.
+    /// The pages from the root down. Never empty.
     path: Vec<Step>,
 }
 
@@ -104,8 +104,8 @@ impl<'r, S: ReadAt> Cursor<'r, S> {
     /// The next key with its value, or `None` at the end of the bucket.
     ///
     /// # Errors
-    /// As [`Cursor::next_entry`], and if the entry is a bucket. etcd's buckets hold none, so there
-    /// it is damage.
+    /// As [`Cursor::next_entry`], and if the entry is a bucket. etcd has no nested buckets, so in
+    /// its files that means damage.
     pub fn next_pair(&mut self) -> Result<Option<Pair<'_>>, Error> {
         let Some((page, element)) = self.advance(&mut unnoticed)? else { return Ok(None) };
         if page.is_bucket(element) {

@@ -2,7 +2,6 @@
 
 use std::{error, fmt, io};
 
-/// Why a file could not be read.
 #[derive(Debug)]
 pub enum Error {
     Read {
@@ -61,7 +60,6 @@ impl Place {
     }
 }
 
-/// Why a file could not be planned or written.
 #[derive(Debug)]
 pub enum WriteError {
     Sink(io::Error),

@@ -119,7 +119,7 @@ pub(crate) fn fnv(bytes: &[u8]) -> u64 {
     fnv_more(0xcbf2_9ce4_8422_2325, bytes)
 }
 
-/// Continues a sum that [`fnv`] began.
+/// Continues a checksum that [`fnv`] began.
 pub(crate) fn fnv_more(sum: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(sum, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }

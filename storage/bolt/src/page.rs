@@ -12,7 +12,7 @@ use crate::format::{BUCKET, ELEMENT, HEADER, Header, LEAF, u32_at, u64_at};
 /// Marks an element of a leaf page that holds a bucket.
 const IS_BUCKET: u32 = 1;
 
-/// See the laws above.
+/// A verified page: its keys ascend, and its data lie within its bytes.
 #[derive(Clone)]
 pub(crate) struct Page {
     pub place: Place,
@@ -107,13 +107,11 @@ impl Page {
         &self.bytes[key_end..end]
     }
 
-    /// Bytes of key and value.
     pub fn pair_bytes(&self, element: usize) -> u64 {
         let Extent { start, end, .. } = self.extent(element);
         (end - start) as u64
     }
 
-    /// The child page that an element of a branch page names.
     pub fn child(&self, element: usize) -> u64 {
         u64_at(&self.bytes, HEADER + element * ELEMENT + 8)
     }
@@ -127,8 +125,7 @@ impl Page {
         BucketHeader { root: u64_at(value, 0), sequence: u64_at(value, 8) }
     }
 
-    /// The first element whose key does not fulfil `below`. All keys that fulfil it must come
-    /// first.
+    /// The first element whose key does not satisfy `below`. All keys that satisfy it must come first.
     pub fn partition(&self, below: impl Fn(&[u8]) -> bool) -> usize {
         let (mut from, mut to) = (0, self.count);
         while from < to {

@@ -56,7 +56,7 @@ struct OpenBucket {
 pub(crate) struct Tree {
     pub nodes: Vec<Node>,
     pub leaves: usize,
-    /// A sum over all keys and the lengths of all values.
+    /// A checksum of all keys and the lengths of all values.
     pub sum: u64,
     /// The first keys of all leaves, one after the other.
     keys: Vec<u8>,
@@ -191,7 +191,7 @@ impl Tree {
         }
     }
 
-    /// The branch over the first of these nodes: as many as fit into a page, but at least two, as
+    /// Makes a branch page for the first nodes of `level`: as many as fit, but at least two, as
     /// bbolt demands. It never leaves a single node for the next branch.
     fn branch(&self, level: Range<usize>) -> Node {
         let mut bytes = HEADER as u64;
@@ -214,7 +214,7 @@ impl Tree {
         }
     }
 
-    /// The first key of a page. Empty if the bucket is.
+    /// The first key of a page. Empty for an empty bucket.
     pub fn key(&self, node: &Node) -> &[u8] {
         &self.keys[node.key_start..][..node.key_bytes as usize]
     }
@@ -235,7 +235,7 @@ pub(crate) fn element_bytes(key: &[u8], value_bytes: usize) -> u64 {
     (ELEMENT + key.len() + value_bytes) as u64
 }
 
-/// Adds a pair to the sum by which the second pass is compared with the first.
+/// Adds a pair to the checksum by which the second pass is compared with the first.
 pub(crate) fn pair_sum(sum: u64, key: &[u8], value_bytes: usize) -> u64 {
     fnv_more(fnv_more(sum, key), &(value_bytes as u32).to_le_bytes())
 }

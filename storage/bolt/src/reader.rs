@@ -9,8 +9,8 @@ use crate::format::{BRANCH, HEADER, Header, LEAF, META_BYTES, Meta, PAGE_SIZE_MA
 use crate::page::Page;
 use crate::source::ReadAt;
 
-/// The largest branch page that is accepted. bbolt splits pages long before: four keys of 32 KiB
-/// fill an eighth of this.
+/// The largest branch page that is accepted. bbolt splits pages at much smaller sizes: four keys of
+/// 32 KiB fill an eighth of this.
 const BRANCH_BYTES_MAX: u64 = 1 << 20;
 
 /// The default limit for the size of a leaf page.
@@ -71,8 +71,8 @@ impl<S: ReadAt> Reader<S> {
 
     /// The error in the meta page that was not chosen, if it is not valid.
     ///
-    /// It may have been the newer one. Then the last transaction is missing, as it would be in
-    /// bbolt.
+    /// That meta page may have been the newer one. Then the last transaction is missing, as it
+    /// would be in bbolt.
     pub fn unusable_meta(&self) -> Option<&Error> {
         self.unusable_meta.as_ref()
     }
@@ -86,7 +86,6 @@ impl<S: ReadAt> Reader<S> {
         self.meta.pages.saturating_mul(u64::from(self.meta.page_size))
     }
 
-    /// Number of the last transaction.
     pub fn transaction(&self) -> u64 {
         self.meta.transaction
     }
@@ -206,7 +205,7 @@ pub(crate) enum Root {
         id: u64,
         named_by: Place,
     },
-    /// Within the value that describes the bucket. It has only this page.
+    /// The bucket's only page, which lies within the value that describes the bucket.
     Inline(Page),
 }
 

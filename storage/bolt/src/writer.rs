@@ -44,7 +44,7 @@ impl<W: Write> Writer<W> {
     /// Writes the meta pages and the list of free pages.
     ///
     /// # Errors
-    /// The sink does not take them.
+    /// Writing to the sink fails.
     pub fn new(layout: Layout, sink: W) -> Result<Self, WriteError> {
         let Layout { buckets, root, pages } = layout;
         let written = Vec::with_capacity(buckets.len());
@@ -64,8 +64,8 @@ impl<W: Write> Writer<W> {
     /// Begins the next bucket.
     ///
     /// # Errors
-    /// Another bucket was planned, or the bucket before got other pairs than planned. The sink does
-    /// not take a page.
+    /// The plan has another bucket here, the previous bucket got other pairs than planned, or
+    /// writing to the sink fails.
     pub fn bucket(&mut self, name: &[u8]) -> Result<(), WriteError> {
         self.close_bucket()?;
         let Some(planned) = self.waiting.next().filter(|planned| planned.name == name) else {
@@ -84,8 +84,8 @@ impl<W: Write> Writer<W> {
     /// Writes the next pair of the bucket.
     ///
     /// # Errors
-    /// Another pair was planned. Some differences are found only at the end of the bucket. The sink
-    /// does not take a page.
+    /// The plan has another pair here, or writing to the sink fails. Some differences are found
+    /// only at the end of the bucket.
     pub fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteError> {
         let Some(OpenBucket { name, tree }) = &mut self.open else {
             return Err(WriteError::Differs("a pair comes before the first bucket".to_owned()));
@@ -97,10 +97,10 @@ impl<W: Write> Writer<W> {
         &mut self.sink
     }
 
-    /// Ends the file. Only then it is valid.
+    /// Ends the file, which is valid only after this call.
     ///
     /// # Errors
-    /// More was planned. The sink does not take a page.
+    /// The plan has more content, or writing to the sink fails.
     pub fn finish(mut self) -> Result<W, WriteError> {
         self.close_bucket()?;
         if let Some(missing) = self.waiting.next() {
@@ -141,7 +141,7 @@ impl OpenTree {
         if used + element_bytes(key, value.len()) > leaf.bytes {
             return Err(differs(key, "or one before it has a longer value than planned"));
         }
-        // The position counts from the element on.
+        // The position is an offset from the element itself.
         let elements_left = leaf.count as usize * ELEMENT - self.elements.len();
         let position = (elements_left + self.data.len()) as u32;
         for field in [self.flags, position, key.len() as u32, value.len() as u32] {
@@ -206,7 +206,7 @@ impl Node {
     }
 }
 
-/// Writes a page, and fills it up with zeros.
+/// Writes a page, and pads it with zeros.
 fn write_page(sink: &mut impl Write, header: Header, parts: &[&[u8]]) -> Result<(), WriteError> {
     sink.write_all(&header.encode())?;
     let mut used = HEADER;
@@ -223,7 +223,7 @@ fn differs(key: &[u8], why: &str) -> WriteError {
     WriteError::Differs(format!("key {} {why}", key.escape_ascii()))
 }
 
-/// Names the bucket in which the passes differ.
+/// Adds to an error the name of the bucket in which the two passes differ.
 fn within(bucket: &[u8], error: WriteError) -> WriteError {
     match error {
         WriteError::Differs(why) => {

@@ -1,4 +1,4 @@
-//! Decodes changes of the members from etcd's log.
+//! Decodes membership changes from etcd's log.
 //!
 //! ```text
 //! ConfChange  id=1 type=2 member=3 context=4
@@ -14,10 +14,10 @@ use crate::state::{Member, flag, object};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A new member. The first members of a cluster have names.
+    /// A new member. Only the founding members of a cluster come with a name.
     Add(Member),
     Promote(u64),
-    /// Other peer URLs.
+    /// The member gets new peer URLs.
     Update(u64, Vec<String>),
     /// The member is removed for ever.
     Remove(u64),
@@ -34,7 +34,7 @@ struct ConfChange {
 }
 
 impl MemberChange {
-    /// Reads the data of an entry.
+    /// Decodes the data of a log entry.
     ///
     /// # Errors
     /// The data is not a change that etcd writes.

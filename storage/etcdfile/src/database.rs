@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::record::{BUCKET, Record, RecordKey};
 use crate::state::State;
 
-/// A database of etcd that is read.
+/// A database of etcd, opened for reading.
 pub struct Database<S> {
     reader: Reader<S>,
 }
@@ -42,7 +42,7 @@ impl<S: ReadAt> Database<S> {
         &self.reader
     }
 
-    /// Everything but the keys.
+    /// Reads everything in the database except the keys.
     ///
     /// # Errors
     /// The file cannot be read or is damaged.
@@ -50,7 +50,7 @@ impl<S: ReadAt> Database<S> {
         State::read(&self.reader)
     }
 
-    /// The last entry of the log that the database contains.
+    /// The index of the last log entry that was applied to the database.
     ///
     /// # Errors
     /// The file cannot be read or is damaged.
@@ -58,7 +58,7 @@ impl<S: ReadAt> Database<S> {
         State::consistent_index(&self.reader)
     }
 
-    /// The records from a revision on. 0 means all.
+    /// The records from revision `from` on. 0 means all records.
     ///
     /// # Errors
     /// The file cannot be read or is damaged.

@@ -2,7 +2,6 @@
 
 use std::{error, fmt, io};
 
-/// The reason why a file of etcd cannot be read.
 #[derive(Debug)]
 pub enum Error {
     /// The file cannot be read, or its pages are damaged.
@@ -25,11 +24,11 @@ pub enum Error {
     },
     /// A file of the log cannot be read.
     Unreadable { file: String, cause: io::Error },
-    /// The checksum at the end of a snapshot does not fit.
+    /// The checksum at the end of a snapshot does not match the content.
     Sum {
         /// The checksum in the file, in hexadecimal digits.
         stored: String,
-        /// The checksum of the bytes before it.
+        /// The checksum that was computed from the content.
         found: String,
     },
 }

@@ -35,13 +35,13 @@ pub struct Lease {
     /// Seconds that were left at the last checkpoint, or 0 if there was none.
     #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
-    /// Seconds that a leader of Holdfast has noted, or 0. etcd ignores this field. With its default
-    /// flags it never resets `remaining_ttl`, so each renewal would give only that time.
+    /// The remaining seconds as a leader of Holdfast has noted them, or 0. etcd ignores this field.
+    /// `remaining_ttl` cannot be used instead: etcd with default flags never resets it, so each
+    /// renewal would grant only that time.
     #[prost(int64, tag = "2000")]
     pub noted_ttl: i64,
 }
 
-/// An alarm that a member has raised.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Alarm {
     #[prost(uint64, tag = "1")]

@@ -17,19 +17,19 @@ use crate::messages::KeyValue;
 
 pub(crate) const BUCKET: &str = "key";
 
-/// Bytes of a key without the mark of a deletion.
+/// The length of a record's key, without the byte that marks a deletion.
 const KEY_BYTES: usize = 17;
 
 /// Which change a record describes. Ordered as in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey {
     pub main: i64,
-    /// Counts the changes of one revision from 0.
+    /// The number of the change within its revision, from 0.
     pub sub: i64,
     pub deleted: bool,
 }
 
-/// A change of a key. See the head of this file.
+/// A change of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'c> {
     pub key: RecordKey,
@@ -80,7 +80,7 @@ impl Record<'_> {
     /// The key with its value. It is empty if the record only raises the revision.
     ///
     /// # Errors
-    /// The value is no such message.
+    /// The value is not an encoded `KeyValue`.
     pub fn key_value(&self) -> Result<KeyValue, Error> {
         KeyValue::decode(self.value).map_err(|cause| {
             let (key, length) = self.key.encode();

@@ -79,20 +79,18 @@ pub struct Summed<W> {
 }
 
 impl<W: Write> Summed<W> {
-    /// Creates a writer. Its checksum begins with the next byte.
     pub fn new(sink: W) -> Self {
         Self { sink, sum: Context::new(&SHA256) }
     }
 
-    /// The sink that gets the bytes.
     pub fn sink_mut(&mut self) -> &mut W {
         &mut self.sink
     }
 
-    /// Adds the checksum.
+    /// Appends the checksum, and returns the sink.
     ///
     /// # Errors
-    /// The sink does not take it.
+    /// Writing to the sink fails.
     pub fn finish(mut self) -> io::Result<W> {
         self.sink.write_all(self.sum.finish().as_ref())?;
         Ok(self.sink)

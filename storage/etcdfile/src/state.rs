@@ -28,7 +28,7 @@ use crate::error::Error;
 use crate::messages::{Alarm, Lease, Role, User};
 use crate::record::RecordKey;
 
-/// Everything but the keys. A field that a version does not write is empty.
+/// Everything in the database except the keys. A field that a version of etcd does not write is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// The last entry of the log that the database contains. 0 if it is not stored.
@@ -41,7 +41,6 @@ pub struct State {
     pub storage_version: Option<String>,
     /// The revision of the last compaction that was ordered.
     pub scheduled_compaction: Option<i64>,
-    /// The revision of the last compaction that was done.
     pub finished_compaction: Option<i64>,
     /// The lowest version that members may have, such as `3.6.0`.
     pub cluster_version: Option<String>,
@@ -60,16 +59,15 @@ pub struct State {
     pub roles: Vec<Role>,
 }
 
-/// Which members vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfState {
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
     /// Voters of the configuration that is being left.
     pub voters_outgoing: Vec<u64>,
-    /// Members that will be learners when that is done.
+    /// Members that become learners when the joint configuration ends.
     pub learners_next: Vec<u64>,
-    /// Whether the leader ends the change by itself.
+    /// Whether the leader leaves the joint configuration automatically.
     pub auto_leave: bool,
 }
 
@@ -117,7 +115,6 @@ impl State {
         Ok(state)
     }
 
-    /// Reads only the index of the last entry.
     pub(crate) fn consistent_index<S: ReadAt>(reader: &Reader<S>) -> Result<u64, Error> {
         let mut state = Self::default();
         for_each(reader, "meta", |key, value| state.read_meta(key, value))?;
@@ -338,7 +335,7 @@ pub(crate) fn object(value: &[u8]) -> Result<Fields, String> {
     }
 }
 
-/// The field if it is there. Go writes empty lists as `null`.
+/// Parses the field `name`. `None` if it is missing or `null`, which Go writes for an empty list.
 fn field<T>(
     fields: &Fields,
     name: &str,

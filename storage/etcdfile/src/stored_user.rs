@@ -1,7 +1,7 @@
 //! Reads a user from etcd's database.
 //!
-//! etcd stores the options of a user as the client has sent them, with all fields that it has skipped.
-//! prost refuses some of those: wrong wire types, deep groups, and numbers above 64 bits.
+//! etcd stores the options of a user as the client has sent them, including unknown fields. prost
+//! refuses some such fields: wrong wire types, deeply nested groups, and numbers above 64 bits.
 
 use prost::Message;
 
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_that_etcd_has_skipped_do_not_count() {
+    fn unknown_fields_in_the_options_of_a_user_are_ignored() {
         let no_password =
             |row: &[u8]| read(row).expect("etcd reads it").options.map(|it| it.no_password);
         assert_eq!(no_password(b"\x0a\x01a"), None);

@@ -14,8 +14,8 @@
 //! /1/…                           the keys of clients
 //! ```
 //!
-//! Laws: (1) the store is its snapshot and all later entries of the log, whatever the database has;
-//! (2) an error never repeats a value of a client.
+//! Laws: (1) the store is computed from its snapshot and all later log entries, whatever the
+//! database contains; (2) an error message never contains a client's value.
 //!
 //! Worked example: the snapshot of entry 10 has a learner, and entry 12 promotes it. The database
 //! ends with entry 15 and still lists a learner. After [`V2Store::catch_up`] it lists a voter.
@@ -172,8 +172,8 @@ impl V2Store {
         }
     }
 
-    /// Changes the members, unless etcd has refused the change. Returns the number of writes to the
-    /// store that etcd needs for it.
+    /// Applies a membership change, unless etcd has refused it. Returns the number of writes to the
+    /// v2 store that etcd makes for the change.
     fn change(&mut self, change: MemberChange, state: &State) -> u64 {
         match change {
             MemberChange::Add(member) if self.may_add(&member, state) => {
@@ -202,7 +202,8 @@ impl V2Store {
     fn may_add(&self, new: &Member, state: &State) -> bool {
         let id = new.id;
         let is_used = self.members.contains_key(&id) || self.removed.contains(&id);
-        // The limit on learners is a flag of etcd. The database shows whether it allowed this one.
+        // A flag of etcd limits the number of learners. The database shows whether etcd accepted
+        // this learner.
         let is_further_learner = new.is_learner && self.members.values().any(|old| old.is_learner);
         let is_in_database = state.members.iter().any(|member| member.id == id)
             || state.members_removed.contains(&id);

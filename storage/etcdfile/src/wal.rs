@@ -13,9 +13,9 @@
 //! Laws:
 //! 1. Only the last write can be torn. As in etcd, its remains are not part of the log. Any other
 //!    damage is an error that names the file and the position.
-//! 2. A torn write ends with a sector of 512 bytes or with the file, and its beginning states its
-//!    length. If more data follows, it cannot be told from damage, and the log is refused. Starting
-//!    etcd once repairs such a log.
+//! 2. A torn write stops at a sector boundary (512 bytes) or at the end of the file, and its header
+//!    states its length. If more data follows, the write looks like damage, and the log is refused.
+//!    Starting etcd once repairs such a log.
 //! 3. An entry replaces an earlier one with the same index, and all entries after that. Its term
 //!    may be lower than theirs (figure 8 of the Raft paper).
 //! 4. A snapshot from the leader replaces all entries, as soon as the log shows that the member has
@@ -43,22 +43,21 @@ pub struct Log<S> {
     content: Content,
 }
 
-/// What the records that were read so far add up to.
+/// The state of the log according to the records that were read so far.
 #[derive(Default)]
 struct Content {
     metadata: Metadata,
     hard_state: HardState,
-    /// The index of the last entry.
     last: u64,
     /// The first index of each term, and the term. The terms of earlier entries are unknown.
     terms: Vec<(u64, u64)>,
     /// The indexes of all snapshots, the member's own and those from a leader.
     snapshots: Vec<u64>,
-    /// A snapshot from the leader, while it is open whether the member has accepted it.
+    /// A snapshot from the leader that the member is not yet known to have accepted.
     received: Option<SnapshotMark>,
-    /// The last entry of the database.
+    /// The index of the last entry that the database contains.
     after: u64,
-    /// The entries that follow it.
+    /// The positions of the entries that the database lacks.
     entries: Vec<Place>,
 }
 
@@ -71,7 +70,6 @@ pub struct Metadata {
     pub cluster: u64,
 }
 
-/// The state that Raft keeps durable besides the entries.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct HardState {
     #[prost(uint64, tag = "1")]
@@ -85,7 +83,7 @@ pub struct HardState {
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Entry {
-    /// 0 is a request, 1 a change of the members.
+    /// 0 is a request, 1 a membership change.
     #[prost(int32, tag = "1")]
     pub kind: i32,
     #[prost(uint64, tag = "2")]
@@ -128,7 +126,6 @@ const SECTOR_BYTES: u64 = 512;
 /// The most bytes that a record has before its data.
 const HEAD_BYTES: u64 = 32;
 
-/// The position of an entry's record.
 #[derive(Clone, Copy)]
 struct Place {
     file: u32,
@@ -136,7 +133,7 @@ struct Place {
     offset: u64,
 }
 
-/// The [`Entry::kind`] of a change of the members.
+/// The [`Entry::kind`] of a membership change.
 pub const CHANGE: i32 = 1;
 
 impl Log<File> {
@@ -205,7 +202,6 @@ impl<S: ReadAt> Log<S> {
         self.content.metadata
     }
 
-    /// The state that Raft keeps durable besides the entries.
     pub fn hard_state(&self) -> HardState {
         self.content.hard_state
     }
@@ -341,7 +337,7 @@ impl Content {
         Ok(())
     }
 
-    /// Continues the log from the received snapshot, if its index passes the test (law 4).
+    /// Replaces all entries with the received snapshot (law 4), if `test` accepts the snapshot's index.
     fn accept_snapshot_if(&mut self, test: impl Fn(u64) -> bool) -> Result<(), String> {
         let Some(SnapshotMark { index, term }) = self.received.take_if(|mark| test(mark.index))
         else {
@@ -420,8 +416,8 @@ impl<S: ReadAt> Frames<'_, S> {
         let sum_before = self.sum;
         let record = decode::<Record>(bytes).ok().filter(|record| {
             if record.kind == SUM && number == 0 {
-                // The first file that is read continues the sum of an earlier file that is not
-                // read.
+                // The checksum continues from the previous file. For the first file that is read,
+                // it cannot be verified.
                 let fits = sum_before == 0 || record.sum == sum_before;
                 self.sum = record.sum;
                 return fits;
@@ -448,7 +444,7 @@ impl<S: ReadAt> Frames<'_, S> {
         }
     }
 
-    /// Whether the last sector of a record was not written (law 2).
+    /// Whether the record is a torn write: its last sector was not written (law 2).
     fn is_torn(&mut self, offset: u64, length: u64) -> Result<bool, Error> {
         let last_sector = (offset + length - 1) / SECTOR_BYTES * SECTOR_BYTES;
         let spans_sectors = last_sector >= offset;
@@ -531,7 +527,7 @@ fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, String> {
     M::decode(bytes).map_err(|cause| cause.to_string())
 }
 
-/// Sequence and first index, from a file's name.
+/// Parses the sequence number and the first index from a file's name.
 fn numbers(name: &str) -> Result<(u64, u64), Error> {
     let file = name.rsplit('/').next().unwrap_or(name);
     let parts = file.strip_suffix(".wal").and_then(|file| file.split_once('-'));

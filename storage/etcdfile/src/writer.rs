@@ -46,7 +46,7 @@ impl Plan {
     /// Adds a record whose value has this many bytes.
     ///
     /// # Errors
-    /// The record is not above the one before, or too large.
+    /// The record is too large, or its key is not greater than the previous record's.
     pub fn record(&mut self, key: RecordKey, value_bytes: usize) -> Result<(), WriteError> {
         let (key, length) = key.encode();
         self.plan.pair(&key[..length], value_bytes)
@@ -85,7 +85,7 @@ impl<W: Write> Writer<W> {
     /// Writes everything that comes before the records.
     ///
     /// # Errors
-    /// The sink does not take it.
+    /// Writing to the sink fails.
     pub fn new(layout: Layout, sink: W) -> Result<Self, WriteError> {
         let Layout { layout, rows } = layout;
         let mut writer = Self { writer: holdfast_bolt::Writer::new(layout, sink)?, rows };
@@ -99,7 +99,7 @@ impl<W: Write> Writer<W> {
     /// Writes the next record. Its value is an encoded [`KeyValue`](crate::KeyValue).
     ///
     /// # Errors
-    /// Another record was planned, or the sink does not take it.
+    /// The record differs from the plan, or writing to the sink fails.
     pub fn record(&mut self, key: RecordKey, value: &[u8]) -> Result<(), WriteError> {
         let (key, length) = key.encode();
         self.writer.pair(&key[..length], value)
@@ -112,7 +112,7 @@ impl<W: Write> Writer<W> {
     /// Writes everything that comes after the records. Only then the file is valid.
     ///
     /// # Errors
-    /// More records were planned, or the sink does not take the rest.
+    /// More records were planned, or writing to the sink fails.
     pub fn finish(mut self) -> Result<W, WriteError> {
         self.write_rows()?;
         self.writer.finish()

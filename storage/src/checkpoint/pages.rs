@@ -8,7 +8,6 @@ use crate::disk::{BLOCK, Buffer};
 use crate::state_files::manifest::FileRef;
 use crate::tree::{PageRef, PageWriter, Root};
 
-/// A page file that is being written.
 pub(super) struct PageFile {
     writer: PageWriter,
     /// The page written last; at the end, this is the root.

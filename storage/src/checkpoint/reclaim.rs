@@ -63,7 +63,7 @@ pub(crate) struct ReclaimSearch {
     stage: Stage,
     /// The usage of each sealed file.
     usages: Vec<Usage>,
-    /// The records that rule 3 makes readable.
+    /// Records that are readable as the previous change of a record above the compacted revision (rule 3).
     predecessors: Vec<RevSub>,
     /// The value files that are rewritten, and their readable records before the bound.
     group: Range<usize>,
@@ -72,18 +72,17 @@ pub(crate) struct ReclaimSearch {
     active: Vec<RevSub>,
 }
 
-/// The result of the search.
 pub(crate) struct ReclaimPlan {
     /// The value files that stay unchanged.
     pub(crate) stay: Vec<Arc<Sealed>>,
     /// The rewrite of other value files.
     pub(crate) rewriting: Option<Box<Rewriting>>,
-    /// The readable ones among the records that are in no file yet.
+    /// Selects the readable records among those that are in no file yet.
     pub(crate) run: Readable,
 }
 
-/// Tells which records of a sequence can be read. The sequence must have all readable records: if
-/// one is missing, that is damage, and must not look like a record that nobody can read.
+/// Tells which records of a sequence are still readable. A readable record that is missing from the
+/// sequence is reported as damage, and is not mistaken for a reclaimed one.
 #[derive(Debug)]
 pub(crate) struct Readable {
     /// All records from here on can be read.
@@ -93,7 +92,6 @@ pub(crate) struct Readable {
 }
 
 impl Readable {
-    /// All records can be read.
     pub(crate) fn all() -> Readable {
         Readable::new(RevSub::default(), Vec::new())
     }
@@ -206,8 +204,8 @@ impl ReclaimSearch {
         Ok(matches!(self.stage, Stage::Over))
     }
 
-    /// Tells the cache which records the compacted ones in memory have replaced. It learns that from written
-    /// blocks otherwise, but these records may never be written.
+    /// Tells the cache which older records were replaced by the compacted records in memory. The cache
+    /// normally learns this when blocks are written, but compacted records may never be written.
     fn note_replaced(&self) {
         let Values { source, .. } = &self.values;
         self.values.scan_active(RevSub::default(), &mut |record| {
@@ -266,8 +264,8 @@ impl ReclaimSearch {
             }
             ControlFlow::Continue(())
         })?;
-        // Members reclaim a deletion at different times. So a repaired block may name a deletion that
-        // this member lacks, or lack one that this member names. No read needs that record.
+        // Members reclaim the record of a deletion at different times. So a block repaired from a peer may
+        // refer to a deletion that this member lacks, or the reverse. No read needs the deletion's record.
         predecessors.extend(deletions.into_iter().filter(|at| !is_absent(values, *at)));
         Ok(next)
     }
@@ -310,8 +308,8 @@ impl ReclaimSearch {
         }
     }
 
-    /// Adds the records of rule 3 to the usage of their value files. Their sizes are unknown
-    /// without reading them, so the average of their value file is used.
+    /// Adds the records in `predecessors` (rule 3) to the usage of their value files. Their sizes
+    /// are unknown without reading them, so the average of their value file is used.
     fn weigh_past(&mut self) {
         let ReclaimSearch { values, usages, predecessors, .. } = self;
         for at in predecessors {
@@ -333,7 +331,7 @@ fn creates_its_key(record: &Record) -> bool {
     !record.tombstone && KeyValue::decode(&record.kv).is_some_and(|pair| pair.version == 1)
 }
 
-/// Whether the place of a record can be read, and does not have it.
+/// Whether the record `at` is certainly missing: the scan succeeds and does not find it.
 fn is_absent(values: &Values, at: RevSub) -> bool {
     let mut first = None;
     let scanned = values.scan(at, &mut |record| {
@@ -349,16 +347,16 @@ impl Usage {
         self.readable_bytes += bytes;
     }
 
-    /// Whether at least a fifth of the value file cannot be read.
+    /// Whether at least a fifth of the value file is no longer needed by any read.
     fn is_wasteful(&self) -> bool {
         self.bytes.saturating_sub(self.readable_bytes) * 5 >= self.bytes
     }
 }
 
-/// Chooses the value files that become one: the emptiest wasteful one, and value files beside it
-/// that are wasteful, too, or smaller than the group so far. Otherwise small value files would stay
-/// for ever. The readable records of the group have at most `bytes_max` bytes. A single file with more
-/// is chosen only if no other is wasteful, because the disk may have no room to rewrite it.
+/// Chooses the value files to merge: the emptiest wasteful file, and its neighbours that are
+/// wasteful or smaller than the group so far. Without the latter, small files would stay for ever.
+/// The readable records of the group have at most `bytes_max` bytes. A single file with more is
+/// chosen only if no other is wasteful, because the disk may have no room to rewrite it.
 fn choose(usages: &[Usage], bytes_max: u64) -> Range<usize> {
     let file_bytes_max = if bytes_max == 0 { 0 } else { bytes_max.max(FILE_BYTES_MAX) };
     let fits = |usage: &Usage| usage.readable > 0 && usage.readable_bytes <= file_bytes_max;
@@ -397,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_emptiest_goes_with_its_neighbours() {
+    fn the_emptiest_value_file_is_rewritten_with_its_wasteful_or_small_neighbours() {
         let chosen = |of: &[(u64, u64)], bytes_max| choose(&usages(of), bytes_max);
         assert_eq!(chosen(&[], 100), 0..0);
         assert_eq!(chosen(&[(100, 100), (100, 81)], 1000), 0..0, "not worth it");

@@ -14,7 +14,6 @@ use crate::values::active::ActiveRun;
 use crate::values::sealed::{Sealed, Source};
 use crate::values::writer::ValueFileWriter;
 
-/// A value file that is being written.
 #[derive(Debug)]
 pub(super) struct ValueFile {
     run: ActiveRun,

@@ -1,7 +1,7 @@
 //! Tells the system which parts of files will be read soon, unless it has them in its cache anyway.
 //!
-//! The advice lets the device read many blocks of a list at a time. For a block in the system's cache it
-//! only costs a system call. So samples decide whether it is given.
+//! The advice lets the device read many blocks of a range request in parallel. For a block in the system's
+//! cache, the advice wastes a system call. So some parts are sampled, to see whether they are cached.
 //!
 //! Law: after a sample that is not in the system's cache, the next [`ADVISED_AFTER_MISS`] parts get advice.
 //!
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_parts_near_a_missing_one_get_advice() {
+    fn only_parts_soon_after_a_cache_miss_get_advice() {
         let advised = |parts: u64, is_cached: fn(u64) -> bool| {
             let adviser = Adviser::default();
             (0..parts).filter(|number| adviser.needs_advice(|| is_cached(*number))).count()

@@ -26,7 +26,6 @@ impl Buffer {
         buffer
     }
 
-    /// Adds bytes at the end, growing when needed.
     pub fn extend(&mut self, bytes: &[u8]) {
         let end = self.len + bytes.len();
         self.reserve(end);
@@ -34,7 +33,6 @@ impl Buffer {
         self.len = end;
     }
 
-    /// Adds zero bytes up to the next multiple of `unit`.
     pub fn pad_to(&mut self, unit: usize) {
         let end = self.len.next_multiple_of(unit);
         self.reserve(end);
@@ -46,12 +44,10 @@ impl Buffer {
         self.len = self.len.min(len);
     }
 
-    /// Empties it, keeping the memory.
     pub fn clear(&mut self) {
         self.len = 0;
     }
 
-    /// Bytes it can hold without growing.
     pub fn capacity(&self) -> usize {
         self.memory.len()
     }

@@ -1,5 +1,5 @@
-//! What a real disk does for copies of a data directory: it tells a file from its copy, and keeps files
-//! aside that a start is about to remove.
+//! Support for copied data directories: distinguishes a file from its copy, and preserves files
+//! that a start is about to remove.
 //!
 //! Worked example: `tar` replaces `wal/end`. The new file has the same inode, and a later birth time.
 
@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 use super::free_space::FUSE;
 use super::{FileName, make_folder, rename_file, sync_name};
 
-/// What a file does not pass on to its copies.
+/// The identity of a file. A copy of the file has a different one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileId {
     pub inode: u64,
@@ -21,18 +21,19 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// `None` if the file system has nothing that stays the same for a file.
+    /// `None` if the file system has neither birth times nor stable inode numbers.
     pub fn of(file: &File) -> Option<FileId> {
         let meta = file.metadata().ok()?;
         let born = meta.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
         let born_ns = born.map_or(0, |born| born.as_nanos() as u64);
-        // A file system of FUSE may number its inodes anew at each mount.
+        // A FUSE file system may assign new inode numbers at each mount.
         let has_fixed_inodes =
             || rustix::fs::fstatfs(file).is_ok_and(|it| it.f_type as u32 != FUSE);
         (born_ns != 0 || has_fixed_inodes()).then_some(FileId { inode: meta.ino(), born_ns })
     }
 
-    /// The birth times decide if both are known, because a new file may get the inode of a removed one.
+    /// Compares the birth times if both are known, because a new file may reuse the inode of a
+    /// removed one.
     pub(crate) fn differs(self, other: FileId) -> bool {
         match self.born_ns.min(other.born_ns) {
             0 => self.inode != other.inode,
@@ -41,8 +42,8 @@ impl FileId {
     }
 }
 
-/// Gives each file a second name in `root/aside`. A folder on another file system gets `aside` itself, and
-/// a link leads there.
+/// Hard-links each file into `root/aside`. If a file's folder is on another file system, `aside` is
+/// created in that folder, and a symlink leads there.
 pub(super) fn keep_aside(root: &Path, aside: &str, files: &[FileName]) -> io::Result<()> {
     for file in files {
         let (from, folder) = (root.join(&*file.0), root.join(aside).join(file.folder()));
@@ -65,7 +66,7 @@ pub(super) fn keep_aside(root: &Path, aside: &str, files: &[FileName]) -> io::Re
     Ok(())
 }
 
-/// An interrupted start may have made the link already.
+/// Creates a durable hard link. An existing one is no error: an interrupted start may have made it.
 fn link(from: &Path, folder: &Path, name: &str) -> io::Result<()> {
     if !folder.is_dir() {
         make_folder(folder)?;

@@ -46,7 +46,6 @@ impl Handle {
     }
 }
 
-/// All descriptors that a disk keeps.
 pub(super) struct Descriptors {
     /// The reserve consists of descriptors of this folder.
     root: Arc<OpenFolder>,
@@ -60,7 +59,6 @@ struct Kept {
 }
 
 impl Descriptors {
-    /// No open files, and a full reserve.
     pub fn new(root: Arc<OpenFolder>) -> io::Result<Descriptors> {
         let reserve =
             (0..RESERVE).map(|_| root.open_file(".", FOLDER)).collect::<io::Result<_>>()?;
@@ -96,7 +94,7 @@ impl Descriptors {
         true
     }
 
-    /// Closes one descriptor of the reserve, if the reserve is full. Returns whether it has.
+    /// Closes one descriptor of the reserve, if the reserve is full. Returns whether one was closed.
     pub fn lend(&self) -> bool {
         let mut kept = self.lock();
         kept.reserve.len() == RESERVE && kept.reserve.pop().is_some()
@@ -108,7 +106,6 @@ impl Descriptors {
         while kept.files.len() > files_max && kept.close_one(None) {}
     }
 
-    /// The descriptors of a file, if it is open.
     pub fn get(&self, file: &FileName) -> Option<Arc<Handle>> {
         self.lock().files.get(file).cloned()
     }
@@ -135,7 +132,7 @@ impl Descriptors {
         self.lock().files.remove(file);
     }
 
-    /// A panic cannot leave the collections half changed.
+    /// Ignores a poisoned lock, because a panic cannot leave the collections half changed.
     fn lock(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -146,7 +143,7 @@ impl Kept {
     /// one. `data` comes before `wal`. Returns whether there was such a file.
     fn close_one(&mut self, beside: Option<&FileName>) -> bool {
         let is_idle = |(_, handle): &(&FileName, &Arc<Handle>)| Arc::strong_count(handle) == 1;
-        // Data files have random names, so the neighbour of one is a random choice.
+        // Data files have random names, so closing the neighbour by name amounts to random eviction.
         let neighbour = beside.and_then(|file| {
             let mut idle = self.files.range(file.clone()..).chain(&self.files).filter(is_idle);
             idle.find(|(name, _)| name.folder() == file.folder())

@@ -1,4 +1,5 @@
-//! Words for the errors of the system: another text that keeps the error's number, and advice.
+//! Makes system errors readable: replaces an error's text while keeping its errno, and gives advice
+//! to the operator.
 //!
 //! Worked example: the sync of a folder fails with EIO. The error gets the folder's path, and the advice
 //! is about the disk, and not about permissions.
@@ -9,7 +10,7 @@ use holdfast_core::store::SystemError;
 
 use super::{is_full, shows_damage};
 
-/// An error with this text, and with the kind and the number of another one.
+/// An error with this text, and with the kind and errno of `error`.
 pub fn explained(error: SystemError, text: String) -> io::Error {
     let source = error.number.map(io::Error::from_raw_os_error);
     io::Error::new(error.kind, Explained { text, source })

@@ -57,7 +57,6 @@ pub struct FileOptions {
     pub no_fsync: bool,
 }
 
-/// A directory that acts as a [`Disk`].
 pub struct FileDisk {
     tree: OpenTree,
     options: FileOptions,
@@ -90,7 +89,7 @@ impl FileDisk {
         folders.sync_inherited(dir).map_err(|error| named("sync the directory", dir, &error))?;
         let log_apart = take_log(&tree)?;
         tree.root.keep_cleaners_out();
-        // The folder may be a link. Its first use reports an error.
+        // The folder may be a link. An error here is ignored, because the folder's first use reports it.
         drop(tree.folder("data").inspect(|data| data.keep_cleaners_out()));
         let descriptors = Descriptors::new(tree.root.clone()).map_err(unopened)?;
         let notes = match options.no_fsync {
@@ -110,7 +109,7 @@ impl FileDisk {
         })
     }
 
-    /// Remarks for the operator on how this directory is written, each once.
+    /// Notes for the operator on how this directory is written, without duplicates.
     pub fn notes(&self) -> Vec<String> {
         held(&self.notes).clone()
     }
@@ -235,11 +234,12 @@ impl FileDisk {
         };
         let log = if self.overwrites_need_room() { LOG_ROOM.min(total / 64) } else { 0 };
         let rest = match self.log_apart.is_some() {
-            // They do not share free space.
+            // The log and the other files are on different file systems.
             true => 0,
             false => room_beside(file, len, CHECKPOINT_ROOM.min(total / 8), log),
         };
-        // A checkpoint writes little more than the member's files hold. They are listed only if that matters.
+        // A checkpoint needs little more room than the member's files take. These are listed only
+        // if room is short.
         let rest = match len + rest > free && rest > CHECKPOINT_ROOM_MIN {
             true => rest.min(CHECKPOINT_ROOM_MIN + len + self.used_bytes().unwrap_or(rest)),
             false => rest,
@@ -253,7 +253,7 @@ impl FileDisk {
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
     }
 
-    /// The bytes of the log and of the state.
+    /// The total size of the files of the log and of the state.
     fn used_bytes(&self) -> io::Result<u64> {
         Ok(self.list("wal")?.iter().chain(&self.list("data")?).map(|(_, len)| len).sum())
     }
@@ -465,7 +465,7 @@ impl Disk for FileDisk {
     }
 
     fn overwrites_need_room(&self) -> bool {
-        // The question is about the log, which overwrites its files.
+        // Only the log's file system matters, because the log overwrites its files.
         let stat = rustix::fs::fstatfs(self.log_volume());
         !stat.is_ok_and(|stat| IN_PLACE.contains(&(stat.f_type as u32)))
     }
@@ -514,11 +514,11 @@ impl From<io::Error> for Failed {
 /// of a million keys. At most an eighth of the file system stays free.
 const CHECKPOINT_ROOM: u64 = 192 << 20;
 
-/// The same for a member whose files are empty.
+/// The bytes that the log leaves free for a checkpoint even if the member's files are empty.
 const CHECKPOINT_ROOM_MIN: u64 = 16 << 20;
 
-/// Bytes that other files leave free where overwriting a block needs room: half of the log's
-/// reserve, which is smaller on a small file system.
+/// Bytes that files other than log segments leave free, if overwriting a block needs room. This is
+/// half of the log's reserve, which is smaller on a small file system.
 const LOG_ROOM: u64 = 4 << 20;
 
 /// Bytes that must stay free beside a new file of `len` bytes: `checkpoint` for a segment of the
@@ -539,8 +539,8 @@ fn lock(dir: &OpenFolder) -> io::Result<OwnedFd> {
     lock_for(&file, &path, dir.path()).map(|()| file)
 }
 
-/// Opens the log's folder if it exists, locks it if it is linked, and waits for earlier writes.
-/// Returns it if the link leads to another file system.
+/// Opens the log's folder if it exists, locks it if it is a symlink, and waits for writes of an
+/// earlier process. Returns the folder if it is on another file system.
 fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
     let path = tree.root.path().join("wal");
     let is_linked = rustix::fs::readlinkat(&*tree.root, "wal", Vec::new()).is_ok();
@@ -555,7 +555,7 @@ fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
         let place = path.canonicalize().unwrap_or(path);
         lock_for(&*log, &place, &place)?;
     } else {
-        // A cleaner may reach a mounted folder by another path.
+        // If the folder is a mount point, systemd-tmpfiles may reach it by another path.
         log.keep_cleaners_out();
     }
     wait_for_writes(&log, WRITES_LAST)?;
@@ -617,10 +617,10 @@ fn named(what: &str, path: &Path, error: &io::Error) -> io::Error {
     super::explained(SystemError::of(error), format!("cannot {what} {}: {error}", path.display()))
 }
 
-/// Writes one block through the cache and makes the kernel write it back at once, in parallel to
-/// the direct write that follows. A log batch and its descriptor then take 150 us instead of 180.
-/// The advice also drops the page from the cache once it is clean, like the advice at the opening
-/// of a log file. So no later run reads such a page after a failed flush.
+/// Writes one block through the page cache and starts its writeback at once, in parallel to the
+/// direct write that follows. A log batch and its descriptor then take 150 us instead of 180. The
+/// `DontNeed` advice also drops the page from the cache once it is clean, as at the opening of a
+/// log file. So no later run reads a stale page after a failed flush.
 fn write_beside(handle: &Handle, bytes: &[u8], offset: u64) -> io::Result<()> {
     write_fully(bytes, offset, |bytes, at| pwrite(&handle.buffered, bytes, at))?;
     let len = NonZeroU64::new(bytes.len() as u64);
@@ -629,7 +629,6 @@ fn write_beside(handle: &Handle, bytes: &[u8], offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Asserts that the parts are aligned to blocks.
 pub(super) fn check_aligned(file: &FileName, parts: &[(u64, Buffer)]) {
     for (offset, bytes) in parts {
         let aligned = offset % BLOCK as u64 == 0 && bytes.len() % BLOCK == 0;
@@ -688,13 +687,13 @@ mod tests {
     use crate::test_aids::conformance;
 
     #[test]
-    fn conforms() {
+    fn the_file_disk_conforms() {
         let scratch = tempfile::tempdir().expect("a folder");
         conformance(&FileDisk::open_with(scratch.path(), Default::default()).expect("opens"));
     }
 
     #[test]
-    fn conforms_without_fsync() {
+    fn the_file_disk_conforms_without_fsync() {
         let scratch = tempfile::tempdir().expect("a folder");
         let disk = FileDisk::open_with(scratch.path(), FileOptions { no_fsync: true });
         let disk = disk.expect("opens");
@@ -703,7 +702,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_opener_is_told_so() {
+    fn opening_a_directory_that_is_in_use_fails_as_busy() {
         let scratch = tempfile::tempdir().expect("a folder");
         let first = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
         let error =
@@ -773,7 +772,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_keeps_its_kind() {
+    fn a_write_to_a_full_disk_fails_with_storage_full() {
         let full = |_: &[u8], _| Err(io::Error::from(Errno::NOSPC));
         let error = write_fully(b"x", 0, full).expect_err("is full");
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);

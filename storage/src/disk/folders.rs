@@ -28,7 +28,7 @@ use super::{FileOptions, OpenFolder};
 type SyncFolder = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
 pub(super) struct Folders {
-    /// Is called instead of the system.
+    /// Replaces the real sync of a folder, in tests.
     stand_in: Option<SyncFolder>,
 }
 
@@ -77,7 +77,6 @@ impl Folders {
         self.sync_name(to)
     }
 
-    /// Makes the name of a file or folder durable.
     fn sync_name(&self, path: &Path) -> io::Result<()> {
         use io::ErrorKind::{PermissionDenied, Unsupported};
         match self.sync(above(path)).map_err(|error| (error.kind(), error)) {
@@ -123,7 +122,6 @@ impl Folders {
         self.sync_own_name(folder)
     }
 
-    /// Makes only the folder's own name durable.
     fn sync_own_name(&self, folder: &Path) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
         match self.try_sync(above(folder)).map_err(|error| error.kind()) {
@@ -177,7 +175,7 @@ pub fn make_folder(folder: &Path) -> io::Result<()> {
 /// durable afterwards.
 ///
 /// # Errors
-/// The system refuses. The file may then be missing or cut short.
+/// A system call fails. The file may then be missing or truncated.
 pub fn write_file(file: &Path, bytes: &[u8]) -> io::Result<()> {
     Folders::new(FileOptions::default()).write(file, bytes)
 }
@@ -186,7 +184,7 @@ pub fn write_file(file: &Path, bytes: &[u8]) -> io::Result<()> {
 /// durable afterwards.
 ///
 /// # Errors
-/// The system refuses. If only the sync has failed, the file already has its new name.
+/// A system call fails. If only the sync has failed, the file already has its new name.
 pub fn rename_file(from: &Path, to: &Path) -> io::Result<()> {
     Folders::new(FileOptions::default()).rename(from, to)
 }
@@ -241,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_of_a_name_is_durable_when_its_order_has_ended() {
+    fn every_change_of_a_file_name_is_durable_when_its_operation_has_ended() {
         let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         // The two folders above the disk's own folder are missing, too.
         let root = scratch.path().join("some/where/member");
@@ -268,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_killed_process_has_left_is_durable_after_the_start() {
+    fn unsynced_names_of_a_killed_process_are_durable_after_the_start() {
         let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         fs::create_dir_all(scratch.path().join("member/wal")).expect("it is made");
         fs::write(scratch.path().join("member/wal/1.seg"), "x").expect("it is written");
@@ -278,7 +276,7 @@ mod tests {
         drop(disk);
     }
 
-    /// Root can open every folder, so a link that leads nowhere stands for the one in `wal`.
+    /// Root can open every folder, so a dangling link simulates the unreadable folder in `wal`.
     #[test]
     fn a_disk_opens_beside_folders_that_only_root_can_read() {
         let scratch = tempfile::tempdir().expect("a folder");
@@ -320,9 +318,8 @@ mod tests {
         assert!(open(Errno::IO).is_err(), "other errors count");
     }
 
-    /// A folder whose sync fails once.
     #[test]
-    fn a_name_whose_folder_could_not_be_synced_is_not_said_to_be_durable() {
+    fn an_operation_fails_if_the_sync_of_its_folder_fails() {
         let (scratch, durable) = (tempfile::tempdir().expect("a folder"), Durable::default());
         let (folders, fails) = (durable.folders(), Arc::new(Mutex::new(false)));
         let failing = fails.clone();

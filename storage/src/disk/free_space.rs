@@ -4,8 +4,8 @@
 //!
 //!  - ext2 to ext4 reserve blocks for one user, who is root by default, for one group, and for processes
 //!    with CAP_SYS_RESOURCE. Root of a user namespace has no such right.
-//!  - Some file systems of FUSE report a size, and never any free space. They count as empty, so only
-//!    a refused write shows that they are full.
+//!  - Some FUSE file systems report a size, but always zero free space. They are treated as empty,
+//!    so only a refused write shows that they are full.
 //!
 //! Left out: a trial allocation. It would take all free space from other programs for a moment. So the
 //! reserved blocks below an overlay or a network file system do not count.
@@ -30,7 +30,6 @@ const UNUSABLE_BLOCKS: u64 = 4096;
 /// The bit of CAP_SYS_RESOURCE in a set of capabilities.
 const SYS_RESOURCE: u64 = 1 << 24;
 
-/// What is known about the file system of one folder.
 #[derive(Debug, Default)]
 pub(super) struct FreeSpace {
     has_reserve: OnceLock<bool>,
@@ -53,7 +52,8 @@ impl FreeSpace {
         Ok(DiskSpace { free: bytes(free), total: bytes(stat.f_blocks) })
     }
 
-    /// `None` if `/proc` cannot be read. The next call tries again, because descriptors may be lacking.
+    /// Whether this process may use the reserved blocks. `None` if `/proc` cannot be read. That is
+    /// not cached, because file descriptors may only be lacking for now.
     fn has_reserve(&self, folder: BorrowedFd<'_>) -> Option<bool> {
         if let Some(known) = self.has_reserve.get() {
             return Some(*known);
@@ -84,7 +84,8 @@ fn is_privileged(status: &str, options: &str) -> bool {
     };
     let owner = |name: &str| options.split(',').find_map(|one| one.strip_prefix(name));
     let (user, group) = (owner("resuid=").unwrap_or("0"), owner("resgid=").unwrap_or("0"));
-    // The last of the four ids counts for files. The kernel gives the group 0 no right.
+    // The last of the four ids is the one for file access. The kernel gives group 0 no right to
+    // reserved blocks.
     let mut groups = values("Gid:").last().into_iter().chain(values("Groups:"));
     let capabilities = values("CapEff:").find_map(|set| u64::from_str_radix(set, 16).ok());
     values("Uid:").last() == Some(user)

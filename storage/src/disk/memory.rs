@@ -44,7 +44,6 @@ impl MemoryDisk {
         MemoryDisk { overwrites_elsewhere: true, ..self }
     }
 
-    /// A copy of every file.
     pub fn image(&self) -> Image {
         self.files().clone()
     }
@@ -157,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conforms() {
+    fn the_memory_disk_conforms() {
         crate::test_aids::conformance(&MemoryDisk::new());
     }
 }

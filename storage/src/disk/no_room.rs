@@ -28,7 +28,8 @@ pub struct NoRoom {
 }
 
 impl NoRoom {
-    /// The error of a write that failed for this cause. It contains the write if the disk is full.
+    /// Makes the error for a write that failed with `cause`. If the disk is full, the error
+    /// contains the write.
     pub fn error(cause: io::Error, file: FileName, parts: Vec<(u64, Buffer)>) -> io::Error {
         match is_full(&cause) {
             true => io::Error::new(cause.kind(), NoRoom { file, parts, cause }),
@@ -36,7 +37,6 @@ impl NoRoom {
         }
     }
 
-    /// Whether an error contains a write.
     pub(super) fn is_in(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|inner| inner.is::<NoRoom>())
     }
@@ -49,7 +49,7 @@ impl NoRoom {
         error.downcast()
     }
 
-    /// The operation that writes and syncs it again.
+    /// The operation that repeats the write, with a sync.
     pub fn into_order(self) -> DiskOp {
         DiskOp::Write { file: self.file, parts: self.parts, sync: true }
     }

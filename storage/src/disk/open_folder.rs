@@ -25,8 +25,8 @@ use rustix::io::Errno;
 use super::DiskSpace;
 use super::free_space::FreeSpace;
 
-/// The number of failed looks in a row that count as a misplacement. A single one may come from a
-/// network file system, or from a lack of memory.
+/// After this many failed checks of the path in a row, the folder counts as moved. A single failure
+/// may come from a network file system, or from a lack of memory.
 const FAILED_LOOKS: u32 = 8;
 
 /// A folder that stays the same, whatever happens to its path.
@@ -35,13 +35,12 @@ const FAILED_LOOKS: u32 = 8;
 pub struct OpenFolder {
     path: PathBuf,
     fd: OwnedFd,
-    /// The failed looks since the last one that found the folder at its path.
+    /// The failed checks in a row since the folder was last found at its path.
     failures: AtomicU32,
     free_space: FreeSpace,
 }
 
 impl OpenFolder {
-    /// Opens the folder that the path names now.
     pub fn open(path: &Path) -> io::Result<OpenFolder> {
         Ok(OpenFolder::new(path.to_path_buf(), open_at(CWD, path, FOLDER)?))
     }
@@ -64,7 +63,7 @@ impl OpenFolder {
     /// Calls `work` with the [fixed path](OpenFolder::fixed_path).
     ///
     /// # Errors
-    /// That of `work`, with the path that the operator knows.
+    /// The error of `work`, with the fixed path replaced by the path that the operator knows.
     pub fn within<T>(&self, work: impl FnOnce(&Path) -> Result<T, String>) -> Result<T, String> {
         let fixed = self.fixed_path();
         let known =
@@ -72,7 +71,7 @@ impl OpenFolder {
         work(&fixed).map_err(known)
     }
 
-    /// What the path names instead of this folder, as a sentence.
+    /// Returns a message for the operator if the path no longer leads to this folder.
     pub(crate) fn misplacement(&self) -> Option<String> {
         let look = self.is_at(&self.path);
         let failures = match look {
@@ -92,21 +91,23 @@ impl OpenFolder {
         Some(format!("{} {seen}", self.path.display()))
     }
 
-    /// Takes a shared lock until the folder is closed. systemd-tmpfiles deletes nothing below a folder
-    /// that it cannot lock exclusively. If it has the lock now, a thread takes it afterwards.
+    /// Takes a shared lock until the folder is closed. systemd-tmpfiles deletes nothing below a
+    /// folder that it cannot lock exclusively. If the folder is locked at the moment, a background
+    /// thread waits for the lock.
     pub fn keep_cleaners_out(&self) {
         // A file system without locks stays unprotected.
         if flock(self, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
             && let Ok(copy) = self.fd.try_clone()
         {
-            // Both descriptors share the lock, so it outlasts the copy.
+            // Both descriptors share the lock, so the lock stays when `copy` is closed.
             let wait =
                 move || rustix::io::retry_on_intr(|| flock(&copy, FlockOperation::LockShared));
             drop(std::thread::Builder::new().name("folder-lock".to_owned()).spawn(wait));
         }
     }
 
-    /// No other folder can get the inode's number while this one is open.
+    /// Whether `path` leads to this folder. Comparing inodes suffices, because the inode of an open
+    /// folder cannot be reused.
     fn is_at(&self, path: &Path) -> Result<bool, Errno> {
         let named = rustix::io::retry_on_intr(|| rustix::fs::stat(path))?;
         let own = rustix::io::retry_on_intr(|| rustix::fs::fstat(&self.fd))?;
@@ -195,14 +196,14 @@ impl OpenTree {
         Ok(rustix::fs::unlinkat(&*self.root, name, AtFlags::REMOVEDIR)?)
     }
 
-    /// The first misplacement of any of the folders.
+    /// Returns a message about the first folder whose path no longer leads to it.
     pub fn misplacement(&self) -> Option<String> {
         // A file system may hang, so the lock is released first.
         let below = Vec::from_iter(self.below().values().cloned());
         [&self.root].into_iter().chain(&below).find_map(|folder| folder.misplacement())
     }
 
-    /// A panic cannot leave the map half changed.
+    /// Ignores a poisoned lock, because a panic cannot leave the map half changed.
     fn below(&self) -> MutexGuard<'_, BTreeMap<String, Arc<OpenFolder>>> {
         self.below.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_stays_in_its_folders_and_tells_while_their_paths_name_others() {
+    fn a_disk_keeps_using_its_moved_folders_and_reports_the_move() {
         for moved in ["dir", "dir/member", "dir/member/data", "log"] {
             let scratch = tempfile::tempdir().expect("a folder");
             let path = |name: &str| scratch.path().join(name);
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaner_can_lock_no_folder_of_an_open_disk() {
+    fn no_folder_of_an_open_disk_can_be_locked_exclusively_by_a_cleaner() {
         let scratch = tempfile::tempdir().expect("a folder");
         let folders = ["member", "data", "wal"].map(|name| scratch.path().join(name));
         folders.iter().for_each(|folder| fs::create_dir(folder).expect("it is made"));
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_that_proves_nothing_counts_only_if_it_lasts() {
+    fn a_transient_error_of_a_path_counts_as_misplacement_only_if_it_repeats() {
         let scratch = tempfile::tempdir().expect("a folder");
         let [path, real] = ["link", "real"].map(|name| scratch.path().join(name));
         let point_at = |target: &Path| {

@@ -14,7 +14,7 @@ use super::{DiskOp, Owner, Token};
 pub(crate) enum Purpose {
     /// A file of the checkpoint with this manifest id.
     Checkpoint(u64),
-    /// The superblock of the engine's phase.
+    /// The superblock that the engine's current phase writes.
     Superblock,
     /// A file of a snapshot from another member, with the receiver's number for the operation.
     Receive(u64),

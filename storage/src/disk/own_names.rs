@@ -1,7 +1,7 @@
 //! Tells a member's files from those that other programs have put into its folders.
 //!
-//! Law: only a file with one of these names is opened or removed because a listing has it. FORMAT.md
-//! describes each.
+//! Law: among the files of a directory listing, only those with one of these names are opened or
+//! removed. FORMAT.md describes each name.
 //!
 //! Worked example: a start removes `wal/000000000000002a.new`, and leaves `wal/notes.new` alone.
 
@@ -27,7 +27,7 @@ impl FileName {
         names.contains(&name.strip_suffix(".new").unwrap_or(name))
     }
 
-    /// Whether a member gives this name to a file until the file is complete.
+    /// Whether this is a temporary name, which a member's file has until it is complete.
     pub(crate) fn is_unfinished(&self) -> bool {
         self.is_own() && self.name().ends_with(".new")
     }
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_of_the_format_is_own() {
+    fn every_file_name_of_the_format_is_recognised_as_own() {
         let listing =
             include_str!("../../FORMAT.md").split("```").nth(1).expect("the list of files");
         let paths = listing.lines().filter_map(|line| line.split_whitespace().next());

@@ -6,10 +6,9 @@
 //!
 //! Checkpoints are written with O_DIRECT, so each piece reaches the device when it is written.
 //!
-//! There is no pause while the log is idle, which includes the time in which the log waits for the
-//! segment that is being zeroed. There is no pause either while the writer is behind the log:
-//! checkpoints must store everything that the log takes, and must free the space of what it makes
-//! unreadable.
+//! There is no pause while the log is idle, or waits for the segment that is being zeroed. There is
+//! no pause either while the writer lags behind the log, because checkpoints must keep up: they
+//! store all new data, and free the space of the data that it replaces.
 //!
 //! A flush of the log also flushes the pieces before it. If the log makes none for a while, the
 //! writer itself flushes now and then. Otherwise the device would gather tens of megabytes, and the
@@ -26,7 +25,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The state that decides about pauses and flushes.
 #[derive(Debug)]
 pub(super) struct Pace {
     since: Instant,
@@ -40,7 +38,7 @@ pub(super) struct Pace {
     run: Mutex<Run>,
 }
 
-/// Pieces that follow each other without a long gap.
+/// A series of checkpoint pieces that are written without a long gap.
 #[derive(Debug)]
 struct Run {
     ended: Instant,
@@ -60,9 +58,9 @@ const REST_MAX: Duration = Duration::from_millis(20);
 /// The log is idle if it has not been written for this many milliseconds.
 const IDLE_MS: u64 = 20;
 
-/// Bytes of pieces that must be written while the log writes `log_bytes`: a quarter more, because a
-/// checkpoint also writes an index. In a long run more than twice as many, because the run then has
-/// more to write than the records of the log.
+/// The bytes that checkpoints must write while the log writes `log_bytes`. That is a quarter more,
+/// because a checkpoint also writes an index. In a long run it is more than twice as many, because
+/// the run then has more to write than the log's new records.
 ///
 /// Measured with puts of 1 KiB by 256 clients, and a compaction every two seconds: without this
 /// minimum, checkpoints fell behind, and the server's memory grew from 240 MB to 1.5 GB in 45
@@ -73,7 +71,7 @@ fn bytes_due(log_bytes: u64) -> u64 {
     log_bytes + log_bytes / 4 + log_bytes.saturating_sub(SHORT_RUN_BYTES)
 }
 
-/// About the bytes that the log takes while a checkpoint of only that log is written.
+/// Roughly how many bytes the log writes during a checkpoint that stores only the log's new records.
 const SHORT_RUN_BYTES: u64 = 64 << 20;
 
 /// The largest number of bytes that wait for a flush. Flushing them takes some ten milliseconds.
@@ -147,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_piece_rests_only_beside_the_log() {
+    fn a_checkpoint_piece_is_followed_by_a_pause_only_while_the_log_is_busy() {
         let (pace, piece) = (Pace::new(), Duration::from_millis(5));
         let took = |pace: &Pace| {
             let began = Instant::now();
@@ -166,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_flush_of_the_log_takes_along_is_flushed_now_and_then() {
+    fn checkpoint_pieces_are_flushed_periodically_if_the_log_does_not_flush() {
         let pace = Pace::new();
         let flushes = |pieces: usize, log: bool| {
             let mut flushes = 0;
@@ -187,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_does_not_rest() {
+    fn a_checkpoint_is_behind_until_it_has_written_enough_more_than_the_log() {
         let pace = Pace::new();
         let behind = |bytes| pace.is_behind(bytes, Instant::now());
         pace.log_writes(1000);

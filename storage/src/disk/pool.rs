@@ -112,7 +112,7 @@ fn perform_run(disk: &dyn Disk, mut run: Vec<(Token, DiskOp)>, into: &mut Vec<Co
     written.for_each(|completion| completion.result = Err(failure.error()));
 }
 
-/// Why an operation failed that others share a sync with.
+/// The failure of an operation that shares a sync with other operations.
 struct Failure {
     error: SystemError,
     cause: String,
@@ -133,7 +133,7 @@ impl Failure {
         super::explained(self.error, self.cause.clone())
     }
 
-    /// The error of an operation behind the failed one. It is not performed.
+    /// Makes the error for `op`, which was queued behind the failed operation and is not performed.
     fn shared_by(&self, op: DiskOp) -> io::Error {
         match op {
             DiskOp::Write { file, parts, .. } if self.is_for_room => {

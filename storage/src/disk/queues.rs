@@ -68,7 +68,6 @@ fn open(dir: &Path) -> Arc<FileDisk> {
     }
 }
 
-/// Waits until `count` operations have completed.
 fn reap(queue: &dyn DiskQueue, count: usize) -> Vec<Completion> {
     let mut done = Vec::new();
     let start = Instant::now();
@@ -128,12 +127,12 @@ impl Disk for Queued {
 }
 
 #[test]
-fn conforms() {
+fn every_disk_queue_conforms() {
     each(|dir, make| conformance(&Queued::new(open(dir), make)));
 }
 
 #[test]
-fn every_order_is_answered_once() {
+fn every_operation_gets_exactly_one_completion() {
     each(|dir, make| {
         let disk = open(dir);
         let queue = make(disk.clone()).expect("worked before");
@@ -184,13 +183,13 @@ fn commit(wal: &mut Wal, queue: &dyn DiskQueue, len: usize) {
             wal.completed(completion.token.number, completion.result, &mut ops).expect("works");
         }
     }
-    // The last completion may have ordered a spare segment.
+    // The last completion may have requested a preallocated segment.
     ops.drain(..).for_each(|(token, op)| queue.submit(token, op));
     queue.kick();
 }
 
 #[test]
-fn a_log_comes_back_after_each_run() {
+fn a_log_written_through_a_queue_is_recovered_after_each_run() {
     let options = WalOptions { segment_bytes: 64 << 10, depth: 2, ..WalOptions::default() };
     each(|dir, make| {
         for run in 0..4 {

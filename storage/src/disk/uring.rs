@@ -183,7 +183,8 @@ impl Drop for Uring {
     fn drop(&mut self) {
         let State { ring, ended } = self.state.get_mut();
         while ring.is_busy() {
-            // If waiting fails, the ring leaks its buffers (law 1 of the ring).
+            // If waiting fails, the ring leaks its buffers, because the kernel may still read them
+            // (law 1 of the ring).
             if ring.wait(ended).is_err() {
                 return;
             }

@@ -64,8 +64,9 @@ impl Engine {
         true
     }
 
-    /// Skips a merge soon after a failure. A damaged file would let every one fail, and each failure
-    /// makes the next checkpoint write all pages. A conversion for an older member is not skipped.
+    /// Skips merging soon after a failed checkpoint. A damaged file would make every merge fail,
+    /// and each failure makes the next checkpoint write all pages. A conversion to the format of an
+    /// older member is not skipped.
     fn unless_skipped(&mut self, reclaim: Reclaim) -> Reclaim {
         let converts = self.formats == Formats::First && self.durable.formats() == Formats::Newest;
         if reclaim != Reclaim::SmallFiles || converts || self.merges_skipped == 0 {
@@ -135,7 +136,7 @@ impl Engine {
         self.report_failure(cause);
     }
 
-    /// [`Engine::take_events`] adds whether the disk is failing.
+    /// Queues the event for a failed checkpoint. [`Engine::take_events`] sets `is_disk_failing` later.
     fn report_failure(&mut self, cause: Fault) {
         self.events.push(EngineEvent::CheckpointFailed { cause, is_disk_failing: false });
     }
@@ -164,7 +165,7 @@ impl Engine {
         self.phase = Phase::Committing { attempt: Attempt::First, new, written, next: None };
     }
 
-    /// Puts a checkpoint to use whose superblock is durable.
+    /// Switches to a checkpoint after its superblock has become durable.
     pub(super) fn committed(&mut self, new: NewSuperblock, written: Written) {
         self.failed_writes = 0;
         self.state.seal(written.value_files.clone(), written.run);
@@ -220,7 +221,7 @@ impl Engine {
     }
 }
 
-/// The checkpoints after a failed one that merge no files.
+/// After a failed checkpoint, this many checkpoints merge no files.
 const MERGES_SKIPPED: u32 = 32;
 
 pub(super) const CHECKPOINT: &str = "cannot write a checkpoint";

@@ -7,7 +7,7 @@
 //! files of both states stay, no other superblock is written, and the write is repeated until there
 //! is room.
 //!
-//! Worked example: the disk is full, and the superblocks 7 and 8 are both complete. 8 counts, the
+//! Worked example: the disk is full, and the superblocks 7 and 8 are both complete. 8 is used, the
 //! files of 7 stay, and no checkpoint begins. A second later there is room: 8 is written, and then
 //! the files of 7 are removed.
 
@@ -36,8 +36,8 @@ pub(super) fn confirm(
     }
 }
 
-/// The files of the state that a pair's superblock refers to. None if its manifest is gone: that
-/// state was given up, and cannot come back.
+/// The files of the state that the superblock in `pair` refers to. Empty if the state's manifest is
+/// gone: that state was given up, and cannot come back.
 pub(super) fn files_of(disk: &dyn Disk, pair: Pair) -> Vec<Arc<DataFile>> {
     let read = |file: &FileName, len: u64| {
         let mut bytes = vec![0; usize::try_from(len.min(MANIFEST_BYTES_MAX)).unwrap_or(0)];

@@ -3,8 +3,8 @@
 //! A checkpoint may have ended while the folder was copied. The superblock then names files that the copy
 //! lacks, and the copy may have all files of the state before or after it.
 //!
-//! Worked example: the tool has listed the files of 90@2, and has copied the superblock of 140@2. The
-//! member gets a new superblock for 90@2, and applies its log from there.
+//! Worked example: a backup tool has listed the files of 90@2, but has copied the superblock of
+//! 140@2. The member gets a new superblock for 90@2, and applies its log from there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ pub struct CopiedStates {
     /// A file of the superblock's state that is missing, or has another length.
     pub lacking: Option<FileName>,
     superblock: Superblock,
-    /// The state that `superblock` names, while the file names another one.
+    /// The chosen state, until it is saved: `superblock` names it, but the superblock on disk does
+    /// not yet.
     chosen: Option<Loaded>,
     files: BTreeSet<(FileName, u64)>,
     disk: Arc<dyn Disk>,
@@ -40,7 +41,7 @@ impl CopiedStates {
         files.iter().filter(|(file, _)| is_manifest(file)).count() > 1
     }
 
-    /// `None` without a valid superblock of this member.
+    /// Finds the states among `files`. `None` if there is no valid superblock of this member.
     pub fn find(
         disk: &Arc<dyn Disk>,
         identity: EngineIdentity,
@@ -83,7 +84,7 @@ impl CopiedStates {
         (self.superblock, self.chosen, self.lacking) = (superblock, Some(loaded), None);
     }
 
-    /// Lets the superblock name the chosen state.
+    /// Writes a superblock that names the chosen state.
     ///
     /// # Errors
     /// The superblock cannot be written.
@@ -92,7 +93,8 @@ impl CopiedStates {
         write_new_superblock(&self.superblock, Pair::Low, &loaded)
     }
 
-    /// Removes the manifests of the other states, so that no start takes one for an arriving snapshot.
+    /// Removes the manifests of the other states, so that no start mistakes them for a partly
+    /// received snapshot.
     ///
     /// # Errors
     /// A file cannot be removed.
@@ -107,7 +109,7 @@ fn is_manifest(file: &FileName) -> bool {
     matches!(Kind::parse(file.name()), Some((Kind::Manifest, _)))
 }
 
-/// A snapshot that is still arriving has a manifest, too.
+/// The manifests whose files all exist. A partly received snapshot has a manifest too, but lacks files.
 fn complete_manifests(
     disk: &dyn Disk,
     whose: EngineIdentity,

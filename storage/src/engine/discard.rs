@@ -1,15 +1,15 @@
 //! Removes the files of an outdated state, so that a peer's snapshot has room.
 //!
-//! Leaves out who may decide that (`core/src/node/members/health/discarding.rs`).
+//! Left out: the decision to discard (`core/src/node/members/health/discarding.rs`).
 //!
 //! Laws:
 //!  1. The superblock stays. A start finds a state whose files are lost, and waits for a snapshot.
-//!  2. The page file first becomes a marker by a rename, which needs no room. A start that finds the marker
-//!     removes the other files, so a crash leaves nothing in the snapshot's way. An empty marker stays
-//!     until a snapshot is installed, so that a start does not take the missing files for damage.
-//!  3. A superblock that the full disk has refused may be on the disk, with a state of its own. So the
-//!     marker's name is the highest sequence that was tried, and it applies to each superblock up to that
-//!     one. While the marker applies, a start loads only a state that has all its files.
+//!  2. First the page file is renamed to a marker file, which needs no room. A start that finds the marker
+//!     removes the other files, so no leftovers of a crash take the snapshot's room. An empty marker stays
+//!     until a snapshot is installed, so that a start does not mistake the missing files for damage.
+//!  3. A superblock that the full disk has refused may still be on the disk, with a state of its own. So
+//!     the marker file is named after the highest sequence that was tried, and applies to each superblock
+//!     up to that sequence. While the marker applies, a start loads only a state that has all its files.
 //!  4. The key tree stays in memory, because it has the members and the users. Reads of values fail.
 //!
 //! Worked example: superblock 7 is durable, and the full disk has refused superblock 8. The page file of 7
@@ -33,11 +33,10 @@ use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::Superblock;
 use crate::values::Values;
 
-/// The end of the marker's name (law 2).
+/// The suffix of the marker file, which says that the state was discarded (law 2).
 pub(super) const SUFFIX: &str = ".discarded";
 
 impl Engine {
-    /// The bytes that [`Engine::discard_state`] frees.
     #[doc(hidden)]
     pub fn discardable_bytes(&self) -> u64 {
         self.discardable_files().iter().map(|file| file.len).sum()
@@ -50,7 +49,7 @@ impl Engine {
         if self.lacks_state() || self.is_receiving() {
             return false;
         }
-        // Only this step can make the room for which a refused superblock waits.
+        // A refused superblock waits for room, which only the discarding can free. So give it up.
         self.abandon_refused_superblock();
         if !matches!(self.phase, Phase::Idle | Phase::Writing(_)) {
             return false;
@@ -73,13 +72,12 @@ impl Engine {
         true
     }
 
-    /// Whether the member has discarded its state, and has no other one yet.
     #[doc(hidden)]
     pub fn has_discarded_state(&self) -> bool {
         self.remains.as_ref().is_some_and(|remains| remains.marker.is_some())
     }
 
-    /// Removes the marker, because a durable snapshot replaces the discarded state.
+    /// Removes the `.discarded` marker file, because a durable snapshot replaces the discarded state.
     pub(super) fn forget_discarded_state(&mut self) {
         if let Some(marker) = self.remains.as_ref().and_then(|remains| remains.marker) {
             self.operations.push(Purpose::Remove, DiskOp::Remove { file: marker.file() });
@@ -92,8 +90,8 @@ impl Engine {
     }
 }
 
-/// Whether a state lacks a file because the member has removed it. Its key tree may be there all the same,
-/// because an arriving snapshot can have the same files.
+/// Whether the state of `manifest` lacks a file because the member has discarded it. The files of
+/// its key tree may still exist, because an arriving snapshot can have the same files.
 pub(super) fn is_discarded(
     manifest: &Manifest,
     superblock: &Superblock,
@@ -120,7 +118,7 @@ impl Marker {
         (sequence >= superblock.sequence).then_some(Marker { sequence })
     }
 
-    /// Removes what an interruption has left of the discarded states (law 2).
+    /// Completes an interrupted discarding: removes the remaining files (law 2).
     pub(super) fn finish(self, disk: &dyn Disk, superblock: &Superblock) -> Result<(), Fault> {
         let (files, own) = (list(disk, OPENING)?, Kind::Manifest.file(superblock.manifest.id));
         if !files.iter().any(|(file, len)| *file == self.file() && *len > 0) {
@@ -135,10 +133,11 @@ impl Marker {
         Ok(())
     }
 
-    /// Removes the files, and empties the marker. If the empty marker is not made, the next start reports
-    /// damage, and waits for a snapshot all the same.
+    /// The operations that remove the files and replace the marker file by an empty one. If that
+    /// creation fails, the next start reports damage, and still waits for a snapshot.
     fn removals(self, files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
-        // If the rename has failed, a start would load a key tree that has lost its values. So values go last.
+        // Remove the value files last. Otherwise, after a failed rename of the page file, a start
+        // could load a key tree without its values.
         let mut files: Vec<_> = files.collect();
         files.sort_by_key(|file| matches!(Kind::parse(file.name()), Some((Kind::Values, _))));
         let removals = files.into_iter().chain([self.file()]).map(|file| DiskOp::Remove { file });

@@ -106,19 +106,19 @@ impl Import {
         })
     }
 
-    /// Writes files of another size than [`Import::FILE_BYTES`].
     pub fn with_files_of(self, file_bytes: u64) -> Import {
         Import { file_bytes, ..self }
     }
 
-    /// Lets threads write the value files (law 3). A failed write is then noticed some files later.
+    /// Writes the value files on background threads (law 3). A failed write is then noticed some
+    /// files later.
     #[doc(hidden)]
     #[must_use]
     pub fn with_threads(self) -> Import {
         Import { has_threads: true, ..self }
     }
 
-    /// Makes the state durable. The log must be there already, and begin behind `meta.at`.
+    /// Makes the state durable. The log must already exist, and begin after `meta.at`.
     ///
     /// # Errors
     /// A write has failed, in this call or before.
@@ -154,7 +154,7 @@ impl Import {
         Ok(files.into_iter().map(|file| (file.name, file.len)).collect())
     }
 
-    /// Moves the records in memory to a file, or begins to.
+    /// Writes the records in memory to a value file, or starts a thread that does.
     fn write(&mut self) -> Result<(), Fault> {
         self.await_files(THREADS - 1)?;
         let (disk, mut values) = (self.disk.clone(), self.state.values.clone());

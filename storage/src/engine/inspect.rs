@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the superblock | the state of the newest manifest |
 //! | the manifest | the same state, if the files in the folder give a manifest with the right checksum ([`manifest`]) |
-//! | the key index | its whole pages and change files, and rows that are made from the records ([`index`]) |
+//! | the key index | its intact pages and change files, and rows that are made from the records ([`index`]) |
 //! | value files | every record that passes its checksum ([`values`]) |
 //!
 //! Leaves out the log (`wal::inspect`).
@@ -14,8 +14,8 @@
 //!  2. A row names the newest version of its key, unless the key is in [`Inspection::doubtful`].
 //!  3. A scan skips the records that are lost. A lookup of such a record fails.
 //!
-//! Worked example: one block of a value file is zeroed, and it had the revisions 40 to 52. The result
-//! has the whole key index, one finding, and this range as lost.
+//! Worked example: one block of a value file is zeroed, and it had the revisions 40 to 52. The
+//! result has the whole key index, reports one damaged place, and lists these revisions as lost.
 
 mod index;
 mod manifest;
@@ -46,7 +46,7 @@ const CHECKING: &str = "cannot read a part of the data";
 /// The damaged places in a data folder.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// Places whose content also lies elsewhere in the folder.
+    /// Damaged places whose content has a second copy in the folder.
     pub redundant: Vec<Fault>,
     /// The superblock, if no copy is valid.
     pub superblock: Vec<Fault>,
@@ -76,15 +76,13 @@ pub struct Inspection {
 #[derive(Clone, Copy, Debug)]
 pub struct Summary {
     pub identity: EngineIdentity,
-    /// The birth of the data directory.
+    /// The birth (random id) of the data directory.
     pub birth: u64,
     /// The last entry of the checkpoint.
     pub checkpoint: Position,
 }
 
 impl Summary {
-    /// Reads the superblock.
-    ///
     /// # Errors
     /// No copy is valid.
     pub fn read(disk: &dyn Disk) -> Result<Summary, Fault> {
@@ -140,7 +138,8 @@ impl Inspection {
         has_keys && self.has_tables && self.has_mark
     }
 
-    /// The state before the first entry of a log, without members.
+    /// Replaces the state by an empty one, without members, as before the first log entry. Keeps
+    /// the damage that was found.
     pub fn emptied(self) -> Inspection {
         let (state, findings) = (State::empty(self.state.values.source), self.findings);
         let (lost, doubtful, may_lack_keys) = Default::default();
@@ -159,7 +158,6 @@ impl Inspection {
         self.findings
     }
 
-    /// Whether the record at this revision is lost.
     pub fn is_lost(&self, at: RevSub) -> bool {
         let next = self.lost.partition_point(|lost| lost.end <= at);
         self.lost.get(next).is_some_and(|lost| lost.contains(&at))
@@ -187,7 +185,7 @@ fn read_superblock(
     };
     let decode = |bytes: Vec<u8>| Superblock::decode(&bytes).map_err(|cause| cause.text);
     let is_blank = |copy| read(copy).is_ok_and(|bytes| bytes.iter().all(|byte| *byte == 0));
-    // A new file has only one pair.
+    // Skip a pair of copies that is all zeros: a new file has only one pair.
     for copy in (0..COPIES).filter(|copy| !is_blank(*copy) || !is_blank(copy ^ 1)) {
         if let Err(cause) = read(copy).and_then(decode) {
             findings.redundant.push(damage(&file, copy * STRIDE, cause));
@@ -225,7 +223,7 @@ fn find_manifest(
     Ok(manifest::rebuilt(disk, files, superblock))
 }
 
-/// Separates a file of a newer release, which is the outer error, from a damaged one.
+/// Returns the error of a newer file format as the outer error, and any other as the inner one.
 fn unless_newer<T>(read: Result<T, Fault>) -> Result<Result<T, Fault>, Fault> {
     match read {
         Err(fault) if fault.kind == FaultKind::NewerFormat => Err(fault),

@@ -51,7 +51,7 @@ impl Engine {
         true
     }
 
-    /// Says whether a peer takes several chunks of a snapshot at a time.
+    /// Sets whether a peer accepts several chunks of a snapshot in flight.
     #[doc(hidden)]
     pub fn set_buffering(&mut self, peer: MemberId, buffers_chunks: bool) {
         self.sender.set_buffering(peer, buffers_chunks);
@@ -85,16 +85,17 @@ impl Engine {
         self.take_events()
     }
 
-    /// A long message from a peer is arriving. If the peer is sending a snapshot, neither side gives up.
+    /// Call this while a long message from a peer is arriving. If the peer is sending a snapshot,
+    /// this keeps both sides from timing out.
     #[doc(hidden)]
     pub fn arriving(&mut self, from: MemberId, out: &mut Vec<(MemberId, Transfer)>) {
         out.extend(self.receiver.arriving(from).map(|have| (from, have)));
     }
 
-    /// Call this every half second. It probes a receiver that has not answered for a whole
-    /// period, and gives up after too many probes. It also submits a waiting superblock
-    /// again, gives up snapshots that the log has overtaken, frees memory and files that readers
-    /// have released, and begins to fill a cache that they miss.
+    /// Call this every half second. It probes a snapshot's receiver that has not answered since the
+    /// last call, and gives up after too many probes. It also retries a refused superblock,
+    /// abandons snapshots that the log has overtaken, and frees memory and files that readers have
+    /// released. It starts warming the cache if readers keep missing it.
     pub fn tick(
         &mut self,
         out: &mut Vec<(MemberId, Transfer)>,
@@ -155,7 +156,7 @@ impl Engine {
         self.pump(ops);
     }
 
-    /// Removes the files of the snapshot at `at`, which is not wanted.
+    /// Removes the files of the snapshot at `at`, which will not be installed.
     pub fn discard(&mut self, at: Position, ops: &mut Vec<(Token, DiskOp)>) {
         self.receiver.discard(at, &mut self.operations);
         self.pump(ops);
@@ -176,7 +177,6 @@ impl Engine {
         }
     }
 
-    /// Handles the completion of an operation of the receiver.
     pub(super) fn received(&mut self, serial: u64, result: io::Result<Done>) {
         let (receiver, mut context) = self.receiving();
         receiver.completed(serial, result, &mut context);
@@ -231,7 +231,7 @@ impl Engine {
         self.phase = Phase::Installing { attempt: Attempt::First, new, install };
     }
 
-    /// Puts a snapshot to use whose superblock is durable.
+    /// Switches to a received snapshot after its superblock has become durable.
     pub(super) fn installed(&mut self, new: NewSuperblock, staged: Staged) {
         self.failed_writes = 0;
         self.forget_discarded_state();

@@ -1,10 +1,11 @@
-//! The file `data/peers`: a second copy of the peers' births and of the removed ids.
+//! The file `data/peers`: a second copy of the peers' births (random ids of their data directories)
+//! and of the removed member ids.
 //!
 //! Both are part of the key index. A member that has lost its key index needs them before it has a new
 //! one, because it must not take a snapshot or entries from a peer of another history.
 //!
-//! Worked example: the page file of n2 is damaged, and n0 returns with an empty disk. n2 finds another
-//! birth for n0 in this file, and refuses n0.
+//! Worked example: the page file of n2 is damaged, and n0 returns with an empty disk. This file of
+//! n2 has a different birth (id of the data directory) for n0, so n2 refuses n0.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,13 +22,12 @@ const FORMAT: u32 = 1;
 /// A longer file is damaged. This is room for a million ids.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The content of `data/peers`.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownPeers {
-    /// The birth of the member that has written the file.
+    /// The birth (id of the data directory) of the member that has written the file.
     own_birth: u64,
-    /// The birth of each peer, or 0 for a removed one.
+    /// The birth (id of the data directory) of each peer, or 0 for a removed peer.
     births: BTreeMap<MemberId, u64>,
 }
 
@@ -36,7 +36,7 @@ impl KnownPeers {
         FileName::new("data", "peers")
     }
 
-    /// The peers that the member `own` with the birth `own_birth` finds in its state.
+    /// Collects the peers of the member `own` from its membership state.
     pub fn of(known: &Membership, own: MemberId, own_birth: u64) -> KnownPeers {
         let removed = known.removed.iter().map(|id| (*id, 0));
         let mut births: BTreeMap<_, _> = known.births.clone().into_iter().chain(removed).collect();
@@ -44,8 +44,8 @@ impl KnownPeers {
         KnownPeers { own_birth, births }
     }
 
-    /// The births and the removed ids in the file. Empty if the file is missing or damaged, or was
-    /// written with another birth.
+    /// Reads the peers and the removed ids from the file. Empty if the file is missing or damaged,
+    /// or was written for another data directory than `own_birth`.
     pub fn recall(disk: &dyn Disk, own_birth: u64) -> Membership {
         let saved = read(disk).ok().flatten().and_then(|bytes| KnownPeers::decode(&bytes));
         let saved = saved.filter(|saved| saved.own_birth == own_birth).unwrap_or_default();
@@ -54,8 +54,8 @@ impl KnownPeers {
         Membership { births, ..Membership::decode(Vec::new(), removed.into_keys().collect()) }
     }
 
-    /// Writes the file, unless it has this content or no peer is known. Returns whether that has
-    /// replaced a damaged file.
+    /// Writes the file, unless it is up to date or no peer is known. Returns whether a damaged file
+    /// was replaced.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_changed_file_is_refused_or_has_the_same_content(
+        fn a_damaged_peers_file_is_refused_or_decodes_to_the_same_content(
             births in btree_map(any::<u64>(), any::<u64>(), 0..6),
             changes in vec((0..140_usize, any::<u8>()), 1..4),
             len in 0..200_usize,

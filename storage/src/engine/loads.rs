@@ -1,7 +1,7 @@
 //! Loads the values that a command needs on another thread, so that the thread of consensus does not
 //! wait for the disk.
 //!
-//! Leaves out faults. The command reads each value after its load, and reports them.
+//! Left out: read errors. The command reads each value again after the load, and reports them.
 //!
 //! Laws:
 //!  1. One load is under way at a time.
@@ -70,9 +70,9 @@ impl Load {
 }
 
 impl Engine {
-    /// The operation of the load that a command waits for. [`Engine::loaded`] must follow it. After the
-    /// first call, commands wait for loads, so the caller must repeat it whenever the core has applied
-    /// entries.
+    /// Takes the disk operation of the load that a command waits for. Call [`Engine::loaded`] when
+    /// it has completed. The first call makes commands wait for loads. So from then on, call this
+    /// whenever the core has applied entries.
     #[doc(hidden)]
     pub fn take_load(&mut self) -> Option<DiskOp> {
         let mut load = self.loads.load();
@@ -88,7 +88,7 @@ impl Engine {
             values.retain(|at| *at < state.resident());
             values.sort_unstable();
             state.prefetch(&values);
-            // The command meets the same fault.
+            // Ignore an error: the command gets the same one when it reads the values.
             let _ = state.pairs(&values, &mut |_| ControlFlow::Continue(()));
             DiskOp::Finished(Ok(()))
         });

@@ -38,7 +38,6 @@ use crate::wal::Witness;
 
 pub(super) const CREATING: &str = "cannot create the data of this member";
 
-/// A state that was read from its files.
 pub(super) struct Loaded {
     pub(super) manifest: Manifest,
     pub(super) state: State,
@@ -50,7 +49,7 @@ impl Engine {
         Ok(Engine::is_among(disk, &list(disk, OPENING)?))
     }
 
-    /// The same, for a caller that has listed the data folder.
+    /// Like `exists`, for a caller that has already listed the data folder.
     #[doc(hidden)]
     pub fn is_among(disk: &dyn Disk, files: &[(FileName, u64)]) -> bool {
         let is_manifest =
@@ -59,7 +58,6 @@ impl Engine {
             || files.iter().any(|(file, _)| is_manifest(file)) && Witness::owner(disk).is_some()
     }
 
-    /// The cluster and the member that the state on the disk belongs to.
     pub fn identity(disk: &dyn Disk) -> Result<EngineIdentity, Fault> {
         let of_log =
             || Witness::owner(disk).map(|(cluster, member, _)| EngineIdentity { cluster, member });
@@ -118,7 +116,7 @@ impl Engine {
         Engine::with_state(options, superblock, pair, Loaded { manifest, state })
     }
 
-    /// Puts a loaded state to use.
+    /// Builds an engine from a loaded state.
     pub(super) fn with_state(
         options: EngineOptions,
         superblock: Superblock,
@@ -270,7 +268,7 @@ pub(super) fn remove_leftovers(disk: &dyn Disk, keep: &BTreeSet<FileName>) -> Re
     remove_others(disk, list(disk, OPENING)?, keep)
 }
 
-/// The same for the `listed` files.
+/// Like `remove_leftovers`, but only among the `listed` files.
 fn remove_others(
     disk: &dyn Disk,
     listed: Vec<(FileName, u64)>,
@@ -303,7 +301,7 @@ pub(super) fn output_of(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Resu
 }
 
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
-    let (cache, generation) = (options.cache.clone(), options.cache.new_history());
+    let (cache, generation) = (options.cache.clone(), options.cache.new_generation());
     let (piece_bytes, findings) = (options.sizes.piece_bytes, Arc::new(Findings::new()));
     Source {
         disk: disk.clone(),
@@ -315,9 +313,9 @@ pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
     }
 }
 
-/// The random generator for file names, transfer numbers and the birth. It depends on the seed, the
-/// member, the cluster and the superblock's sequence, so that equal seeds do not give equal names
-/// to different files.
+/// The random generator for file names, transfer numbers and the birth (id of the data directory).
+/// It depends on the seed, the member, the cluster and the superblock's sequence, so that equal
+/// seeds do not give equal names to different files.
 pub(super) fn name_rng(options: &EngineOptions, identity: EngineIdentity, sequence: u64) -> Rng {
     Rng::new(options.seed).fork(identity.member.0).fork(identity.cluster.0).fork(sequence)
 }

@@ -1,4 +1,4 @@
-//! The phase of the engine's way to its next durable state.
+//! The phases that the engine goes through to make its next state durable.
 //!
 //! ```text
 //!  Confirming ──► Idle ──► Writing ──► Committing ──► Idle      a checkpoint
@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Laws:
-//!  1. One superblock is written at a time. So a snapshot waits for the end of `Confirming` or
-//!     `Committing`. It ends `Writing` at once.
+//!  1. One superblock is written at a time. So the installation of a snapshot waits for the end of
+//!     `Confirming` or `Committing`, but aborts `Writing` at once.
 //!  2. A superblock that the full disk refuses stays in its phase until it is written ([`Attempt`]), or
 //!     the state is discarded.
 //!
@@ -30,7 +30,7 @@ use crate::transfer::Staged;
 
 #[derive(Default)]
 pub(super) enum Phase {
-    /// The superblock of the opened state is not durable for certain ([`super::confirm`]).
+    /// The superblock of the opened state may not be durable yet ([`super::confirm`]).
     Confirming { attempt: Attempt, next: Option<Install> },
     #[default]
     Idle,
@@ -50,7 +50,6 @@ pub(super) enum Phase {
     Failed { next: Option<Install> },
 }
 
-/// How far the write of a superblock has come.
 pub(super) enum Attempt {
     First,
     /// The full disk has refused this operation.
@@ -64,7 +63,7 @@ pub(super) struct NewSuperblock {
     pub(super) replaces_file: bool,
 }
 
-/// A peer's snapshot that is to become the state.
+/// A peer's snapshot that is to be installed.
 pub(super) struct Install {
     pub(super) staged: Box<Staged>,
     /// The value of [`Engine::log_restart`] afterwards.
@@ -94,7 +93,7 @@ impl Phase {
 }
 
 impl Engine {
-    /// Whether the full disk has refused a superblock, and has not taken it since.
+    /// Whether a superblock still waits to be written because the disk was full.
     pub fn waits_for_room(&self) -> bool {
         match &self.phase {
             Phase::Confirming { attempt, .. }

@@ -27,7 +27,8 @@ impl Engine {
             return None;
         }
         if self.has_discarded_state() {
-            // Readers of the last published state miss its files, which is no damage.
+            // Readers of the last published state report its discarded files as missing. That is
+            // not damage.
             drop(self.state.values.source.findings.take());
         }
         let (out, jobs) = self.with_repairs(Repairs::advance);
@@ -38,12 +39,11 @@ impl Engine {
         Some(out)
     }
 
-    /// Handles a peer's question for records, or its answer. [`Engine::continue_repairs`] must follow.
+    /// Handles a peer's request for records, or its answer. Call [`Engine::continue_repairs`] afterwards.
     pub fn repair_message(&mut self, from: MemberId, message: Repair) {
         self.with_repairs(|repairs, context| repairs.message(from, message, context));
     }
 
-    /// Sets the peers that repairs can ask.
     pub fn set_peers(&mut self, peers: Vec<MemberId>) {
         self.repairs.set_peers(peers);
     }
@@ -53,7 +53,7 @@ impl Engine {
         self.repairs.damage()
     }
 
-    /// Whether the state could not be loaded, so that the store is empty, or was discarded.
+    /// Whether the member has no state, because it could not be loaded or was discarded.
     pub fn lacks_state(&self) -> bool {
         self.remains.is_some()
     }
@@ -70,8 +70,8 @@ impl Engine {
         files.iter().map(|file| file.file().name.clone()).chain([Superblock::file()]).collect()
     }
 
-    /// Begins the repair of those of these files that the state needs. They are gone from the disk, but
-    /// the member has them open, so no read would notice that.
+    /// Begins to repair the `missing` files that the state needs. They were deleted from the disk,
+    /// but the member has them open, so no read would notice.
     #[doc(hidden)]
     pub fn files_missing(&mut self, missing: &[FileName]) {
         if missing.is_empty() || self.lacks_state() {
@@ -82,7 +82,7 @@ impl Engine {
             let name = &file.file().name;
             match &file {
                 _ if !missing.contains(name) => {}
-                // With a gap at its footer, the scrubber reads the whole file at once.
+                // Marking the footer as damaged makes the scrubber read the whole file immediately.
                 StateFile::Values(values) => {
                     let footer = values.footer.blocks.len();
                     values.note_gap(&self.state.values.source, footer, gone(name));
@@ -100,7 +100,8 @@ impl Engine {
         self.with_repairs(Repairs::begin_scrub);
     }
 
-    /// Lets the pass read so many bytes. Returns the bytes that it has read, once it is over.
+    /// Lets the scrubber read `bytes` bytes. Returns the total that its pass has read, once the
+    /// pass is over.
     pub fn allow_scrub(&mut self, bytes: u64) -> Option<u64> {
         self.repairs.allow_scrub(bytes)
     }
@@ -127,7 +128,8 @@ impl Engine {
 }
 
 impl Durable {
-    /// The files in the order of a transfer, each with what identifies its content.
+    /// The files of the state in the order of a transfer, each with the checksum that identifies
+    /// its content.
     pub(super) fn state_files(&self) -> Vec<StateFile> {
         let other = |(file, crc): (&Arc<DataFile>, u32)| StateFile::Other(file.clone(), crc);
         let crcs = self.index.changes.iter().chain([&self.index.pages]).map(|file| file.crc);

@@ -2,15 +2,15 @@
 //!
 //! | damage | result |
 //! |---|---|
-//! | the newer pair of the superblock | the state of the newest whole manifest, with a new superblock |
-//! | the whole superblock | the same; the log's witness has the identity and the birth |
-//! | the footer or the end of a value file, or a whole one | the state, with a gap in that file |
+//! | the newer pair of the superblock | the state of the newest intact manifest, with a new superblock |
+//! | the whole superblock | the same; the ids of member, cluster and data directory come from the log's witness file |
+//! | the footer or the end of a value file, or a whole value file | the state, with a gap (unreadable range) in that file |
 //! | the manifest, a file of the key index, two value files side by side | no state: an empty store, until a peer has sent a snapshot |
 //!
 //! Laws:
-//!  1. An engine without a state changes and removes nothing before a snapshot has arrived. Its value
-//!     files may have the only good copy of a peer's block, so it still answers questions for them.
-//!     The exception is a state that the member had begun to [discard](super::discard).
+//!  1. An engine without a state changes and removes nothing before a snapshot has arrived. Its
+//!     value files may have the only good copy of a peer's block, so it still serves repair
+//!     requests. The exception is a state that the member had begun to [discard](super::discard).
 //!  2. A file of a newer format is no damage.
 //!
 //! Worked example: the page file fails its checksum. The engine opens with an empty store, and
@@ -45,7 +45,7 @@ use crate::wal::Witness;
 /// The values of a state that cannot be loaded.
 pub(super) struct Remains {
     pub(super) values: Values,
-    /// [`Mark::EMPTY`] if it is unknown which files they are in.
+    /// [`Mark::EMPTY`] if it is unknown which value files belong to the state.
     pub(super) mark: Mark,
     /// Present if the member has removed the files itself ([`super::discard`]).
     pub(super) marker: Option<Marker>,
@@ -56,8 +56,8 @@ impl Engine {
     /// `log_reaches` says whether the member's log can continue a state with this last entry.
     ///
     /// # Errors
-    /// The superblock is lost together with the state or the witness, the data are of another member or
-    /// of a newer release, or the disk cannot be written.
+    /// The superblock is lost, and so is the state or the log's witness (its file with the member's ids).
+    /// Or the data belong to another member or a newer release, or the disk cannot be written.
     pub fn rescue(
         disk: Arc<dyn Disk>,
         identity: EngineIdentity,
@@ -74,7 +74,8 @@ impl Engine {
                 check_identity(known.identity, identity)?;
                 let (mut later, loaded) =
                     later_state(&known, &source, log_reaches)?.ok_or_else(|| fault.clone())?;
-                // The log may have begun with any checkpoint up to this one.
+                // The true restart position is unknown: the log may have begun at any checkpoint up
+                // to this one.
                 later.log_restart = later.mark.applied;
                 return Engine::with_new_superblock(options, later, Pair::Low, loaded, fault.cause);
             }
@@ -202,12 +203,12 @@ pub(super) fn write_new_superblock(
     written.map_err(|error| Fault::disk(OPENING, Superblock::file().to_string(), error))
 }
 
-/// Whether a name is that of a sealed file.
 fn is_final(name: &FileName) -> bool {
     Kind::parse(name.name()).is_some()
 }
 
-/// A superblock that names no state, with the identity and the birth that the log's witness has.
+/// A superblock that names no state. It takes the ids of member, cluster and data directory from
+/// the log's witness file.
 fn of_witness(disk: &dyn Disk) -> Option<Superblock> {
     let (cluster, member, birth) = Witness::owner(disk)?;
     Some(Superblock {
@@ -222,7 +223,7 @@ fn of_witness(disk: &dyn Disk) -> Option<Superblock> {
     })
 }
 
-/// Loads the state of a manifest. Its value files may have gaps.
+/// Loads the state of a manifest. Its value files may have unreadable ranges.
 fn load(manifest: Manifest, source: &Source) -> Result<Loaded, Fault> {
     let tree = load_tree(&*source.disk, &manifest.index, source.piece_bytes)?;
     let values = Values::sealed(source.clone(), open_values(&manifest, source)?);
@@ -251,7 +252,7 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
                     reference.crc,
                     start..end,
                 );
-                // Without a block of its own, the file cannot tell where the one before it ends.
+                // A file without any known block cannot tell where the previous file ends.
                 if file.footer.blocks.is_empty() || number == 0 && matches!(before, Some(Err(_))) {
                     return Err(fault);
                 }
@@ -267,9 +268,9 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
     Ok(files)
 }
 
-/// The newest state that can be loaded, among those that are at least as late as the superblock's,
-/// and a superblock for it. A checkpoint writes its manifest last, and a transfer its page file. So
-/// such a state is complete. But the log may end before a received state that was never installed.
+/// The newest loadable state that is at least as late as `known`, and a superblock for it. Such a state is
+/// complete, because a checkpoint writes its manifest last, and a transfer its page file. But the log may
+/// end before a received state that was never installed, so `log_reaches` must hold.
 fn later_state(
     known: &Superblock,
     source: &Source,
@@ -285,7 +286,7 @@ fn later_state(
     Ok(superblock_for(later, &Superblock { sequence, ..known.clone() }, source))
 }
 
-/// The whole manifests of this cluster among the files.
+/// The intact manifests of this cluster among the files.
 pub(super) fn manifests(
     disk: &dyn Disk,
     whose: EngineIdentity,
@@ -301,7 +302,7 @@ pub(super) fn manifests(
     files.into_iter().filter_map(read).collect()
 }
 
-/// The newest of these states that can be loaded, and a successor of the superblock `known` for it.
+/// The newest of these states that can be loaded, and a superblock for it that follows `known`.
 pub(super) fn superblock_for(
     mut manifests: Vec<(Manifest, ManifestRef)>,
     known: &Superblock,

@@ -39,7 +39,6 @@ pub(super) struct State {
 }
 
 impl State {
-    /// The state before the first batch.
     pub(super) fn empty(source: Source) -> State {
         State::new(Tree::new(), Values::sealed(source, Vec::new()), Mark::EMPTY)
     }
@@ -55,7 +54,6 @@ impl State {
         state
     }
 
-    /// Publishes the current state for readers.
     pub(super) fn publish(&mut self) -> Snapshot {
         self.free_stale(1);
         let snapshot = Snapshot::new(self.mark, self.tree.publish(), self.values.clone());
@@ -158,9 +156,8 @@ impl State {
     }
 }
 
-/// The number of new records for each stale chunk that is freed. A chunk has at most twice as many
-/// records. So all stale chunks are freed before as many records are sealed again. The same holds
-/// for bytes.
+/// One stale chunk is freed for this many new records. A chunk has at most twice as many records. So all
+/// stale chunks are freed before a checkpoint of the same size follows. The same holds for bytes.
 const FREED_PER_CHUNK: usize = 512;
 
 impl View for State {
@@ -186,7 +183,7 @@ impl View for State {
     }
 
     fn tombstones(&self, from: &[u8], steps: usize, visit: &mut VisitRow<'_>) -> Option<Bytes> {
-        // The live flags of a tree from a file are not compared with its rows.
+        // Check each row: loading a tree from a file does not verify that its live flags match its rows.
         let mut visit = |key: &[u8], value: &[u8]| {
             let row = (key[0] == KEYS).then(|| row::decode(value));
             row.filter(Row::is_tombstone).inspect(|row| visit(&key[1..], row));

@@ -1,9 +1,10 @@
-//! Fills the gaps in value files from another copy of the same history, such as a restored archive.
+//! Replaces damaged blocks (gaps) of value files from another copy of the same history, such as a
+//! restored archive.
 //!
 //! The records become [patches](crate::values::gaps), like those that a peer sends. The engine's repairs
 //! notice the patches, and rewrite the files. All functions work on a published state, on any thread.
 //!
-//! Leaves out the proof that the copy has the same history. The caller must have it.
+//! Left out: verifying that the copy has the same history. The caller must do that.
 //!
 //! Law: a gap gets a patch only if the copy has all its revisions, and agrees with each row of the key
 //! index that refers into the gap.
@@ -27,7 +28,7 @@ use crate::values::sealed::Sealed;
 /// their file is rewritten.
 const PATCH_BYTES: usize = 256 << 20;
 
-/// A damaged block without a patch.
+/// A damaged block that has no replacement yet.
 struct Wanted<'a> {
     file: &'a Arc<Sealed>,
     number: usize,
@@ -35,7 +36,7 @@ struct Wanted<'a> {
 }
 
 impl Snapshot {
-    /// Whether a reader has found values damaged, and nothing stands in for them yet.
+    /// Whether a reader has found damaged values that have no replacement yet.
     #[doc(hidden)]
     pub fn lacks_values(&self) -> bool {
         wanted(self).next().is_some()
@@ -85,7 +86,7 @@ impl Snapshot {
     }
 }
 
-/// The gaps without a patch, in the order of their revisions.
+/// The damaged blocks without a replacement, in the order of their revisions.
 fn wanted(state: &Snapshot) -> impl Iterator<Item = Wanted<'_>> {
     state.values().sealed.iter().flat_map(|file| {
         let open = file.gaps.all().into_iter().filter(|(_, gap)| gap.patch.is_none());
@@ -118,8 +119,8 @@ fn compare_rows(
     })
 }
 
-/// Adds the records that later ones name as their previous change. A checkpoint insists on them. A
-/// snapshot lacks such a record only if it is a compacted deletion.
+/// Adds deletions for missing records that later records name as their previous change, because a
+/// checkpoint requires them. A snapshot lacks such a record only if it is a compacted deletion.
 fn add_deletions(
     state: &Snapshot,
     is_taken: &dyn Fn(RevSub) -> bool,
@@ -135,7 +136,7 @@ fn add_deletions(
     };
     for file in &values.sealed[values.value_file_at(from)..] {
         for number in file.footer.block_of(from).unwrap_or(0)..file.footer.blocks.len() {
-            // A damaged block gets the copy's records, which name only records of the copy.
+            // Ignore a damaged block: it gets the copy's records, which refer only to records of the copy.
             drop(file.scan_blocks(&values.source, number..number + 1, from, &mut visit));
         }
     }

@@ -1,18 +1,19 @@
 //! Reads the value files ahead of the readers: after a start, and when readers keep missing the cache.
 //!
-//! A member begins with an empty cache. Reading the files from front to back fills it with a
-//! fraction of the work of reading them block by block. A pass fills it if the newest values fit.
-//! At a start, a pass fills the system's cache with the newest files instead if the values do not fit. It
-//! does the same for small values, whose blocks would leave the cache of values before a reader comes.
-//! Left out: faults. They end the pass, and a reader that needs the block reports them.
+//! A member begins with an empty cache of values. A *pass* reads the files sequentially, which is
+//! far cheaper than reading them block by block. It fills the cache if the newest values fit. If
+//! they do not fit, the pass after a start loads the newest files into the system's cache instead.
+//! It also does so for small values, whose blocks would be evicted before a reader comes. Left out:
+//! read errors. They end the pass, and a reader that needs the block reports them.
 //!
 //! Laws:
 //!  1. A pass pushes nothing out of the cache.
-//!  2. The pass after a start needs no misses. Otherwise the first pass that fills the cache needs
-//!     misses of 1/64 of all blocks. Each later one needs new misses of 1/4, which cost about as much.
-//!  3. The system's cache drops a piece of a file if the pass has cached most of its records one by one,
-//!     so that they do not take memory twice. Up to 2 MiB before that piece go with it. The other pieces
-//!     stay, because they have history for watchers, or small records.
+//!  2. The pass after a start begins without cache misses. Otherwise the first pass that fills the
+//!     cache begins when the misses reach 1/64 of all blocks. Each later one needs new misses of
+//!     1/4, which cost about as much as the pass.
+//!  3. If the pass has cached most records of a piece of a file individually, the piece is dropped from
+//!     the system's cache, so that they do not take memory twice. Up to 2 MiB before that piece are
+//!     dropped too. The other pieces stay, because they have past events for watchers, or small records.
 //!  4. The pass after a start reads at most twice the limit of the cache.
 //!
 //! Worked example: a member starts with 400 MB of pods, and may cache 500 MB. A pass begins at once,
@@ -30,7 +31,6 @@ use crate::snapshot::Snapshot;
 use crate::values::block::{Block, LARGE_RECORD_BYTES, RawRecord};
 use crate::values::cache::ITEM_OVERHEAD;
 
-/// The pieces that one disk operation reads.
 const PIECES_PER_STEP: usize = 16;
 
 /// The disk reads this many pieces ahead, so that the pass does not wait for each of them.
@@ -51,7 +51,8 @@ pub(crate) struct Warming {
     target: Target,
     /// The cache's count of disk reads at the end of the last pass that filled it.
     reads: Option<u64>,
-    /// The running disk operation. It sends where the pass continues, if it does.
+    /// The number of the running disk operation, and the channel for the revision at which the pass
+    /// continues.
     step: Option<(u64, Receiver<RevSub>)>,
 }
 
@@ -93,7 +94,7 @@ impl Warming {
         }
     }
 
-    /// The operation that continues a pass at `from`. It gets this number.
+    /// Returns the disk operation with this `number`, which continues the pass at `from`.
     pub(crate) fn step(&mut self, number: u64, state: Snapshot, from: RevSub) -> DiskOp {
         let (sender, next) = sync_channel(1);
         self.step = Some((number, next));
@@ -168,7 +169,7 @@ fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     }
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
-    // A block of small records counts at most once in `newest`, so the system keeps such blocks.
+    // A block of small records counts at most once in `newest`, so such blocks stay in the system's cache.
     if 2 * newest.len() > blocks.iter().map(|block| block.count() as usize).sum() {
         let start = value_file.footer.blocks[first].offset;
         source.disk.expect_no_read(&value_file.file.name, start..end);
@@ -178,7 +179,7 @@ fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
 
 /// The revisions of those records that are the newest value of their key, in order.
 fn newest_records<'a>(state: &Snapshot, blocks: impl Iterator<Item = &'a Block>) -> Vec<RevSub> {
-    // A block of small records is cached as a whole, so its first newest value decides.
+    // A block of small records is cached as a whole, so one up-to-date record in it is enough.
     let (large, small): (Vec<_>, Vec<_>) = blocks.partition(|block| block.has_large_records());
     let is_newest = |record: &RawRecord<'_>| {
         let row = KeyValue::decode(record.kv).and_then(|pair| state.row(pair.key));

@@ -1,8 +1,8 @@
 //! Answers a peer that asks for the records in a range of revisions.
 //!
 //! Laws:
-//!  1. An answer has every record of this member between its two ends. It ends before a damaged
-//!     block, and before a revision that is not applied yet.
+//!  1. An answer has all records that this member has in the answer's range. That range ends before
+//!     a damaged block, and before a revision that is not applied yet.
 //!  2. No block is read that lies outside of the range. So two members can repair each other's
 //!     neighbouring blocks.
 //!
@@ -20,11 +20,11 @@ use crate::values::Values;
 /// An answer ends with the record that brings it to this size.
 const ANSWER_BYTES: usize = 1 << 20;
 
-/// The bytes that a record counts for beside its pair.
+/// The bytes that each record adds to an answer's size, besides its key-value pair.
 const RECORD_BYTES: usize = 32;
 
-/// The answer from `values`, which have all changes up to `newest`. Their files were last written by
-/// a state that was compacted to `compacted`.
+/// Builds the answer from `values`, which have all changes up to `newest`. `compacted` is the
+/// compacted revision of the state that last wrote the value files.
 pub(super) fn records(
     values: &Values,
     newest: Revision,
@@ -48,7 +48,8 @@ pub(super) fn records(
     RecordsAnswer { records, below, compacted }
 }
 
-/// Visits records until `take` breaks. Returns where damage begins, if it has got there.
+/// Visits records until `take` breaks. If it reaches a damaged block first, returns the revision at
+/// which the damage begins.
 fn visit(
     values: &Values,
     wanted: Range<RevSub>,

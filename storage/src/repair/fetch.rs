@@ -1,4 +1,4 @@
-//! Gets the records for the gaps in value files.
+//! Fetches the records of damaged blocks (*gaps*) in value files. They become the gap's *patch*.
 //!
 //! Each gap goes through rounds. A round reads the block again, because an error may have been
 //! temporary. Then it asks one peer after the other. A peer may know only a part of the range, and
@@ -9,8 +9,9 @@
 //!  1. At most [`AT_ONCE`] gaps are being fetched.
 //!  2. If patches hold more than [`PATCH_BYTES`], only files that have a patch get further ones. So
 //!     these files are rewritten first, which frees the memory.
-//!  3. A late answer counts, because the link may be slow. A peer that owes an answer gets only a
-//!     *probe*, which is a question for no records. It is asked again when it has answered the probe.
+//!  3. A late answer is accepted, because the link may be slow. A peer that owes an answer gets
+//!     only a *probe*, which is a request for no records. The real request is repeated once the
+//!     peer has answered the probe.
 //!
 //! Worked example: n2 answers that it has not applied `r40.0` yet. n3 sends the records.
 
@@ -34,31 +35,33 @@ use crate::values::sealed::Sealed;
 const AT_ONCE: usize = 8;
 const PATCH_BYTES: usize = 256 << 20;
 
-/// The most bytes for one gap. A peer that sends more has not reclaimed its garbage yet.
+/// The most bytes for one damaged block. A peer that sends more has not reclaimed its compacted
+/// records yet.
 const GAP_BYTES_MAX: usize = 1 << 30;
 
-/// The periods that a peer has for its answer in the first round, and the most periods between two
-/// rounds. Each round gives a peer more time.
+/// The ticks that a peer has to answer in the first round, and the most ticks between two rounds.
+/// Each round gives a peer more time.
 const ANSWER_PERIODS: u32 = 2;
 const PAUSE_PERIODS_MAX: u32 = 8;
 
-/// The periods until the first report of values that cannot be read, and between two reports.
+/// The ticks until the first report of unreadable values, and between two reports.
 const FIRST_REPORT_PERIODS: u32 = 6;
 const REPORT_PERIODS: u32 = 60;
 
-/// The gaps of all value files that are in use.
+/// The repairs of damaged blocks (gaps) in all value files that are in use.
 pub(super) struct Fetcher {
     numbers: Rng,
     peers: Vec<MemberId>,
     gaps: Vec<Fetch>,
-    /// The compacted revision at which the last search has begun, and whether it runs.
+    /// The compacted revision at which the last search for unneeded blocks began, and whether that
+    /// search is running.
     search: (Option<Revision>, bool),
-    /// The periods for which values have been missing, and none has arrived.
+    /// The ticks during which values have been missing and none has arrived.
     periods: u32,
     must_report: bool,
 }
 
-/// The repair of one gap.
+/// The repair of one damaged block.
 struct Fetch {
     file: Weak<Sealed>,
     name: FileName,
@@ -67,37 +70,37 @@ struct Fetch {
     phase: Phase,
     /// The peers that this round has not asked yet.
     unasked: Vec<MemberId>,
-    /// The peers that owe an answer for the records from `next` on, with the numbers of their questions.
+    /// The peers that owe an answer for the records from `next` on, with the ids of the requests.
     owing: BTreeMap<MemberId, u64>,
     rounds: u32,
-    /// The records so far, their bytes, their end, and the latest compaction of their senders.
+    /// The records received so far, their bytes, their end, and the latest compacted revision of
+    /// their senders.
     records: Vec<Record>,
     bytes: usize,
     next: RevSub,
     compacted: Revision,
-    /// Where the patch is from.
+    /// Where the replacement records came from, as text for the operator.
     how: String,
-    /// The published state has the file.
+    /// Whether the published state still uses the file.
     is_used: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The next round begins after these periods.
+    /// The next round begins after this many ticks.
     Pausing(u32),
     /// The disk operation with this number reads the block.
     Rereading(u64),
     /// The next peer is to be asked.
     Asking,
-    /// The next peer is asked after these periods, unless this one answers.
+    /// Waiting for this peer's answer. The next peer is asked after this many ticks.
     Waiting(MemberId, u32),
     Patched,
 }
 
-/// The result of reading a block again.
 pub(super) enum Reread {
     Whole,
-    /// Only the system's cache, or an open file without a name, still has the block.
+    /// Only the system's cache, or a deleted file that is still open, has the block.
     Cached(Vec<Record>),
     Damaged,
 }
@@ -119,7 +122,7 @@ impl Fetcher {
         pausing.for_each(|gap| gap.phase = Phase::Pausing(0));
     }
 
-    /// Takes a new gap.
+    /// Begins the repair of the damaged block `number`.
     pub(super) fn add(&mut self, file: Weak<Sealed>, number: usize, work: &mut Work) {
         let Some(held) = file.upgrade() else { return };
         let Some(gap) = held.gaps.get(number) else { return };
@@ -143,7 +146,7 @@ impl Fetcher {
         work.damaged(gap.fault);
     }
 
-    /// Call this once per period.
+    /// Call this at each tick of the engine.
     pub(super) fn tick(&mut self) {
         for gap in &mut self.gaps {
             gap.phase = match gap.phase {
@@ -204,7 +207,7 @@ impl Fetcher {
         }
     }
 
-    /// Looks which gaps are patched, and which files are not in use any more.
+    /// Notes which damaged blocks are patched, and which files are no longer in use.
     fn review(&mut self, context: &Context<'_>, work: &mut Work) {
         let value_file = |file: &StateFile| match file {
             StateFile::Values(file) => Some(Arc::as_ptr(file)),
@@ -233,7 +236,6 @@ impl Fetcher {
         });
     }
 
-    /// Handles the result of reading a block again.
     pub(super) fn reread(&mut self, number: u64, read: Reread, work: &mut Work) {
         let Some(at) = self.gaps.iter().position(|gap| gap.phase == Phase::Rereading(number))
         else {
@@ -241,7 +243,7 @@ impl Fetcher {
         };
         let gap = &mut self.gaps[at];
         gap.phase = Phase::Asking;
-        // The last search may have failed at this gap.
+        // Allow a new search for unneeded blocks, because the last one may have failed at this block.
         self.search.0.take_if(|_| !matches!(read, Reread::Damaged));
         match read {
             Reread::Damaged => {}
@@ -289,13 +291,14 @@ impl Fetcher {
         if let Phase::Waiting(..) = gap.phase {
             gap.phase = Phase::Asking;
         }
-        // The last peer of the list is asked first. A silent peer must not delay each block.
+        // Move this peer to the end of the list, which is asked first. So a silent peer does not
+        // delay each block.
         self.peers.sort_by_key(|other| *other == peer);
         gap.bytes += records.iter().map(|record| record.kv.len()).sum::<usize>();
         gap.records.extend(records);
         (gap.next, gap.compacted) = (below, gap.compacted.max(compacted));
         if below < wanted.end && gap.bytes <= GAP_BYTES_MAX {
-            // Each peer may have another part of the rest.
+            // Ask all peers again, because each may have another part of the remaining range.
             gap.unasked = self.peers.clone();
             return;
         }
@@ -308,7 +311,8 @@ impl Fetcher {
         }
     }
 
-    /// Begins to look for gaps whose lost records nobody can read, if no peer has helped.
+    /// If no peer has helped, begins a search for damaged blocks whose lost records no read needs
+    /// any more.
     fn begin_search(&mut self, context: &Context<'_>, work: &mut Work) {
         let compacted = context.state.mark().compacted;
         let kept = RevSub { main: compacted, sub: 0 };
@@ -328,7 +332,7 @@ impl Fetcher {
         }
     }
 
-    /// Handles a step of that search.
+    /// Handles a step of the search that `begin_search` has started.
     pub(super) fn searched(
         &mut self,
         search: Box<Search>,
@@ -376,7 +380,7 @@ impl Fetcher {
     }
 }
 
-/// The number of the probes that follow a question (law 3).
+/// The id of the probes (empty requests, law 3) that follow the request `question`.
 fn probe_number(question: u64) -> u64 {
     !question
 }
@@ -418,7 +422,8 @@ impl Fetch {
         self.phase = Phase::Waiting(peer, ANSWER_PERIODS + self.rounds.min(REPORT_PERIODS));
     }
 
-    /// Puts a patch to use, unless the gap has one with more history.
+    /// Installs a patch for the damaged block, unless its current patch has at least as many old
+    /// revisions.
     fn patch(&mut self, patch: Patch, how: &str, work: &mut Work) {
         let Some(file) = self.file.upgrade() else { return };
         let before = file.gaps.get(self.number).and_then(|gap| gap.patch);

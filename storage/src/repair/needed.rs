@@ -1,9 +1,10 @@
-//! Finds the gaps that need no other copy, because nobody can read their lost records any more.
+//! Finds the damaged blocks (*gaps*) that need no copy from a peer, because no read needs their
+//! lost records any more.
 //!
 //! Such a gap lies below the compacted revision. Only rows of the key index and records above the
-//! compacted revision can refer into it (rules 2 and 3 of [`crate::checkpoint::reclaim`]). Each record
-//! that they refer to is still in the damaged block, and passes its own checksum. A salvage keeps the
-//! same records, so it lists the keys that stand in the way.
+//! compacted revision can refer into it (rules 2 and 3 of [`crate::checkpoint::reclaim`]). Each
+//! record that they refer to must still be in the damaged block, and pass its own checksum. A
+//! salvage keeps the same records, so it lists the keys that prevent this repair.
 //!
 //! Worked example: the gap has the revisions from `r40.0` up to `r52.0`, and a bit of `r45.0` has flipped.
 //! That key was written again, and the store was compacted at r60. The gap's patch gets the other records.
@@ -36,10 +37,10 @@ pub(super) struct Search {
     record: RevSub,
 }
 
-/// The gaps that have lost no record to which anything has referred so far.
+/// The damaged blocks whose lost records nothing has referred to so far.
 struct Candidates {
     disk: Arc<dyn Disk>,
-    /// By their first revisions.
+    /// Keyed by the first revision of each block.
     gaps: BTreeMap<RevSub, Candidate>,
     remains_bytes: usize,
 }
@@ -53,7 +54,7 @@ struct Candidate {
 }
 
 impl Search {
-    /// Each gap is a file and the number of a block.
+    /// Each item of `gaps` is a file and the number of a damaged block in it.
     pub(super) fn new(state: Snapshot, gaps: Vec<(Arc<Sealed>, usize)>) -> Search {
         let candidate = |(file, number): (Arc<Sealed>, usize)| {
             let revisions = file.revisions(number);
@@ -93,7 +94,8 @@ impl Search {
         Ok(is_complete || candidates.gaps.is_empty())
     }
 
-    /// The compacted revision, and the records that suffice for each gap, by the ends of its revisions.
+    /// Returns the compacted revision, and the records that suffice for each damaged block, keyed
+    /// by its range of revisions.
     pub(super) fn finish(self) -> (Revision, BTreeMap<(RevSub, RevSub), Vec<Record>>) {
         let patch = |Candidate { revisions, remains, .. }| {
             ((revisions.start, revisions.end), remains.unwrap_or_default())
@@ -103,7 +105,7 @@ impl Search {
 }
 
 impl Candidates {
-    /// Drops the gap that has lost the record at `at`, if there is one.
+    /// Notes a reference to the record `at`. If that record is lost, its block is no longer a candidate.
     fn refer(&mut self, at: RevSub) {
         let before = self.gaps.range_mut(..=at).next_back();
         let Some((&start, gap)) = before.filter(|(_, gap)| at < gap.revisions.end) else { return };

@@ -1,8 +1,8 @@
-//! The scrubber for the files of the state: reads them from the medium, and so finds damage before a
-//! client needs the data, and before another member has the same.
+//! The scrubber: reads the files of the state from the medium. So it finds damage before a client
+//! needs the data, and before another member loses the same data.
 //!
-//! The driver begins a pass, and gives it a number of bytes in each period. A file in which a reader
-//! has found a gap is read at once, outside of this budget.
+//! The driver begins a pass, and gives it a budget of bytes in each period. A file in which a
+//! reader has found damage is read at once, outside of this budget.
 //!
 //! Laws:
 //!  1. One disk operation runs at a time, and reads one piece.
@@ -25,7 +25,8 @@ use crate::state_files::checked::{CheckedReader, StateFile};
 pub(super) struct Scrubber {
     /// The files that the pass has not begun yet.
     queue: VecDeque<FileName>,
-    /// The files that the pass and the urgent examination are in, unless an operation has them.
+    /// The current file of the regular pass, and of the urgent examination. `None` while a disk
+    /// operation has it.
     passing: Option<Box<Reading>>,
     examining: Option<Box<Reading>>,
     is_busy: bool,
@@ -36,7 +37,6 @@ pub(super) struct Scrubber {
     examined: BTreeSet<FileName>,
 }
 
-/// A file that is being read.
 pub(super) struct Reading {
     name: FileName,
     reader: CheckedReader,
@@ -56,7 +56,7 @@ impl Scrubber {
         });
     }
 
-    /// Sets the budget. Returns the bytes of the pass, if it is over.
+    /// Sets the budget. Returns the total bytes that the pass has read, if it is over.
     pub(super) fn allow(&mut self, bytes: u64) -> Option<u64> {
         self.budget = bytes;
         (self.queue.is_empty() && self.passing.is_none() && !self.is_busy).then_some(self.bytes)
@@ -99,7 +99,7 @@ impl Scrubber {
         self.is_busy = true;
         work.run(move || {
             let end = reading.len.min(reading.offset + piece);
-            // The reader tells the engine of damage.
+            // Ignore the result: `CheckedReader` itself reports damage to the engine.
             drop(reading.reader.read(reading.offset..end));
             reading.offset = end;
             Outcome::Scrubbed(reading)
@@ -122,7 +122,7 @@ impl Reading {
         let file = find(name, context)?;
         let (len, source) = (file.file().len, context.state.values().source.clone());
         let len = match file {
-            // The rest is one gap already.
+            // The rest of the file is already recorded as damaged.
             StateFile::Values(file) if file.has_lost_its_end() => 0,
             _ => len,
         };

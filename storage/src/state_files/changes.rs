@@ -41,7 +41,7 @@ const REMOVE: u8 = 2;
 /// The changes since the last checkpoint has begun.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    /// The manifest of the checkpoint whose state the changes follow. `None` if some were dropped.
+    /// The manifest id of the checkpoint that the changes follow. `None` if some changes were dropped.
     since: Option<u64>,
     chunks: VecDeque<Vec<u8>>,
     /// The bytes of all changes, and of those that are published.
@@ -50,7 +50,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// No changes since the checkpoint with this manifest.
+    /// An empty journal that follows the checkpoint with this manifest id.
     pub(crate) fn since(manifest: u64) -> Journal {
         Journal { since: Some(manifest), ..Journal::default() }
     }
@@ -63,8 +63,8 @@ impl Journal {
         self.push(REMOVE, &[key]);
     }
 
-    /// All changes so far are published. They are dropped if they have more than `bytes_max`,
-    /// because the next checkpoint then writes all pages.
+    /// Marks all changes so far as published. Drops them if they exceed `bytes_max`, because the
+    /// next checkpoint then writes all pages.
     pub(crate) fn publish(&mut self, bytes_max: u64) {
         if self.since.is_none() || self.bytes > bytes_max.min(FILE_BYTES_MAX) {
             self.chunks.truncate(1);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_returned_only_without_a_gap() {
+    fn the_journal_returns_changes_only_if_it_has_all_since_the_durable_checkpoint() {
         let mut journal = Journal::since(7);
         let mut checkpoint = |bytes_max, durable, next| {
             journal.remove(b"a");
@@ -217,7 +217,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_files_lead_to_the_published_entries(steps in vec((0..12u8, 0..9u8, 0..30_000usize), 0..200)) {
+        fn applying_the_change_files_gives_the_published_entries(steps in vec((0..12u8, 0..9u8, 0..30_000usize), 0..200)) {
             let (mut journal, mut tree, mut durable) = (Journal::since(0), Tree::new(), 0);
             let (mut entries, mut published) = (BTreeMap::new(), BTreeMap::new());
             for (step, key, len) in steps {
@@ -251,7 +251,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_leave_a_valid_tree(mut file in vec(0..8u8, 0..60), noise in any::<u8>()) {
+        fn applying_arbitrary_bytes_leaves_a_valid_tree(mut file in vec(0..8u8, 0..60), noise in any::<u8>()) {
             file.push(noise);
             let mut tree = Tree::new();
             let _ = apply(&file, &mut tree);

@@ -7,8 +7,8 @@
 //!
 //! A change file and a manifest have only one checksum. So the first read takes the whole file.
 //!
-//! Worked example: the second MiB of a value file is wanted. The read begins and ends with the
-//! blocks that lie across its borders, verifies 65 blocks, and returns the MiB.
+//! Worked example: the second MiB of a value file is wanted. The read includes the two blocks that
+//! cross the ends of that range, verifies 65 blocks, and returns the MiB.
 
 use std::io;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use crate::disk::{BLOCK, shows_damage};
 use crate::values::gaps::Finding;
 use crate::values::sealed::{Sealed, Source};
 
-/// A file of a state, with what identifies its content.
+/// A file of a state, with the checksum that identifies its content.
 #[derive(Clone, Debug)]
 pub(crate) enum StateFile {
     Values(Arc<Sealed>),
@@ -39,7 +39,8 @@ impl StateFile {
     }
 }
 
-/// Whether a block has the checksum of a page, and the number of the page at `offset`.
+/// Whether a block is a valid page: it has the right checksum, and the page number that belongs to
+/// `offset`.
 pub(crate) fn is_page(block: &[u8], offset: u64) -> bool {
     let number = ((offset / BLOCK as u64) as u32).to_le_bytes();
     block[..4] == crc32fast::hash(&block[4..]).to_le_bytes() && block[4..8] == number
@@ -75,7 +76,6 @@ impl CheckedReader {
         }
     }
 
-    /// Tells the engine of damage.
     fn damaged(&self, offset: u64, cause: impl std::fmt::Display) -> Fault {
         let name = &self.file.file().name;
         let fault = Fault::damage(format!("{name} at offset {offset}"), cause.to_string());
@@ -114,7 +114,8 @@ impl CheckedReader {
         Ok(bytes)
     }
 
-    /// The checksum covers all but the last `uncovered` bytes, which repeat it.
+    /// Reads and verifies the whole file, and returns `part`. The checksum covers all but the last
+    /// `uncovered` bytes, which hold a copy of it.
     fn read_whole(
         &mut self,
         part: Range<u64>,

@@ -1,4 +1,4 @@
-//! Reads the files of a state from the disk, and checks that they are whole and belong together.
+//! Reads the files of a state from the disk, and checks that they are intact and belong together.
 //!
 //! The engine loads its own state this way when it is opened, and the snapshots that other members
 //! send. All functions block.
@@ -24,7 +24,6 @@ use crate::values::sealed::Sealed;
 /// The first part of the message when a member cannot use its data.
 pub(crate) const OPENING: &str = "cannot open the data of this member";
 
-/// Reads a manifest, and its checksum.
 pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifest, u32), Fault> {
     let damaged =
         |cause: String| Fault::of(FaultKind::DamagedState, OPENING, file.name.to_string(), cause);
@@ -36,7 +35,7 @@ pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifes
     Manifest::decode(&bytes).map_err(|cause| cause.at(OPENING, file.name.to_string()))
 }
 
-/// Loads a key tree at once.
+/// Loads a whole key tree in one call.
 pub(crate) fn load_tree(
     disk: &dyn Disk,
     files: &IndexFiles,
@@ -55,7 +54,6 @@ pub(crate) fn load_tree(
 pub(crate) struct IndexLoader {
     files: IndexFiles,
     piece_bytes: usize,
-    /// The memory for the bytes that a step reads.
     bytes: Vec<u8>,
     /// `None` after the last step.
     stage: Option<Stage>,

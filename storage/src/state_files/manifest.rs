@@ -13,7 +13,7 @@
 //! whole file, and that of a value file covers its footer. So the manifest's crc identifies the
 //! whole state. A manifest without change files has format 1.
 //!
-//! Left out: the superblock, which says whose manifest counts.
+//! Left out: the superblock, which says which manifest is the current one.
 //!
 //! Worked example: a state has one value file and a page file. Its manifest is one block long,
 //! and lists both with their lengths and checksums.
@@ -60,7 +60,6 @@ impl IndexFiles {
     }
 }
 
-/// Identifies a manifest and its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ManifestRef {
     pub(crate) id: u64,

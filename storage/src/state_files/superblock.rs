@@ -1,4 +1,4 @@
-//! The superblock: the file that says which state in the data folder counts.
+//! The superblock: the file that says which state in the data folder is the current one.
 //!
 //! `data/superblock` is the only data file that is overwritten. It has four copies, [`STRIDE`]
 //! bytes apart. A checkpoint writes one pair of them (0 and 1, or 2 and 3) in one synced write,
@@ -13,8 +13,8 @@
 //!        | log restart: index u64, term u64 | birth u64 | zeros up to 4096
 //! ```
 //!
-//! The crc covers the whole copy, with zero in the crc's own field. Format 1 has no birth; it is
-//! read as 0.
+//! The crc covers the whole copy, with zero in the crc's own field. Format 1 has no birth (random
+//! id of the data directory), which is then read as 0.
 //!
 //! Laws:
 //!  1. A superblock is written only when all files that it refers to are durable.
@@ -42,7 +42,6 @@ use crate::tree::PageRef;
 /// The distance between two copies, in bytes.
 pub(crate) const STRIDE: u64 = 16 << 10;
 
-/// The number of copies in the file.
 pub(crate) const COPIES: u64 = 4;
 
 /// The largest number of voters and learners in a superblock.
@@ -60,7 +59,6 @@ pub struct EngineIdentity {
     pub member: MemberId,
 }
 
-/// One of the two pairs of copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pair {
     Low,
@@ -93,7 +91,7 @@ pub(crate) struct Superblock {
     pub(crate) root: PageRef,
     /// The entry at which a snapshot has replaced the log. The log has no entries up to it.
     pub(crate) log_restart: Position,
-    /// The birth of the data directory; 0 in format 1.
+    /// The birth (random id) of the data directory; 0 in format 1.
     pub(crate) birth: u64,
 }
 
@@ -104,7 +102,6 @@ impl Superblock {
         FileName::new(FOLDER, "superblock")
     }
 
-    /// The name of the file while it is being made.
     pub(crate) fn file_unfinished() -> FileName {
         FileName::new(FOLDER, "superblock.new")
     }
@@ -121,7 +118,8 @@ impl Superblock {
         let file = Superblock::file_unfinished();
         disk.perform(DiskOp::Remove { file: file.clone() })?;
         disk.perform(DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES })?;
-        // The caller repeats all steps, so it must not get a single write back to repeat.
+        // Drop the write that a `NoRoom` error contains: the caller must retry all steps, and not
+        // only that write.
         disk.perform(self.write(file.clone(), pair))
             .map_err(|error| explained(SystemError::of(&error), error.to_string()))?;
         disk.perform(DiskOp::Rename { from: file, to: Superblock::file() }).map(drop)
@@ -154,7 +152,8 @@ impl Superblock {
                     best = Some((found, if copy < 2 { Pair::Low } else { Pair::High }));
                 }
                 Ok(_) => {}
-                // The other pair may have an older state, which must not replace the later one.
+                // Fail instead of using the other pair: its state may be older, and must not
+                // replace the later one.
                 Err(cause) if cause.kind == FaultKind::NewerFormat => {
                     return Err(cause.at(READING, file.to_string()));
                 }
@@ -294,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn comes_back_and_any_flipped_bit_is_noticed() {
+    fn a_superblock_round_trips_and_any_flipped_bit_is_noticed() {
         let good = superblock(12);
         let bytes = good.encode();
         assert_eq!(Superblock::decode(&bytes), Ok(good));
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_before_is_read_without_a_birth() {
+    fn a_superblock_of_format_1_is_read_with_birth_zero() {
         let before = Superblock { birth: 0, ..superblock(12) };
         let mut bytes = before.encode();
         bytes[8] = 1;

@@ -53,7 +53,7 @@ pub(super) struct ArrivedFile {
     pub(super) crc: u32,
 }
 
-/// The name under which a file arrives if a damaged file has its final name.
+/// The temporary name of a received file whose final name is taken by a damaged file.
 pub(super) fn substitute(file: &FileName) -> FileName {
     FileName::new(file.folder(), &format!("{}.new", file.name()))
 }
@@ -82,8 +82,9 @@ impl Arrived {
             };
             let files: Vec<_> =
                 [(name.clone(), crc)].into_iter().chain(named).filter_map(present).collect();
-            // A complete state may also be an own checkpoint whose superblock was not written. It
-            // stays only if it would take long to send. The log soon overtakes an own checkpoint.
+            // A complete state may also be this member's own checkpoint whose superblock was not
+            // written. It is kept only if resending it would take long. If it is an own checkpoint,
+            // the log soon overtakes it.
             let is_complete =
                 manifest.files().all(|file| lengths.get(&file.name) == Some(&file.len));
             let bytes: u64 = files.iter().map(|one| one.file.len).sum();
@@ -101,7 +102,7 @@ impl Arrived {
     }
 }
 
-/// The newest whole manifests that are later than the state of `superblock`, with their checksums.
+/// The newest intact manifests that are later than the state of `superblock`, with their checksums.
 fn later_manifests(
     disk: &dyn Disk,
     superblock: &Superblock,
@@ -172,7 +173,6 @@ impl Check {
         }))))
     }
 
-    /// The operation that does the next step.
     pub(super) fn step(&self) -> DiskOp {
         let check = self.clone();
         DiskOp::Compute(Job::new(move || {
@@ -223,7 +223,7 @@ impl Checker {
     }
 }
 
-/// The offset at which the transfer of a file continues (law 2).
+/// The offset at which the transfer of a file resumes. The last block is always requested again (law 2).
 pub(super) fn resume_at(valid_bytes: u64, len: u64) -> u64 {
     let block = BLOCK as u64;
     (valid_bytes / block * block).min(len.saturating_sub(block))

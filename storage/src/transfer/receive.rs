@@ -3,13 +3,14 @@
 //! Left out: the content of the files, which `verify` checks.
 //!
 //! Laws:
-//!  1. At any time, one disk operation is running at most. A window of chunks may wait for their turn.
+//!  1. At most one disk operation runs at a time. A window of chunks may be buffered meanwhile.
 //!  2. `created` contains exactly the files that the receiver created, in this run or an earlier one,
 //!     and that the engine does not use yet.
 //!  3. These are the files of one offer, and the manifest of at most one earlier offer. They are
 //!     removed when the log has overtaken their snapshot, or after [`ABANDONED_PERIODS`].
-//!  4. An offer that does not fit on the disk is declined, so that it takes no room from the log. A
-//!     file system that may compress gets one attempt at each snapshot, because lengths prove nothing.
+//!  4. An offer that does not fit on the disk is declined, so that it takes no room from the log.
+//!     On a file system that may compress, each snapshot is tried once anyway, because its files
+//!     may need less room than their lengths.
 //!
 //! Worked example: the leader fails while it sends file 3. Its successor offers the same files
 //! under another number. The first `Have` is for file 3.
@@ -48,16 +49,16 @@ pub(crate) struct Receiver {
     last_entry: Index,
     serial: u64,
     busy: Option<(u64, Order)>,
-    /// The periods since the last message of a sender.
+    /// The ticks since the last message of a sender.
     quiet: u32,
-    /// The last snapshot that has filled the disk.
+    /// The last snapshot whose transfer has failed on a full disk.
     overflowed: Option<Position>,
 }
 
-/// The periods without a message after which a sender counts as gone.
+/// The ticks without a message after which a sender counts as gone.
 const QUIET_PERIODS: u32 = 4;
 
-/// The periods without a message after which the files of a snapshot are removed: one hour.
+/// The ticks without a message after which the files of a snapshot are removed: one hour.
 const ABANDONED_PERIODS: u32 = 7_200;
 
 /// The running disk operation.
@@ -74,8 +75,8 @@ enum Order {
 struct Partial {
     len: u64,
     written: u64,
-    /// The file that gets the bytes. If a damaged file has the final name, this is another one,
-    /// because the damaged file may have the only good copy of a block.
+    /// The file that the bytes are written to. It has a temporary name if a damaged file has the
+    /// final one, because the damaged file may have the only good copy of a block.
     target: FileName,
     /// The file has its final name.
     is_in_place: bool,
@@ -93,7 +94,7 @@ struct Incoming {
     /// Files of the snapshot that this disk already had.
     held: Vec<Arc<DataFile>>,
     phase: Phase,
-    /// Chunks that have come before their turn.
+    /// Chunks that have arrived before they can be written.
     early: BTreeMap<FilePosition, Bytes>,
     /// The buffer of the last write. A new one would cost the driver a page fault for each page.
     buffer: Option<Buffer>,
@@ -169,8 +170,8 @@ impl Receiver {
         }
     }
 
-    /// A long message from a peer is arriving. Returns a sign of life for the sender of the snapshot,
-    /// whose probes wait behind that message.
+    /// Call this while a long message from a peer is arriving. Returns a keepalive for the sender
+    /// of the snapshot, whose probes are queued behind that message.
     pub(crate) fn arriving(&mut self, from: MemberId) -> Option<Transfer> {
         let incoming = self.incoming.as_ref().filter(|incoming| incoming.from == from)?;
         self.quiet = 0;
@@ -296,7 +297,8 @@ impl Receiver {
             return context.stop(from, number);
         }
         let room = self.room_for(&offered, context);
-        // The disk knows only the kind of the log's file system.
+        // Assume compression if the log is on another file system, because the disk knows only the
+        // type of the log's file system.
         let may_compress = context.disk.overwrites_need_room() || context.disk.is_log_apart();
         let is_certain = room.is_known && (!may_compress || self.overflowed == Some(at));
         if is_certain && room.needed_bytes > room.free_bytes {
@@ -321,12 +323,12 @@ impl Receiver {
         self.advance(context);
     }
 
-    /// The room that a snapshot needs, and the room that it can have.
+    /// The space that a snapshot needs, and the space that is available for it.
     fn room_for(&self, snapshot: &Incoming, context: &Context<'_>) -> Room {
         let lacking = snapshot.files.iter().filter(|file| context.known_file(file).is_none());
         let needed_bytes = lacking.map(|file| file.len).sum();
-        // These files become a part of the snapshot, or are removed. A guess that is too high only
-        // lets the transfer fail later.
+        // The received files count as free space, because they join the snapshot or are removed. If
+        // this overestimates, the transfer merely fails later.
         let size = |file: &Partial| if file.unchecked.is_some() { file.len } else { file.written };
         let received: u64 = self.created.values().map(size).sum();
         let space = context.disk.space().ok().filter(|space| space.total > 0);
@@ -334,7 +336,7 @@ impl Receiver {
         Room { needed_bytes, free_bytes, is_known: space.is_some() }
     }
 
-    /// The same snapshot is offered again, perhaps by another leader.
+    /// Handles a repeated offer of the same snapshot, perhaps from another leader.
     fn resume(&mut self, offered: Incoming, context: &mut Context<'_>) {
         if let Some(incoming) = self.incoming.as_mut() {
             incoming.from = offered.from;
@@ -366,7 +368,7 @@ impl Receiver {
         self.advance(context);
     }
 
-    /// Writes the chunk whose turn it is, if that has come.
+    /// Writes the next chunk in order, if it has arrived.
     fn write_next(&mut self, context: &mut Context<'_>) {
         let Some(incoming) = self.incoming.as_mut() else { return };
         let Some(wanted) = incoming.files.get(incoming.next) else { return };
@@ -392,7 +394,7 @@ impl Receiver {
         self.order(order, op, context);
     }
 
-    /// While files are being read back, keeps the sender from giving up.
+    /// Sends a keepalive while files are being read back, so that the sender does not time out.
     fn hold(&self, context: &mut Context<'_>) {
         let Some(incoming) = self.incoming.as_ref() else { return };
         let is_checking = matches!(self.busy, Some((_, Order::Check(..))));
@@ -445,7 +447,7 @@ impl Receiver {
             incoming.next += 1;
             return false;
         }
-        // While the file that is replaced is held, no checkpoint removes the file of this name.
+        // Hold the file that is being replaced, so that no checkpoint removes the file of this name.
         let replaced = context.damaged_file(file).cloned().or_else(|| context.known_file(file));
         let is_substitute = replaced.is_some();
         let unheld = replaced.filter(|replaced| !incoming.held.contains(replaced));
@@ -498,7 +500,7 @@ impl Receiver {
         self.order(Order::Create(file.name.clone()), op, context);
     }
 
-    /// Notes how much is valid of a file that an earlier run has left.
+    /// Records how many bytes are valid in a file that an earlier run has left.
     fn checked(&mut self, file: &FileName, valid_bytes: u64) {
         if let Some(partial) = self.created.get_mut(file) {
             (partial.written, partial.unchecked) = (resume_at(valid_bytes, partial.len), None);
@@ -584,7 +586,7 @@ impl Incoming {
         self.meta == other.meta && self.files == other.files
     }
 
-    /// A `Have` at the end of a file, which requests no chunk.
+    /// A keepalive: a `Have` at the end of a file, which requests no chunk.
     fn sign_of_life(&self) -> Option<Transfer> {
         let (last, before) = self.files.split_last()?;
         Some(Transfer::Have { number: self.number, file: before.len() as u32, offset: last.len })
@@ -595,7 +597,7 @@ impl Incoming {
     }
 }
 
-/// The files of an offer, if another engine could have made it.
+/// Validates an offer, and returns its files. `None` if no correct sender could have made it.
 fn check_offer(meta: &SnapshotMeta, files: Vec<(String, u64)>) -> Option<Vec<DataFile>> {
     if files.len() > FILES_MAX || meta.voters.len() + meta.learners.len() > MEMBERS_MAX {
         return None;

@@ -3,9 +3,9 @@
 //! Laws:
 //!  1. The chunks in flight follow each other in one file, from the receiver's last `Have` on. The
 //!     receiver may skip the next file.
-//!  2. Heartbeats share the connection, so a slow link must get small chunks. A chunk begins with a
-//!     sixteenth of the configured size. It grows to what the receiver has lately confirmed in a sixth of
-//!     a second, and is halved after each period without a confirmation.
+//!  2. Heartbeats share the connection, so a slow link must get small chunks. The chunk size begins
+//!     at a sixteenth of the configured size. It grows to what the receiver has recently confirmed
+//!     in a sixth of a second, and is halved after each tick without a confirmation.
 //!  3. The *window* limits the number of chunks in flight. It is two chunks, plus what the receiver has
 //!     lately confirmed in a tenth of a second. It is one chunk for a receiver before protocol 9, which
 //!     drops chunks that come early.
@@ -36,11 +36,12 @@ use crate::values::sealed::Source;
 /// A transfer ends after this many probes or offers without an answer.
 const TRIES_MAX: u32 = 20;
 
-/// The window and a chunk are these parts of what was confirmed between two calls of [`Sender::retry`].
+/// The bytes confirmed between two calls of [`Sender::retry`], divided by these numbers, give the
+/// sizes of the window and of a chunk.
 const WINDOWS_PER_PERIOD: usize = 5;
 const CHUNKS_PER_PERIOD: usize = 3;
 
-/// The smallest chunk is this part of the largest one.
+/// The ratio of the largest chunk size to the smallest.
 const CHUNK_RANGE: usize = 16;
 
 /// A position in the files of a transfer. Positions are in the order in which the files are sent.
@@ -56,7 +57,7 @@ pub(crate) struct Sender {
     chunk_bytes: usize,
     numbers: Rng,
     shipments: BTreeMap<u64, Shipment>,
-    /// The peers that keep chunks which come early (law 3).
+    /// The peers that buffer chunks which arrive early, and so may get several at a time (law 3).
     buffering: BTreeSet<MemberId>,
 }
 
@@ -71,7 +72,7 @@ struct Shipment {
     in_flight: VecDeque<Bytes>,
     window_chunks: usize,
     chunk_bytes: usize,
-    /// The bytes that were confirmed in this period.
+    /// The bytes that were confirmed since the last tick.
     confirmed_bytes: usize,
     loss: LossProbe,
     /// The disk operation that reads a chunk, and the start of that chunk.
@@ -79,8 +80,8 @@ struct Shipment {
     quiet: Quiet,
 }
 
-/// The part that the disk's thread uses, too. Only one operation runs at a time, so nobody waits for
-/// the lock.
+/// The state that is shared with the disk's thread. Only one operation runs at a time, so nobody
+/// waits for the lock.
 #[derive(Default)]
 struct ChunkReader {
     /// The reader of the file with this index in the offer.
@@ -93,7 +94,7 @@ fn lock(reader: &Mutex<ChunkReader>) -> MutexGuard<'_, ChunkReader> {
     reader.lock().expect("reading a chunk does not panic")
 }
 
-/// The periods since a chunk has left or was asked for, and the probes since the last answer.
+/// The ticks since a chunk was last sent or requested, and the probes since the last answer.
 #[derive(Debug, Default)]
 struct Quiet {
     periods: u32,
@@ -101,8 +102,7 @@ struct Quiet {
 }
 
 impl Sender {
-    /// No transfers. Their numbers are drawn from `numbers`, so that they differ from those of
-    /// other runs.
+    /// Transfer numbers are drawn from `numbers`, so that they differ from those of other runs.
     pub(crate) fn new(chunk_bytes: usize, numbers: Rng) -> Sender {
         let chunk_bytes = whole_blocks(chunk_bytes).min(PIECE_BYTES_MAX);
         Sender { chunk_bytes, numbers, shipments: BTreeMap::new(), buffering: BTreeSet::new() }
@@ -234,7 +234,7 @@ impl Sender {
         }
     }
 
-    /// Call this once per period.
+    /// Call this at each tick of the engine.
     pub(crate) fn retry(
         &mut self,
         out: &mut Vec<(MemberId, Transfer)>,
@@ -268,7 +268,8 @@ impl Sender {
 }
 
 impl Shipment {
-    /// Drops the chunks before `position`, or all if none begins there (law 1).
+    /// Drops the chunks in flight before `position`. Drops all if no chunk begins there, because
+    /// the window must start at the last `Have` (law 1).
     fn confirm(&mut self, position: FilePosition) {
         let Some(mut start) = self.wanted.replace(position) else { return };
         while start != position
@@ -279,7 +280,7 @@ impl Shipment {
         }
     }
 
-    /// Follows the link's speed in the last period (laws 2 and 3).
+    /// Adapts the chunk size and the window to the link's throughput since the last tick (laws 2 and 3).
     fn adapt(&mut self, chunk_bytes_max: usize, window_chunks_max: usize) {
         let confirmed = std::mem::take(&mut self.confirmed_bytes);
         let bytes = match confirmed == 0 && !self.in_flight.is_empty() {
@@ -292,7 +293,7 @@ impl Shipment {
         self.window_chunks = (2 + more).min(window_chunks_max);
     }
 
-    /// The start of the chunk behind those in flight, unless the file ends there.
+    /// The start of the next chunk after those in flight. `None` at the end of the file.
     fn next_chunk(&self) -> Option<FilePosition> {
         let FilePosition { file, offset } = self.wanted?;
         let offset = offset + self.in_flight.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
@@ -312,7 +313,8 @@ impl Shipment {
         }))
     }
 
-    /// The message for a silent receiver (law 4). Before its first answer, it may lack the offer.
+    /// The message for a receiver that does not answer (law 4). If it has never answered, the offer
+    /// is repeated, because it may have been lost.
     fn probe(&mut self, number: u64) -> Transfer {
         self.loss.probed();
         if self.wanted.is_some() { Transfer::Probe { number } } else { self.offer.clone() }
@@ -328,7 +330,7 @@ impl Shipment {
     }
 }
 
-/// Rounds down, but not below one block.
+/// Rounds down to whole blocks, but to at least one.
 fn whole_blocks(bytes: usize) -> usize {
     (bytes / BLOCK).max(1) * BLOCK
 }

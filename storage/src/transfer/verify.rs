@@ -67,7 +67,6 @@ struct Totals {
 
 const WHAT: &str = "cannot accept the snapshot of a peer";
 
-/// The pieces of work in one disk operation.
 pub(super) const PIECES_PER_STEP: usize = 8;
 
 impl Verification {
@@ -95,7 +94,6 @@ impl Verification {
         })))
     }
 
-    /// The operation that does the next step.
     pub(crate) fn step(&self) -> DiskOp {
         let verifier = self.0.clone();
         DiskOp::Compute(Job::new(move || {
@@ -159,7 +157,6 @@ impl Verifier {
         Ok((manifest, reference))
     }
 
-    /// Opens the next value file.
     fn open(&mut self, reference: FileRef) -> Result<(), Fault> {
         let before = self.value_files.last().map(|value_file| &**value_file);
         let known = self.known.iter().find(|known| FileRef::of(known) == reference);
@@ -263,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_add_up_and_must_be_in_order() {
+    fn the_totals_of_blocks_add_up_and_blocks_out_of_order_are_refused() {
         let mut totals = Totals::default();
         let first = |main| RevSub::new(main, 0);
         assert_eq!(totals.add(&block(&[3, 4]), first(3)), Ok(()));

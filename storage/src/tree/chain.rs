@@ -20,7 +20,6 @@ pub(super) const ROOM: usize = SIZE - HEADER;
 /// The reference to the next page, in the last page of a chain.
 pub(super) const END: u32 = u32::MAX;
 
-/// The data in an overflow page.
 pub(super) fn data(image: &Image) -> &[u8] {
     &image[HEADER..HEADER + get_u16(image, field::COUNT)]
 }
@@ -47,7 +46,6 @@ pub(super) fn store(frames: &mut Frames, bytes: &[u8]) -> Tail {
     Tail { first: following, len }
 }
 
-/// Gives back the frames of a chain.
 pub(super) fn retire(frames: &mut Frames, tail: Tail) {
     let mut at = Some(tail.first);
     while let Some(frame) = at {
@@ -56,7 +54,6 @@ pub(super) fn retire(frames: &mut Frames, tail: Tail) {
     }
 }
 
-/// The frames of a chain, in order.
 pub(super) fn frames_of(view: View<'_>, tail: Tail) -> impl Iterator<Item = Frame> {
     std::iter::successors(Some(tail.first), move |frame| next(view.image(*frame)))
 }

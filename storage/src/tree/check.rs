@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_include_their_start_and_not_their_end() {
+    fn key_bounds_include_their_start_and_exclude_their_end() {
         for (from, below, expected) in [
             (None, None, "abcde"),
             (Some(b'b'), None, "bcde"),

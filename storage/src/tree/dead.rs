@@ -1,12 +1,12 @@
 //! Finds the entries that are not live, for a compaction.
 //!
-//! A leaf knows how many of its entries are live. So most leaves are passed without a look at their
+//! A leaf knows how many of its entries are live. So most leaves are skipped without reading their
 //! entries. Left out: removing the entries.
 //!
 //! Law: each call takes at least one step, so a caller that continues reaches the end.
 //!
-//! Worked example: the leaves are `a b`, `c d` and `e`, and only `d` is not live. Two steps pass
-//! the first leaf and visit `d`. The scan continues with `e`.
+//! Worked example: the leaves are `a b`, `c d` and `e`, and only `d` is not live. One step skips
+//! the first leaf, and a second one visits `d`. The scan continues with `e`.
 
 use std::ops::ControlFlow;
 
@@ -57,7 +57,7 @@ impl Scan<'_, '_> {
         ControlFlow::Continue(())
     }
 
-    /// Takes a step at an entry. Breaks if there is none left.
+    /// Uses up one step for an entry. Breaks if no step is left.
     fn step(&mut self, page: Page<'_>, index: usize) -> ControlFlow<()> {
         self.key.clear();
         push_key(self.view, page, index, &mut self.key);

@@ -4,8 +4,8 @@
 //! pages that become too full or too empty (see `reshape`).
 //!
 //! Laws:
-//!  1. The live counts along the path are corrected before the shape changes. So pages that are
-//!     written again find correct counts below them, and leave the counts above them as they are.
+//!  1. The live counts along the path are corrected before pages are split or joined. So rewritten
+//!     pages find correct counts below them, and need not change the counts above them.
 //!  2. The chains of an entry are removed with the entry. An overwritten entry keeps the chain of
 //!     its key.
 //!
@@ -22,7 +22,7 @@ use super::page::{
 use super::search::{self, Path};
 use super::{Tree, chain};
 
-/// The flags and the value of an entry that is inserted, as in the page.
+/// The flags and the value of a new entry, encoded as in the page.
 struct Stored<'a> {
     flags: u8,
     value: &'a [u8],

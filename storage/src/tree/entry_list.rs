@@ -12,8 +12,7 @@ use std::ops::Range;
 
 use super::page::{HEADER, Image, Item, KEY_LONG, PREFIX_MAX, Page, PageMut, SLOT, TAIL};
 
-/// The list. The bytes of keys and values are in one buffer. It keeps its memory when the list is
-/// cleared.
+/// The bytes of all keys and values are in one buffer, which keeps its memory when the list is cleared.
 #[derive(Default)]
 pub(super) struct EntryList {
     bytes: Vec<u8>,
@@ -138,7 +137,6 @@ impl EntryList {
         fewest
     }
 
-    /// Writes the items `range` into a page of this level.
     pub(super) fn build(&self, range: Range<usize>, level: u8, image: &mut Image) {
         let prefix = self.prefix(&range);
         let mut page = PageMut(image);
@@ -179,8 +177,8 @@ impl EntryList {
         HEADER + prefix + heap
     }
 
-    /// The length of the prefix of a page with these items (law 3). The key of a single item stays
-    /// whole, so that the next item finds room beside it.
+    /// The length of the common prefix of a page with these items (law 3). A page with a single
+    /// item gets no prefix, so that the next item can be inserted beside it.
     fn prefix(&self, range: &Range<usize>) -> usize {
         let shared = self.items[range.start + 1..range.end].iter().map(|item| item.shared).min();
         shared.unwrap_or(0).min(PREFIX_MAX)

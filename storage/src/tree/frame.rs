@@ -11,13 +11,15 @@
 //! Laws:
 //!  1. A frame is written only while `birth > sealed`, where `sealed` is the epoch of the newest
 //!     pin. So no pinned root was published since the frame was handed out.
-//!  2. A retired frame is handed out again only when no pin lies in `birth .. death`.
+//!  2. A retired frame is reused only when no pin's epoch lies in `birth .. death`, the epochs from
+//!     its allocation to its retirement.
 //!  3. A retired frame cannot be reached from any root published later. The tree guarantees this
 //!     (its `check` counts every frame). The other laws are enforced here.
 //!  4. Maps are never moved, and never unmapped while a pin or the writer exists.
 //!  5. The memory of free frames returns to the system while they outnumber the writer's frames by
-//!     more than [`SPARE_FRAMES`]. A checkpoint frees fewer, and the next one needs them again. Frames
-//!     that nobody has needed for [`IDLE_CALLS`] calls of [`Frames::free_unused_pages`] return, too.
+//!     more than [`SPARE_FRAMES`]. Fewer than that are freed after a checkpoint, and the next
+//!     checkpoint needs them again. Frames that were unused for [`IDLE_CALLS`] calls of
+//!     [`Frames::free_unused_pages`] return, too.
 //!
 //! Readers on other threads rely on a consequence of these laws: while a pin of epoch `p` exists,
 //! no byte of a frame reachable from its root is written. Such a frame was handed out at or before
@@ -41,7 +43,7 @@ use super::page::{Image, SIZE};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Frame(pub(super) u32);
 
-/// The maps, by address. Readers keep the list that existed when their root was published.
+/// The memory maps and their addresses. Readers keep the list that existed when their root was published.
 struct Chunks {
     bases: Vec<*mut u8>,
     maps: Vec<Arc<MmapRaw>>,
@@ -119,8 +121,9 @@ pub(super) struct Frames {
     free: Vec<Frame>,
     /// The number of frames at the beginning of `free` whose memory was returned to the system.
     returned: usize,
-    /// The least length of `free` in the present and in the last period, and the calls of `free_unused_pages` in the
-    /// present one. Frames are taken from the end, so those before both lengths were not needed.
+    /// The minimum length of `free` in the current and in the previous period; `tended` counts the
+    /// calls of `free_unused_pages` in the current one. Frames are taken from the end, so those
+    /// below both minima were unused.
     least_free: [usize; 2],
     tended: usize,
     epoch: u64,
@@ -246,7 +249,8 @@ impl Frames {
         root
     }
 
-    /// Follows law 5 while nothing is published. Call it about twice a second.
+    /// Returns the memory of long-unused frames to the system (law 5), even if nothing is
+    /// published. Call it about twice a second.
     pub(super) fn free_unused_pages(&mut self) {
         self.sweep();
         self.tended += 1;
@@ -261,7 +265,7 @@ impl Frames {
     /// millisecond.
     fn return_memory(&mut self, unneeded: usize) {
         let surplus = unneeded.saturating_sub(self.returned);
-        // A larger page of the system would include frames that are in use.
+        // If the system's pages are larger than a frame, they would include frames that are in use.
         if surplus < RETURNED_FRAMES || rustix::param::page_size() != SIZE {
             return;
         }
@@ -273,8 +277,8 @@ impl Frames {
         for run in frames.chunk_by(|a, b| a.0 + 1 == b.0 && place(a).0 == place(b).0) {
             let (chunk, first) = place(&run[0]);
             let map = &self.chunks.maps[chunk];
-            // The kernel would fill the gaps again to make huge pages. After an error here or below,
-            // the memory only stays resident.
+            // Otherwise the kernel would refill the freed ranges to make huge pages. An error here
+            // or below only leaves the memory resident.
             let _ = map.advise(Advice::NoHugePage);
             // SAFETY: the range consists of whole pages of the system, which are exactly the frames of
             // `run`. They are free, so no reference into them exists (laws 2 and 3). They stay mapped,
@@ -300,7 +304,8 @@ impl Frames {
     fn writable(&mut self, frame: Frame) -> bool {
         let birth = self.births[frame.0 as usize];
         while birth <= self.sealed {
-            // There is a pin, because `sealed` is the epoch of the newest one, and no birth is 0.
+            // A pin exists here: `sealed` is the epoch of the newest pin, and is above 0 because
+            // every frame's `birth` is.
             if !self.release(self.pins.len() - 1) {
                 return false;
             }
@@ -348,7 +353,7 @@ impl Frames {
     /// Adds a map. Published roots keep the shorter list, which has all frames that they reach.
     fn grow(&mut self) {
         let map = MmapMut::map_anon(CHUNK_FRAMES * SIZE).expect("anonymous memory can be mapped");
-        // Small trees use small pages.
+        // The start of the first map gets no huge pages, so that a small tree takes little memory.
         let from = if self.chunks.maps.is_empty() { HUGE_BYTES } else { 0 };
         let map = Arc::new(MmapRaw::from(map));
         advise(&map, Advice::HugePage, from, CHUNK_FRAMES * SIZE - from);
@@ -376,11 +381,12 @@ const TOUCH_FRAMES: usize = 16;
 /// Free frames that always keep their memory: 16 MiB.
 const SPARE_FRAMES: usize = 4096;
 
-/// The calls of [`Frames::free_unused_pages`] in a period of law 5, and how many times each returns frames.
+/// A frame counts as idle after this many calls of [`Frames::free_unused_pages`] (law 5). Each call
+/// returns up to `RETURNS_PER_CALL` groups of frames.
 const IDLE_CALLS: usize = 20;
 const RETURNS_PER_CALL: usize = 8;
 
-/// Frames whose memory one publication returns.
+/// The number of frames whose memory one publication returns to the system.
 const RETURNED_FRAMES: usize = 128;
 
 /// The part of the first map that uses small pages, in bytes.
@@ -392,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_of_deleted_keys_is_returned_and_the_others_stay() {
+    fn the_memory_of_deleted_keys_is_returned_and_the_other_keys_stay() {
         let (mut tree, value) = (Tree::new(), [7; 200]);
         let insert = |tree: &mut Tree| {
             (0..200_000_u32).for_each(|key| tree.insert(&key.to_be_bytes(), &value, true));

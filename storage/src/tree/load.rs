@@ -39,11 +39,10 @@ pub(super) fn load(next: &mut NextPage<'_>, root: PageRef, place: &str) -> Resul
     loader.into_tree()
 }
 
-/// Takes the pages of a tree one by one, so that a caller can work in slices.
+/// Loads the pages of a tree one by one, so that a caller can spread the work over several steps.
 pub(crate) struct TreeLoader {
     loader: Loader,
     root: PageRef,
-    /// The number of the next page.
     next: u32,
     place: String,
 }
@@ -58,7 +57,7 @@ impl TreeLoader {
         Ok(TreeLoader { loader, root, next: 0, place: place.into() })
     }
 
-    /// Whether it has the root page.
+    /// Whether the root page, which comes last, was loaded.
     pub(crate) fn is_complete(&self) -> bool {
         u64::from(self.next) > self.root.page
     }
@@ -71,7 +70,6 @@ impl TreeLoader {
         page.map_err(|cause| fault(&self.place, number, cause))
     }
 
-    /// The tree, when there are no more pages.
     pub(crate) fn into_tree(self) -> Result<Tree, Fault> {
         let root = self.root;
         if !self.is_complete() {
@@ -195,8 +193,8 @@ impl Loader {
         let page = Page(view.image(frame));
         let (mut before, mut key) = (Vec::new(), Vec::new());
         for index in 1..page.count() {
-            // If the heads ascend, so do the keys. Whole keys are put together only if the heads
-            // are equal.
+            // If the heads (first four bytes of the suffixes) ascend, so do the keys. Only
+            // otherwise are the whole keys built and compared.
             if page.is_leaf() && page.head(index - 1) < page.head(index) {
                 continue;
             }

@@ -15,7 +15,8 @@
 //!
 //! Laws:
 //!  1. `slots end <= heap <= 4096`, and entries and garbage fill `heap .. 4096` exactly.
-//!  2. Slots ascend strictly. Only long keys may be equal in the parts that the page has.
+//!  2. The keys of the slots ascend strictly. Only long keys may be equal in the parts that are
+//!     stored in the page.
 //!  3. `live` is the sum over the entries: of their flags in a leaf, of their child counts in a
 //!     branch.
 //!
@@ -51,12 +52,11 @@ const WIDE: u8 = 8;
 pub(super) const KEY_INLINE_MAX: usize = 512;
 /// The bytes of a longer key that are in the page.
 pub(super) const KEY_HEAD: usize = 256;
-/// The longest prefix of a page. It leaves four bytes of every long key's part in the page for the
-/// head in the slot.
+/// The longest prefix of a page. It leaves at least four bytes of a long key's in-page part for the
+/// head (first suffix bytes) in the slot.
 pub(super) const PREFIX_MAX: usize = KEY_HEAD - 4;
 pub(super) const VALUE_INLINE_MAX: usize = 512;
 
-/// The size of the header, in bytes.
 pub(super) const HEADER: usize = 40;
 /// The size of a slot, in bytes.
 pub(super) const SLOT: usize = 6;
@@ -67,8 +67,8 @@ pub(super) const CHILD: usize = 16;
 
 pub(super) mod field {
     //! Offsets in the header. Fields with the remark "disk" are zero in memory.
-    pub const CRC: usize = 0; // disk
-    pub const NUMBER: usize = 4; // disk
+    pub const CRC: usize = 0; // only on disk
+    pub const NUMBER: usize = 4; // only on disk
     pub const KIND: usize = 8;
     pub const LEVEL: usize = 9;
     pub const COUNT: usize = 10;
@@ -77,7 +77,7 @@ pub(super) mod field {
     pub const NEXT: usize = 16; // overflow pages: the reference of the following page
     pub const GARBAGE: usize = 16; // leaves and branches
     pub const LIVE: usize = 24;
-    pub const LOW: usize = 32; // disk
+    pub const LOW: usize = 32; // only on disk
 }
 
 pub(super) fn inline_key(key: &[u8]) -> &[u8] {
@@ -170,13 +170,12 @@ pub(super) struct Item<'a> {
 }
 
 impl Item<'_> {
-    /// Bytes that it takes in the heap of a page with a prefix of `prefix` bytes.
+    /// The bytes that the item takes in the heap of a page whose prefix has `prefix` bytes.
     pub(super) fn heap_bytes(&self, prefix: usize) -> usize {
         heap_bytes(self.key.len() - prefix, self.value.len(), self.tail.len())
     }
 }
 
-/// Heap bytes of an entry with these lengths.
 pub(super) fn heap_bytes(suffix: usize, value: usize, tail: usize) -> usize {
     let lengths = if suffix > 255 || value > 255 { 4 } else { 2 };
     1 + lengths + suffix.saturating_sub(4) + value + tail
@@ -270,13 +269,12 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// The padded head of an entry's suffix.
+    /// The first four bytes of an entry's suffix, padded with zeros.
     pub(super) fn head(self, index: usize) -> u32 {
         let head = self.0[self.slot_at(index)..].first_chunk();
         u32::from_be_bytes(*head.expect("slots are inside the page"))
     }
 
-    /// The flags of an entry, without decoding the rest.
     pub(super) fn flags(self, index: usize) -> u8 {
         self.0[get_u16(self.0, self.slot_at(index) + 4)]
     }
@@ -299,13 +297,11 @@ impl<'a> Page<'a> {
         (flags, suffix_len, &self.0[start..start + suffix_len.saturating_sub(4)])
     }
 
-    /// The child of a branch entry.
     #[inline]
     pub(super) fn child(self, index: usize) -> Child {
         Child::parse(&self.0[self.value_at(index)..])
     }
 
-    /// The offset of an entry's value in the page.
     #[inline]
     pub(super) fn value_at(self, index: usize) -> usize {
         let at = get_u16(self.0, self.slot_at(index) + 4);
@@ -403,7 +399,6 @@ impl PageMut<'_> {
         self.add_live(after as i64 - before as i64);
     }
 
-    /// Changes the frame that a branch entry refers to.
     pub(super) fn set_child(&mut self, index: usize, frame: Frame) {
         let at = self.page().value_at(index);
         put_u32(self.0, at, frame.0);
@@ -417,8 +412,8 @@ impl PageMut<'_> {
         self.add_live(delta);
     }
 
-    /// Makes the page a copy of `from` whose bytes do not depend on its history: entries are in
-    /// slot order, and free bytes are zero.
+    /// Makes the page a canonical copy of `from`, independent of earlier edits: entries are in slot
+    /// order, and free bytes are zero.
     pub(super) fn copy_canonical(&mut self, from: Page<'_>) {
         let end = from.slots_end();
         self.0[..end].copy_from_slice(&from.0[..end]);

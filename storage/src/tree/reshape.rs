@@ -72,8 +72,8 @@ impl Tree {
         self.scratch = list;
     }
 
-    /// Appends the entries of the children `first` and `first + 1` of a branch. `extra` goes before
-    /// a slot of the child that the path takes.
+    /// Appends the entries of the children `first` and `first + 1` of a branch to `list`. `extra`
+    /// is inserted before a slot of the child on the path.
     fn gather_kids(
         &self,
         list: &mut EntryList,
@@ -87,9 +87,9 @@ impl Tree {
         let middle = list.len();
         self.gather(list, branch.child(first + 1).frame, extra_in(first + 1));
         if branch.level() > 1 {
-            // The first separator of a branch page is no bound, and after a removal it may be above
-            // some keys below it. Inside a page a separator must be a bound. The parent's separator
-            // is one.
+            // The first separator of a branch page is not a valid lower bound: after a removal it
+            // may exceed some keys of its subtree. It now moves to the middle of a page, where it
+            // must be valid. So use the parent's separator instead.
             let mut key = branch.prefix().to_vec();
             let entry = branch.entry(first + 1);
             entry.push_suffix(&mut key);
@@ -169,9 +169,9 @@ impl Tree {
         self.replace_children(path, depth, kids, sprouts);
     }
 
-    /// Gives back the chains of separators that the new layout of `kids` does not use. Between
-    /// leaves this is the parent's separator. Between branches it is the child's own first
-    /// separator, which the parent's replaces.
+    /// Frees the overflow chains of the separators that the new layout of `kids` drops. Between
+    /// leaves, the parent's separator is dropped. Between branches, the child's first separator is
+    /// dropped, because the parent's replaces it.
     fn drop_separators(&mut self, parent: Frame, kids: Range<usize>) {
         for index in kids.start + 1..kids.end {
             let branch = self.page(parent);
@@ -345,11 +345,11 @@ impl Tree {
     }
 }
 
-/// A page is written again in place if its entries have at most this many bytes. This is less than
-/// a full page, so that the next insertion does not repeat the work.
+/// A page is rewritten in place if its entries have at most this many bytes. This is less than a
+/// full page, so that the next insertion does not repeat the work.
 const CAP_ALONE: usize = SIZE - SIZE / 16;
 
-/// The most bytes in a page when neighbours share their entries. With more, there is another page.
+/// The most bytes per page when entries are redistributed among neighbours. Beyond that, a page is added.
 const CAP_TOGETHER: usize = SIZE - SIZE / 10;
 
 /// A page with fewer bytes than this looks for a neighbour to join.

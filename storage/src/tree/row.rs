@@ -24,7 +24,7 @@ pub(crate) const KEYS: u8 = 1;
 
 const ROW_FORMAT: u8 = 1;
 
-/// Why a file is refused that has an entry for which [`is_valid`] is false.
+/// The error text for a file with an entry that fails [`is_valid`].
 pub(crate) const UNKNOWN: &str = "a row is of a format that this program does not know";
 
 /// A key of the tree: a table byte and the table's own key. Short keys are on the stack.
@@ -50,7 +50,7 @@ impl TreeKey {
         TreeKey::Long(bytes)
     }
 
-    /// The first tree key of a range, and the end of the range, which is not part of it.
+    /// The inclusive start and the exclusive end of a range, as tree keys.
     pub(crate) fn bounds(keys: &KeyRange) -> (TreeKey, TreeKey) {
         let below = match &keys.end {
             RangeEnd::Single => {
@@ -66,7 +66,7 @@ impl TreeKey {
         (TreeKey::new(KEYS, &keys.start), below)
     }
 
-    /// The end of the keys of `table`, which is not one of them.
+    /// The exclusive upper bound of the keys of `table`.
     pub(crate) fn end_of(table: u8) -> TreeKey {
         TreeKey::new(table + 1, b"")
     }
@@ -116,7 +116,6 @@ pub(crate) fn is_valid(key: &[u8], value: &[u8]) -> bool {
     }
 }
 
-/// Whether the tree counts a valid entry as live.
 pub(crate) fn is_live(key: &[u8], value: &[u8]) -> bool {
     key[0] != KEYS || !decode(value).is_tombstone()
 }
@@ -159,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back_and_damaged_ones_are_refused() {
+    fn rows_round_trip_and_damaged_ones_are_refused() {
         for row in [row(5, 1, 0), row(i64::MAX, i64::MAX, -4), row(9, 0, 0)] {
             let mut bytes = Vec::new();
             encode(&row, &mut bytes);

@@ -73,8 +73,8 @@ pub(super) fn child_slot(view: View<'_>, page: Page<'_>, key: &[u8]) -> usize {
     }
 }
 
-/// The child of a branch in the slot `at`. A cycle of pages would keep a search running forever,
-/// and the member would neither answer nor be restarted. So the levels must fall.
+/// The child of a branch in the slot `at`. Checks that the level falls, because a cycle of pages
+/// would make the member hang instead of restarting.
 fn descend<'a>(view: View<'a>, branch: Page<'_>, at: usize) -> Page<'a> {
     let child = Page(view.image(branch.child(at).frame));
     assert!(child.level() < branch.level(), "a child in the key index is not below its parent");
@@ -90,8 +90,8 @@ pub(super) fn get<'a>(view: View<'a>, top: Top, key: &[u8]) -> Option<Value<'a>>
     Some(Value(value_of(view, &page.entry(at))))
 }
 
-/// Visits the values of some keys, in their order. The searches run side by side: the time of a
-/// lookup goes to loads of its pages from memory, and these then overlap.
+/// Visits the values of some keys, in their order. The searches are interleaved, so that their CPU
+/// cache misses overlap. These misses dominate the time of a lookup.
 pub(super) fn get_each<K: Deref<Target = [u8]>>(
     view: View<'_>,
     top: Top,
@@ -107,8 +107,7 @@ pub(super) fn get_each<K: Deref<Target = [u8]>>(
     }
 }
 
-/// The leaves of at most [`TOGETHER`] keys. Loads of their first bytes into the CPU cache have
-/// begun.
+/// Finds the leaves of at most [`TOGETHER`] keys, and prefetches their first bytes into the CPU cache.
 fn leaves<K: Deref<Target = [u8]>>(view: View<'_>, top: Top, keys: &[K]) -> [Frame; TOGETHER] {
     let mut frames = [top.root; TOGETHER];
     for level in (1..=Page(view.image(top.root)).level()).rev() {
@@ -122,7 +121,7 @@ fn leaves<K: Deref<Target = [u8]>>(view: View<'_>, top: Top, keys: &[K]) -> [Fra
     frames
 }
 
-/// The number of searches that run side by side.
+/// The number of searches that are interleaved.
 const TOGETHER: usize = 16;
 
 /// Loads the beginning of a page into the CPU cache, because the search in a page begins there. No
@@ -195,7 +194,7 @@ fn rank(view: View<'_>, top: Top, key: &[u8]) -> u64 {
     rank + sum(page, at, |index| u64::from(page.entry_is_live(index)))
 }
 
-/// The sum over the entries before `at`, computed from the shorter side.
+/// The sum of `live` over the entries before `at`, computed from the nearer end of the page.
 fn sum(page: Page<'_>, at: usize, live: impl Fn(usize) -> u64) -> u64 {
     if at * 2 <= page.count() {
         (0..at).map(live).sum()
@@ -296,7 +295,6 @@ pub(super) struct Step {
 pub(super) struct Path {
     steps: [Step; LEVELS_MAX],
     len: usize,
-    /// Whether the leaf has the key.
     pub(super) found: bool,
 }
 

@@ -25,13 +25,11 @@ use super::{Root, chain};
 /// The number of a page in its sequence, and its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageRef {
-    /// Its number in the sequence, from 0.
     pub page: u64,
-    /// Its crc32.
     pub crc: u32,
 }
 
-/// Returns the pages of a root one by one, so that a caller can work in slices.
+/// Returns the pages of a root one by one, so that a caller can spread the work over several steps.
 pub struct PageWriter {
     root: Root,
     open: Vec<Open>,

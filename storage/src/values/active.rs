@@ -5,13 +5,12 @@
 //! reader got it. So no locks are needed. A checkpoint writes the records of a run to a file, and
 //! then drops exactly these from the front. So an abandoned checkpoint leaves nothing to undo.
 //!
-//! A search for a revision first finds the chunk by binary search. Within the chunk it guesses the
-//! slot, corrects the guess a few times, and then falls back to a binary search. Pairs that are
-//! read together are loaded into the CPU cache before the first of them is used. The time of such a
-//! read goes to cache misses, which then overlap.
+//! A search for a revision first finds the chunk by binary search. Within the chunk it guesses the slot,
+//! corrects the guess a few times, and then falls back to a binary search. Pairs that are read together
+//! are prefetched before the first one is used, so that their CPU cache misses overlap.
 //!
-//! Memory is freed by whole chunks. So a chunk ends early when its records have [`CHUNK_BYTES`].
-//! Otherwise a chunk with slots to spare would keep any number of large values that are saved.
+//! Memory is freed by whole chunks. So a chunk ends early when its records have [`CHUNK_BYTES`]. Otherwise
+//! a chunk with free slots could keep any number of large values in memory after they were saved.
 //!
 //! Price: a slot takes 88 bytes beside the bytes of the record's pair. A new chunk copies the list
 //! of chunks if a reader holds it: 40 bytes for each 1024 records of the run.
@@ -38,17 +37,17 @@ pub(crate) struct ActiveRun {
     chunks: Arc<Vec<ChunkEntry>>,
     start: u64,
     end: u64,
-    /// The logical bytes of all records before the end, and of those before the start.
+    /// The logical bytes of all records before `end`, and of those before `start`.
     counted: u64,
     dropped: u64,
     /// The value of `counted` when the last chunk began.
     chunk_counted: u64,
 }
 
-/// The end of a run whose readable records are in files.
+/// Marks the end of the records that a checkpoint has written to files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SealedRun {
-    /// The ordinal after the last of them.
+    /// The ordinal after the last of these records.
     end: u64,
     /// The logical bytes of all records before `end`.
     counted: u64,
@@ -62,8 +61,8 @@ struct ChunkEntry {
     first: RevSub,
     /// The number of its slots that may be filled.
     len: u64,
-    /// The number of records of each revision, if all have the same number. Until the chunk is
-    /// full, this is the value of the chunk before it.
+    /// The number of records per revision, if it is the same for all. Until the chunk is full, this
+    /// is the estimate from the previous chunk.
     each: i64,
     chunk: Arc<Chunk>,
 }
@@ -78,11 +77,10 @@ pub(crate) struct Chunk {
 /// as large as the run.
 const CHUNK_RECORDS: (u64, u64) = (16, 1024);
 
-/// The bytes of records from which on a chunk takes no further one.
+/// A chunk takes no further record once its records have this many bytes.
 pub(crate) const CHUNK_BYTES: u64 = 2 << 20;
 
 impl ActiveRun {
-    /// No records.
     pub(crate) fn new() -> ActiveRun {
         ActiveRun {
             chunks: Arc::default(),
@@ -125,7 +123,6 @@ impl ActiveRun {
         }
     }
 
-    /// The logical bytes of its records.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.counted - self.dropped
     }
@@ -135,7 +132,7 @@ impl ActiveRun {
         self.counted - earlier.counted
     }
 
-    /// Its end, for [`ActiveRun::trim`].
+    /// The current end of the run, for a later [`ActiveRun::trim`].
     pub(crate) fn sealed(&self) -> SealedRun {
         SealedRun { end: self.end, counted: self.counted }
     }
@@ -150,12 +147,10 @@ impl ActiveRun {
         dropped.into_iter().map(|entry| entry.chunk).collect()
     }
 
-    /// The ordinal after the last record.
     pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
-    /// The ordinal of the first record.
     pub(crate) fn start(&self) -> u64 {
         self.start
     }
@@ -164,17 +159,14 @@ impl ActiveRun {
         (self.start..self.end).contains(&ordinal).then(|| self.slot(ordinal))
     }
 
-    /// The revision of the first record.
     pub(crate) fn first(&self) -> Option<RevSub> {
         self.get(self.start).map(|record| record.at)
     }
 
-    /// The revision of the last record.
     pub(crate) fn last(&self) -> Option<RevSub> {
         self.get(self.end.wrapping_sub(1)).map(|record| record.at)
     }
 
-    /// The record at a revision, if the run has it.
     pub(crate) fn find(&self, at: RevSub) -> Option<&Record> {
         let entry = self.entry(at)?;
         let ordinals = self.ordinals(entry);
@@ -230,8 +222,8 @@ impl ActiveRun {
         Some(&self.chunks[after.checked_sub(1)?])
     }
 
-    /// The same, but looks at the chunk `near` first: revisions that are read together are often in
-    /// one chunk.
+    /// Like `entry`, but tries the chunk `near` first: revisions that are read together are often
+    /// in one chunk.
     fn entry_near(&self, at: RevSub, near: &mut usize) -> Option<&ChunkEntry> {
         let begins = |nth: usize| self.chunks.get(nth).is_some_and(|entry| entry.first <= at);
         if !begins(*near) || begins(*near + 1) {
@@ -295,7 +287,7 @@ impl ChunkEntry {
     }
 
     /// The record at a revision, if a few guesses find it. The first guess assumes `each` records
-    /// per revision. The next ones start from there, and assume the average number of the chunk.
+    /// per revision. Further guesses correct it with the chunk's average number.
     fn look(&self, at: RevSub, ordinals: &Range<u64>) -> Option<&Record> {
         let (first, last) = (self.base, ordinals.clone().next_back()?);
         let mut ordinal = self.guess(at);
@@ -345,7 +337,6 @@ mod tests {
         Record { at: RevSub::new(main, 0), prev: None, tombstone: false, kv: Bytes::new() }
     }
 
-    /// Drops the first `count` records.
     fn trim(run: &mut ActiveRun, count: u64) {
         let end = run.start() + count;
         run.trim(SealedRun { end, counted: 0 });
@@ -356,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_keep_what_they_saw_while_the_writer_goes_on_and_trims() {
+    fn readers_keep_their_records_while_the_writer_appends_and_trims() {
         let mut run = ActiveRun::new();
         let mut seen = Vec::new();
         for main in 0..5000 {
@@ -375,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn saved_values_leave_memory_although_their_chunk_has_slots_to_spare() {
+    fn saved_values_leave_memory_although_their_chunk_has_free_slots() {
         let mut run = ActiveRun::new();
         (0..2100).for_each(|main| run.push(record(main)));
         let values = [(); 9].map(|()| Bytes::from(vec![0; 1 << 20]));
@@ -388,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_finds_its_record() {
+    fn a_record_is_found_by_its_revision() {
         let mut run = ActiveRun::new();
         (0..3000).for_each(|main| run.push(record(main * 2)));
         trim(&mut run, 100);
@@ -413,7 +404,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(crate::test_aids::repetitions(32, 256)))]
         /// Revisions with several records, gaps between revisions, and trims at any place.
         #[test]
-        fn every_look_finds_what_a_list_has(
+        fn lookups_in_the_active_run_agree_with_a_plain_list(
             steps in vec((0..3i64, 0..3u32), 1..3000),
             trim in 0..3000u64,
         ) {

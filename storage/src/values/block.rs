@@ -43,8 +43,8 @@ const SHARE_BYTES: usize = 4 << 10;
 /// From this average size on, the records of a block are cached one by one.
 pub(crate) const LARGE_RECORD_BYTES: usize = 768;
 
-/// A block of large records ends when it has both so many records and so many bytes. A reader wants one
-/// of them, and must read and expand all. Fewer would compress much worse.
+/// A block of large records ends when it reaches both this many records and `LARGE_BLOCK_BYTES`. A reader
+/// must read and decompress the whole block for one record, but fewer records would compress much worse.
 const LARGE_RECORDS_MAX: usize = 3;
 const LARGE_BLOCK_BYTES: usize = 4 << 10;
 
@@ -60,7 +60,6 @@ pub(crate) struct BlockAddress {
     pub(crate) first: RevSub,
 }
 
-/// Collects records into one block.
 #[derive(Debug)]
 pub(crate) struct BlockBuilder {
     /// The largest size of a block with several records.
@@ -174,8 +173,9 @@ impl Block {
         }
     }
 
-    /// The records of a damaged block that pass their own checksums, in order. `None` stands for one
-    /// or more that do not. A whole block from another place has no records that count.
+    /// The records of a damaged block that pass their own checksums, in order. `None` stands for
+    /// one or more that do not. An intact block is here only if it is misplaced, so none of its
+    /// records is returned.
     pub(crate) fn remains(bytes: &[u8]) -> Vec<Option<Record>> {
         let is_whole = || bytes[..4] == crc32fast::hash(&bytes[4..]).to_le_bytes();
         let Some((.., expanded)) = read_header(bytes).filter(|_| !is_whole()) else {
@@ -204,12 +204,12 @@ impl Block {
         read_header(header).map(|(len, address, _)| (len, address.first))
     }
 
-    /// The header and the expanded records.
+    /// The header and the decompressed records.
     pub(crate) fn bytes(&self) -> &Bytes {
         &self.0.bytes
     }
 
-    /// The header of this block in a file that has its records as `compressed`.
+    /// The header that this block gets in a file, if its records are stored as `compressed`.
     pub(crate) fn header_of(&self, compressed: &[u8]) -> [u8; BLOCK_HEADER] {
         let (header, records) = self.0.bytes.split_first_chunk().expect("a block has a header");
         let mut header: [u8; BLOCK_HEADER] = *header;
@@ -345,13 +345,12 @@ pub(crate) struct RawRecord<'a> {
 }
 
 impl RawRecord<'_> {
-    /// The record in memory of its own.
+    /// Copies the record out of its block.
     pub(crate) fn copy(&self) -> Record {
         let RawRecord { at, prev, tombstone, kv, .. } = *self;
         Record { at, prev, tombstone, kv: Bytes::copy_from_slice(kv) }
     }
 
-    /// Compares the record with its own checksum.
     pub(crate) fn verify(&self) -> Result<(), &'static str> {
         match self.crc == crc32fast::hash(self.covered) {
             true => Ok(()),
@@ -439,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_back_from_a_block_and_no_others() {
+    fn a_block_returns_exactly_the_records_that_were_put_in() {
         let mut builder = BlockBuilder::new(BLOCK_BYTES_MAX);
         let records: Vec<Record> = (5..30).map(|main| record(main * 2, 100)).collect();
         assert!(records.iter().all(|record| builder.push(record)));

@@ -5,27 +5,27 @@
 //! Small records are cached as whole blocks, because an entry for each would double their size.
 //!
 //! Items that probably nobody reads are *spare*: blocks that a checkpoint has written, and records
-//! whose key has changed since. They wait in a queue, and are dropped at its end unless they were
-//! used. Among the other items, second chance decides. The cache has shards with a lock each, which
-//! is never held during a read from the disk.
+//! whose key has changed since. They wait in a queue, and are evicted at its end unless they were
+//! used. The other items are evicted by the second-chance (clock) algorithm. The cache has shards
+//! with a lock each, which is never held during a read from the disk.
 //!
-//! New memory costs a page fault for each page. So while nobody reads values, only large records that
-//! fit into a block are cached, such as Kubernetes' objects. A list of them would need one read from
-//! the disk for each few kilobytes.
+//! New memory costs a page fault for each page. So while nobody reads values, the only written
+//! records that are cached are large ones that fit into a block, such as Kubernetes' objects.
+//! Uncached, a list of them would need one disk read per few kilobytes.
 //!
 //! Laws:
 //!  1. All items take at most the limit, and the spare ones at most an eighth of it. Replaced records
 //!     take about a fifth of the cached bytes at most.
-//!  2. A written item may push others out if at most a quarter of the limit was written since somebody
-//!     read a value, in memory or from a file.
+//!  2. A written item may evict others only if at most a quarter of the limit was written since the
+//!     last read of a value, from memory or from a file.
 //!  3. Each state that was opened or installed has a [`Generation`] of its own, and finds no item of
 //!     another one. A snapshot may repair this member, and then has other values at the same
 //!     revisions.
-//!  4. Most replaced values soon become unreadable. So an item stays unused for two calls of
-//!     [`ValueCache::age`] at most, unless it is known to be the *newest* version of a key. Such a
-//!     record stays for an hour without a use, or until a checkpoint has written its successor.
-//!  5. A full cache takes only one in 16 of the large records that lists read. So a list that is longer than
-//!     the cache leaves most items in it, and finds a part of its own when it is repeated.
+//!  4. An unused item survives at most two calls of [`ValueCache::age`], because most replaced values are
+//!     soon compacted. The exception is a record that is known to be the *newest* version of its key. It
+//!     stays for an hour without a use, or until a checkpoint has written its successor.
+//!  5. A full cache admits only one in 16 of the large records that lists read. So a list that is
+//!     larger than the cache evicts few items, and still gets some hits when it is repeated.
 //!
 //! Worked example: `a` was put at `r5`, and a checkpoint has cached that record. `a` is put again
 //! at `r9`. The next checkpoint caches `r9`, and `r5` becomes spare. Half a minute later it is gone.
@@ -48,7 +48,7 @@ mod shard;
 use shard::{Admission, Key, Shard};
 pub(crate) use shard::{ITEM_OVERHEAD, Item};
 
-/// The bytes for which a cache gets one more shard, and the most shards.
+/// A cache has one shard per `SHARD_BYTES` bytes, and at most `SHARDS_MAX` shards.
 const SHARD_BYTES: usize = 16 << 20;
 const SHARDS_MAX: usize = 256;
 
@@ -58,7 +58,8 @@ pub(crate) struct BlockId {
     pub(crate) number: u32,
 }
 
-/// Identifies the states that follow each other by applied entries (law 3).
+/// Identifies a series of states that result from each other by applying entries. Items of
+/// different generations are kept apart (law 3).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Generation(u32);
 
@@ -83,14 +84,14 @@ pub struct ValueCache {
     index_bytes: AtomicUsize,
     /// The bytes of written items that may still be cached before the next read of a value (law 2).
     wanted: AtomicUsize,
-    histories: AtomicU32,
+    generations: AtomicU32,
     /// Whether a single record was ever cached. A store of small values never looks for one.
     has_records: AtomicBool,
     disk_reads: AtomicU64,
     shards: Box<[Mutex<Shard>]>,
 }
 
-/// The size of a [`ValueCache`], and how well it has served.
+/// The size of a [`ValueCache`], and its statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheCounts {
     pub bytes: usize,
@@ -110,14 +111,13 @@ impl std::fmt::Debug for ValueCache {
 }
 
 impl ValueCache {
-    /// A cache that holds at most `limit` bytes.
     pub fn new(limit: usize) -> ValueCache {
         let shards = (limit / SHARD_BYTES).clamp(1, SHARDS_MAX);
         ValueCache {
             limit: AtomicUsize::new(limit),
             index_bytes: AtomicUsize::new(0),
             wanted: AtomicUsize::new(0),
-            histories: AtomicU32::new(0),
+            generations: AtomicU32::new(0),
             has_records: AtomicBool::new(false),
             disk_reads: AtomicU64::new(0),
             shards: (0..shards).map(|_| Mutex::default()).collect(),
@@ -152,7 +152,6 @@ impl ValueCache {
         counts
     }
 
-    /// The most bytes that it may use now.
     pub(crate) fn limit(&self) -> usize {
         self.limit.load(Relaxed)
     }
@@ -162,12 +161,12 @@ impl ValueCache {
         self.disk_reads.load(Relaxed)
     }
 
-    /// A history without items.
-    pub(crate) fn new_history(&self) -> Generation {
-        Generation(self.histories.fetch_add(1, Relaxed))
+    /// Begins a new generation, which has no items yet.
+    pub(crate) fn new_generation(&self) -> Generation {
+        Generation(self.generations.fetch_add(1, Relaxed))
     }
 
-    /// Call this when a value is read (law 2).
+    /// Call this when a value is read. Written items may then evict others again (law 2).
     pub(crate) fn note_reader(&self) {
         self.wanted.store(self.limit.load(Relaxed) / 4, Relaxed);
     }
@@ -177,7 +176,7 @@ impl ValueCache {
         self.has_records.load(Relaxed).then(|| self.get(generation.record(at)))?
     }
 
-    /// The same for up to [`TOGETHER`] revisions, of which those from `end` on are not looked up.
+    /// Like `record`, for up to [`TOGETHER`] revisions. Those from `end` on are not looked up.
     ///
     /// In a large cache each look-up misses the CPU's caches four times. Taking a lock would wait for
     /// the misses before it. So all shards are locked first, and each stage is done for all records.
@@ -210,7 +209,7 @@ impl ValueCache {
         }
         for &(_, shard, place) in &found {
             if let Item::Record(record) = shards[shard].item(place) {
-                black_box(record.kv.is_unique()); // loads the reference count
+                black_box(record.kv.is_unique()); // prefetches the reference count
             }
         }
         for &(nth, shard, place) in &found {
@@ -227,8 +226,9 @@ impl ValueCache {
         }
     }
 
-    /// Caches a block that was read from the disk for the record at `at`. Large records beside
-    /// that one are left out, because they may have been replaced long ago. Returns that record if it is large and wanted.
+    /// Caches a block that was read from the disk for the record at `at`. Other large records of
+    /// the block are not cached, because they may have been replaced long ago. Returns the record
+    /// at `at` if it is large, unless `how` is `Passed`.
     pub(crate) fn insert_read(
         &self,
         generation: Generation,
@@ -262,8 +262,9 @@ impl ValueCache {
         self.insert_large(generation, block, at, admission)
     }
 
-    /// The cache and the reader share one copy of the record. So the reader does not keep the block,
-    /// whose memory serves the next read while the processor still has it in its cache.
+    /// Caches and returns a large record. The cache and the reader share one copy of it. So the
+    /// reader does not keep the block, and the next read reuses the block's memory while it is
+    /// still in the CPU cache.
     fn insert_large(
         &self,
         generation: Generation,
@@ -272,13 +273,13 @@ impl ValueCache {
         admission: Admission,
     ) -> Option<Record> {
         let raw = block.has_large_records().then(|| block.look(at))??;
-        // The reader of a damaged record gets the block, and reports the damage.
+        // Return `None` for a damaged record: the reader then uses the block, and reports the damage.
         let record = raw.verify().ok().map(|()| raw.copy())?;
         self.insert_record(generation.record(at), record.kv.len(), admission, || record.clone());
         Some(record)
     }
 
-    /// Caches the wanted records of a block that nobody has asked for yet, as far as there is room.
+    /// Caches the records of a read-ahead block that `is_wanted` selects, as far as there is free room.
     pub(crate) fn insert_ahead(
         &self,
         generation: Generation,
@@ -303,8 +304,8 @@ impl ValueCache {
         }
     }
 
-    /// Caches a block that was written (law 2). Large records are cached only if
-    /// they are new. Those that were moved from another file are cached already if they are read.
+    /// Caches a block that a checkpoint has written (law 2). Large records are cached only if they
+    /// are new: those that were moved from another file are already cached if they are in use.
     pub(crate) fn insert_written(
         &self,
         generation: Generation,
@@ -325,7 +326,7 @@ impl ValueCache {
         }
     }
 
-    /// The key of the record at this revision has changed.
+    /// Notes that a newer version has replaced the record at this revision.
     pub(crate) fn replaced(&self, generation: Generation, at: RevSub) {
         let key = generation.record(at);
         self.shard(key).replaced(key, self.shard_limit());
@@ -417,7 +418,7 @@ mod tests {
     #[test]
     fn huge_written_values_are_cached_only_while_somebody_reads() {
         let cache = ValueCache::new(1 << 20);
-        let generation = cache.new_history();
+        let generation = cache.new_generation();
         let write = |main| {
             cache.insert_written(generation, id(main), &block(&[(main, None)], 20_000), true)
         };
@@ -429,13 +430,13 @@ mod tests {
             has(&cache, generation, 12) && !has(&cache, generation, 16),
             "a quarter of the limit"
         );
-        assert!(!has(&cache, cache.new_history(), 12), "law 3");
+        assert!(!has(&cache, cache.new_generation(), 12), "law 3");
     }
 
     #[test]
     fn written_objects_fill_the_free_room_without_a_reader() {
         let cache = ValueCache::new(1 << 20);
-        let generation = cache.new_history();
+        let generation = cache.new_generation();
         for main in 0..500 {
             cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }
@@ -454,9 +455,9 @@ mod tests {
     }
 
     #[test]
-    fn replaced_values_take_a_fifth_and_present_ones_stay() {
+    fn replaced_values_take_a_fifth_of_the_cache_and_current_ones_stay() {
         let cache = ValueCache::new(16 << 20);
-        let generation = cache.new_history();
+        let generation = cache.new_generation();
         for main in 0..5000 {
             cache.note_reader();
             let changed = block(&[(main, (main >= 100).then_some(main - 100))], 4000);
@@ -469,7 +470,7 @@ mod tests {
     #[test]
     fn a_large_record_is_cached_alone_and_small_records_as_a_block() {
         let cache = ValueCache::new(10_000);
-        let generation = cache.new_history();
+        let generation = cache.new_generation();
         let large = |main| block(&[(main, None), (main + 1, None)], 4000);
         cache.insert_read(generation, id(0), &large(10), RevSub::new(10, 0), Use::Wanted);
         assert!(!has(&cache, generation, 11));
@@ -493,10 +494,10 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_a_larger_cache_avoids_are_counted() {
+    fn the_cache_counts_the_disk_reads_that_a_larger_cache_would_avoid() {
         let avoidable = |records: i64| {
             let cache = ValueCache::new(1 << 20);
-            let generation = cache.new_history();
+            let generation = cache.new_generation();
             for main in (0..20_000).map(|nth| nth % records) {
                 let block = block(&[(main, None)], 1000);
                 cache.insert_read(generation, id(main), &block, RevSub::new(main, 0), Use::Wanted);
@@ -510,7 +511,7 @@ mod tests {
     #[test]
     fn the_reader_of_a_large_record_shares_it_with_the_cache_and_keeps_no_block() {
         let cache = ValueCache::new(1 << 20);
-        let (generation, at) = (cache.new_history(), RevSub::new(2, 0));
+        let (generation, at) = (cache.new_generation(), RevSub::new(2, 0));
         let read = block(&[(2, None), (3, None), (4, None)], 5_000);
         let record =
             cache.insert_read(generation, id(0), &read, at, Use::Wanted).expect("it is large");
@@ -520,10 +521,10 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_list_of_twice_the_cache_finds_a_third_of_its_records() {
+    fn a_repeated_list_of_twice_the_cache_size_hits_for_a_third_of_its_records() {
         for records in [100, 1_000] {
             let cache = ValueCache::new(records * (1_000 + ITEM_OVERHEAD));
-            let generation = cache.new_history();
+            let generation = cache.new_generation();
             let misses = |main: &i64| {
                 let at = RevSub::new(*main, 0);
                 let read = block(&[(*main, None)], 1_000);

@@ -1,8 +1,8 @@
 //! Compresses blocks of values with LZ4, where that pays.
 //!
-//! A block is stored compressed if that saves a third of it. After a block that does not, the next
-//! ones are stored without an attempt: twice as many after each failure, up to [`SKIPPED_MAX`]. So
-//! encrypted or random values cost almost nothing.
+//! A block is stored compressed if that saves a third of it. If it does not, compression backs off:
+//! the next blocks are stored without an attempt, twice as many after each failure, up to
+//! [`SKIPPED_MAX`]. So encrypted or random values cost almost nothing.
 //!
 //! Law: expanding never takes more memory than [`RECORD_BYTES_MAX`], whatever a file says.
 //!
@@ -15,7 +15,6 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 /// The most blocks that are stored without an attempt.
 const SKIPPED_MAX: u32 = 64;
 
-/// Compresses the blocks of one file.
 #[derive(Debug, Default)]
 pub(super) struct Compressor {
     /// The blocks that are still to be skipped, and how many there were after the last failure.
@@ -45,7 +44,7 @@ impl Compressor {
     }
 }
 
-/// Appends the `len` bytes of records that `compressed` stands for.
+/// Decompresses `compressed`, which must give `len` bytes, and appends them to `out`.
 pub(super) fn expand(compressed: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), &'static str> {
     if len > RECORD_BYTES_MAX {
         return Err("the block is too large to be a compressed one");
@@ -68,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attempts_become_rare_while_they_fail() {
+    fn compression_is_tried_less_often_while_it_does_not_pay() {
         let mut rng = Rng::new(1);
         let noise: Vec<u8> = (0..1000).map(|_| rng.next() as u8).collect();
         let mut compressor = Compressor::default();
@@ -80,7 +79,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_come_back_and_other_bytes_do_no_harm(
+        fn compressed_records_round_trip_and_damaged_input_is_handled_safely(
             part in vec(any::<u8>(), 1..50),
             damage in (0..1000usize, any::<u8>(), 0..3000usize),
         ) {

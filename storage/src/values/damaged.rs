@@ -1,5 +1,5 @@
-//! Reads value files that may be damaged: looks for gaps, reads around them, and opens a file that
-//! has lost its footer.
+//! Reads value files that may be damaged: looks for gaps (unreadable blocks), reads around them,
+//! and opens a file that has lost its footer.
 //!
 //! Worked example: a file was cut within its third block. It is opened with two blocks and a gap.
 //! The gap reaches from the last record of the second block to the first one of the next file.
@@ -18,14 +18,14 @@ use super::sealed::{Sealed, Source};
 use crate::data_files::DataFile;
 use crate::disk::Disk;
 
-/// The longest block that is believed without a footer. It has one record of the largest size that
-/// a frame between members can carry.
+/// The longest block that is accepted without a footer. It holds one record of the largest size
+/// that a frame between members can carry.
 const BLOCK_BYTES_BELIEVED: u32 = 64 << 20;
 
 impl Sealed {
     /// Notes that a block cannot be read, and returns its gap.
     pub(crate) fn note_gap(self: &Arc<Self>, source: &Source, number: usize, fault: Fault) -> Gap {
-        // Only the file itself needs its footer, so nothing has to be fetched for it.
+        // A damaged footer gets an empty patch at once: it has no records, so nothing has to be fetched.
         let patch = (number == self.footer.blocks.len()).then(|| Patch::whole(Vec::new()));
         let kind = FaultKind::Unreadable(match fault.kind {
             FaultKind::Disk(error) => Some(error),
@@ -50,13 +50,14 @@ impl Sealed {
         self.footer.blocks.last().is_some_and(|block| block.len == 0)
     }
 
-    /// Whether all its blocks are gaps with empty patches.
+    /// Whether all blocks of the file are damaged, and their replacements are empty.
     pub(crate) fn has_no_record(&self) -> bool {
         let is_empty = |gap: Gap| gap.patch.is_some_and(|patch| patch.records.is_empty());
         (0..self.footer.blocks.len()).all(|number| self.gaps.get(number).is_some_and(is_empty))
     }
 
-    /// Whether a gap has a patch that a state can scan.
+    /// Whether a damaged block has a replacement that is complete from `floor` on, so that a scan
+    /// may use it.
     pub(crate) fn is_patched(&self, number: usize, gap: &Gap, floor: RevSub) -> bool {
         let first = self.revisions(number).start;
         gap.patch.as_ref().is_some_and(|patch| patch.is_complete(first, floor))
@@ -96,8 +97,8 @@ impl Sealed {
         }
     }
 
-    /// Reads a part of the file, and verifies the blocks and the footer as far as they touch it.
-    /// Notes all gaps that it finds, and fails with the first.
+    /// Reads a part of the file, and verifies the blocks and the footer as far as they overlap it.
+    /// Notes all damaged blocks that it finds, and returns the error of the first.
     pub(crate) fn read_checked(
         self: &Arc<Self>,
         source: &Source,
@@ -153,9 +154,9 @@ impl Sealed {
         is_same.then_some(()).ok_or("the footer has changed")
     }
 
-    /// Opens a file whose footer cannot be read, from the blocks at its beginning. The file can only
-    /// have revisions of `possible`, and `crc` identifies its footer. Also returns the number of its
-    /// gap.
+    /// Opens a file whose footer cannot be read, from the blocks at its beginning. The file can
+    /// only have revisions in `possible`, and `crc` identifies its footer. Also returns the number
+    /// of the first unreadable block.
     pub(crate) fn without_footer(
         disk: &dyn Disk,
         file: Arc<DataFile>,
@@ -185,7 +186,7 @@ impl Sealed {
     }
 }
 
-/// The block after those that `footer` lists, if it is whole.
+/// The block after those that `footer` lists, if it is intact.
 pub(crate) fn next_block(
     disk: &dyn Disk,
     file: &DataFile,

@@ -217,7 +217,7 @@ mod tests {
     proptest! {
         /// The revisions are distributed unevenly over the blocks.
         #[test]
-        fn the_block_of_a_revision_is_the_last_that_begins_by_then(
+        fn the_block_of_a_revision_is_the_last_that_begins_at_or_before_it(
             steps in vec((0..5000i64, 0..3u32), 1..40),
             asked in vec((0..90_000i64, 0..3u32), 20),
         ) {
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_has_blocks_that_adjoin_and_ascend() {
+    fn the_blocks_of_an_index_must_be_adjacent_and_ascending() {
         let decodes = |blocks: &[(u64, u32, i64)]| {
             let blocks = blocks.iter().map(|&(offset, len, main)| BlockRef {
                 offset,

@@ -1,4 +1,4 @@
-//! The damaged blocks of a value file, and the records that stand in for them.
+//! The damaged blocks of a value file, and the records that replace them.
 //!
 //! Any thread that cannot read a block notes a *gap*, and tells the engine ([`Findings`]). The engine
 //! gets the block's records from a peer, and keeps them in memory as a *patch* until a checkpoint has
@@ -47,7 +47,8 @@ impl Patch {
         Patch { records: records.into(), compacted: Revision(-1) }
     }
 
-    /// The law, for a block that begins at `first`. The state reads no history below `floor`.
+    /// Whether the patch has every record that a scan may need. The block begins at `first`, and
+    /// the scan needs no old revisions below `floor`.
     pub(crate) fn is_complete(&self, first: RevSub, floor: RevSub) -> bool {
         first.max(floor) >= RevSub { main: self.compacted, sub: 0 }
     }
@@ -66,7 +67,6 @@ impl Gaps {
         self.lock().get(&number).cloned()
     }
 
-    /// Notes a gap. Returns whether it is new.
     pub(crate) fn add(&self, number: usize, gap: Gap) -> bool {
         let mut gaps = self.lock();
         !gaps.contains_key(&number) && gaps.insert(number, gap).is_none()
@@ -76,7 +76,7 @@ impl Gaps {
         self.lock().entry(number).and_modify(|gap| gap.patch = Some(patch));
     }
 
-    /// The block can be read again.
+    /// Forgets a gap, because its block can be read again.
     pub(crate) fn remove(&self, number: usize) {
         self.lock().remove(&number);
     }
@@ -85,9 +85,9 @@ impl Gaps {
         self.lock().iter().map(|(number, gap)| (*number, gap.clone())).collect()
     }
 
-    /// Whether `holds` is true of each gap and its number.
     pub(crate) fn each(&self, holds: impl Fn(usize, &Gap) -> bool) -> bool {
-        // Repairs go through a file from its beginning, so the open gaps are at its end.
+        // Search backwards: repairs go through a file from its beginning, so the unpatched gaps are
+        // at its end.
         self.lock().iter().rev().all(|(number, gap)| holds(*number, gap))
     }
 
@@ -110,10 +110,10 @@ pub(crate) enum Finding<F> {
     File(FileName, Fault),
 }
 
-/// The findings that the engine has not taken yet. `F` refers to a value file.
+/// Damage that readers have found and the engine has not collected yet. `F` refers to a value file.
 #[derive(Debug)]
 pub(crate) struct Findings<F> {
-    /// Spares the driver a lock in each turn.
+    /// Lets the driver check for new damage in each turn without taking the lock.
     are_new: AtomicBool,
     list: Mutex<Vec<Finding<F>>>,
 }

@@ -31,14 +31,15 @@ pub(crate) struct Source {
     /// The most bytes that a scan reads at a time.
     pub(crate) piece_bytes: usize,
     pub(crate) findings: Arc<Findings<Weak<Sealed>>>,
-    /// The last checkpoint may have reclaimed history below this revision. So no reader relies on it.
+    /// The last checkpoint may have reclaimed old revisions below this one. So no reader relies on them.
     pub(crate) floor: RevSub,
 }
 
 impl Source {
-    /// The source for a state that does not follow from this one by applied entries.
+    /// A copy with a new cache generation, for a state that does not result from this one by
+    /// applying entries.
     pub(crate) fn anew(&self) -> Source {
-        Source { generation: self.cache.new_history(), ..self.clone() }
+        Source { generation: self.cache.new_generation(), ..self.clone() }
     }
 
     /// Offers a written block to the cache. `is_new` is false if its records come from other files.
@@ -75,17 +76,14 @@ impl Sealed {
         }
     }
 
-    /// The revision of its first record.
     pub(crate) fn first(&self) -> RevSub {
         self.footer.blocks.first().map_or(self.footer.last, |block| block.first)
     }
 
-    /// The revision of its last record.
     pub(crate) fn last(&self) -> RevSub {
         self.footer.last
     }
 
-    /// The logical bytes of its records; see [`kept_bytes`].
     pub(crate) fn kept_bytes(&self) -> u64 {
         kept_bytes(self.footer.kv_bytes, self.footer.records)
     }
@@ -167,9 +165,9 @@ impl Sealed {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// The block `first`. If it has to be read, also the blocks behind it that end within `bytes`,
-    /// up to a damaged one: that damage is only reported if the scan gets there. These blocks do
-    /// not go into the cache, because a long scan would push out the blocks that are used often.
+    /// Returns the block `first`. If it has to be read, also returns the following blocks that end
+    /// within `bytes`. Stops before a damaged one, which is only reported if the scan gets there.
+    /// These blocks are not cached, because a long scan would evict the blocks that are used often.
     pub(crate) fn blocks(
         &self,
         source: &Source,
@@ -181,7 +179,8 @@ impl Sealed {
         }
         let (start, all) = (self.footer.blocks[first].offset, &self.footer.blocks[first..]);
         let end = |block: &BlockRef| (block.offset - start) as usize + block.len as usize;
-        // The rest of a read is wasted if its first blocks expand to `bytes`.
+        // Read less of a compressed file, because its blocks reach `bytes` sooner when they are
+        // decompressed.
         let stored = if self.footer.is_compressed { bytes / 4 } else { bytes };
         let count = all.partition_point(|block| end(block) <= stored).max(1);
         let mut read = vec![0; end(&all[count - 1])];
@@ -263,14 +262,15 @@ mod tests {
         let (name, cache) = (Kind::Values.file(1), Arc::new(ValueCache::new(100_000)));
         let disk = Arc::new(MemoryDisk::from_image([(name.clone(), out.to_vec())].into()));
         let (generation, findings, floor) =
-            (cache.new_history(), Arc::new(Findings::new()), RevSub::default());
+            (cache.new_generation(), Arc::new(Findings::new()), RevSub::default());
         (
             writer.finish(name),
             Source { disk, cache, generation, piece_bytes: BLOCK, findings, floor },
         )
     }
 
-    /// The expanded size of a block is known only when it is read. So the last one may exceed the bytes.
+    /// The decompressed size of a block is known only when it is read. So the last block may exceed
+    /// the limit.
     #[test]
     fn blocks_are_read_ahead_up_to_the_allowed_bytes() {
         let len = written(Formats::First).0.footer.blocks[0].len as usize;

@@ -28,15 +28,15 @@ pub const RECORD: usize = 32;
 pub const FORMAT: u16 = 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"HFWB");
-/// The bytes of a header that identify the life of its segment.
+/// The bytes of a header that hold its segment's `uuid`, which changes whenever the file is reused.
 const UUID: std::ops::Range<usize> = 32..40;
 /// Records begin at multiples of this many bytes.
 const RECORD_ALIGN: usize = 8;
 
-/// Flag of a restart: the log continues behind a snapshot. `first` is the next index, and
+/// Flag of a restart: the log continues after a snapshot. `first` is the next index, and
 /// `prev_term` is the term of the snapshot.
 pub const RESTART: u16 = 1;
-/// Flag of a batch behind a restart whose snapshot was never used. That restart did not happen.
+/// Flag of a batch that follows a restart whose snapshot was never installed. It cancels that restart.
 pub const VOID: u16 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct Header {
     /// Bytes of records.
     pub body_len: u32,
     pub offset: u64,
-    /// The life of the segment file in which it was written.
+    /// The id of its segment. It changes whenever the file is reused.
     pub uuid: u64,
     /// The number of the batch, consecutive over the whole log.
     pub number: u64,
@@ -71,7 +71,6 @@ pub struct Header {
 }
 
 impl Header {
-    /// Encodes the header, with its checksum.
     pub fn encode(&self) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         let mut writer = Writer { bytes: &mut bytes, at: 8 };
@@ -100,7 +99,7 @@ impl Header {
         bytes
     }
 
-    /// Whether a batch of this life of a segment begins here. Its header may be damaged.
+    /// Whether a batch of the segment with this `uuid` begins here. The batch's header may be damaged.
     pub fn is_begun(bytes: &[u8], uuid: u64) -> bool {
         let life = bytes.get(UUID).filter(|_| bytes[..4] == MAGIC.to_le_bytes());
         life.is_some_and(|life| life == uuid.to_le_bytes())
@@ -145,7 +144,6 @@ impl Header {
         (kind as u16 == FORMAT && counts && header.number < u64::MAX / 2).then_some(header)
     }
 
-    /// The position of the last entry after this batch.
     pub fn last(&self) -> Position {
         Position::new(self.first.0 - 1 + u64::from(self.count), self.last_term.0)
     }
@@ -207,8 +205,8 @@ pub fn decode_records(header: &Header, body: &[u8]) -> Option<Vec<Entry>> {
     (rest.is_empty() && ends).then_some(entries)
 }
 
-/// The records of a damaged batch that are whole. A damaged record is skipped by its length. If that
-/// is damaged, too, the records behind it are lost.
+/// The intact records of a damaged batch. A damaged record is skipped by its length. If the length
+/// is damaged too, the later records are lost.
 pub fn readable_records(header: &Header, body: &[u8]) -> Vec<Entry> {
     let (mut entries, mut rest) = (Vec::new(), body);
     for index in (header.first.0..).take(header.count as usize) {
@@ -243,7 +241,6 @@ fn decode_record(bytes: &[u8], index: Index) -> Option<(Entry, usize)> {
 /// Writes little-endian numbers one after the other.
 pub struct Writer<'a> {
     pub bytes: &'a mut [u8],
-    /// The position of the next number.
     pub at: usize,
 }
 
@@ -262,7 +259,6 @@ impl Writer<'_> {
 /// Reads little-endian numbers one after the other. The caller has checked the length.
 pub struct Reader<'a> {
     pub bytes: &'a [u8],
-    /// The position of the next number.
     pub at: usize,
 }
 

@@ -1,18 +1,17 @@
-//! Makes new segment files for a running log, and gives up old ones.
+//! Makes new segment files for a running log, and recycles or removes old ones.
 //!
 //! Left out: the decision when to do that ([`Wal::purge`], [`Wal::pump`]).
 //!
 //! Laws:
 //!  1. Unneeded segments are given up one at a time and in order, so that a crash leaves no gap.
-//!  2. A segment that becomes a spare has no header on the disk.
+//!  2. A segment that becomes a *spare* (a file kept for reuse) has no header on the disk.
 //!  3. A full disk is reported as an event. Any other failure to make or to clear a file is a
 //!     fault.
 //!  4. A segment that is shorter than the usual one is reused only if a longer one may not fit: the
 //!     disk is full, or the log would be left with one file.
 //!
-//! Worked example: the segments 1 and 2 are purged while no spare waits. The headers of 1 are
-//! zeroed, and it becomes a spare. Then 2 becomes the second spare. If 3 is purged, too, it is
-//! removed.
+//! Worked example: the segments 1 and 2 are purged while there is no spare file. The headers of 1 are
+//! zeroed, and it becomes a spare. Then 2 becomes the second spare. If 3 is purged, too, it is removed.
 
 use std::io;
 
@@ -58,9 +57,9 @@ impl Wal {
         }
     }
 
-    /// Turns the oldest unneeded segment into a spare, or removes it. One at a time and in order:
-    /// otherwise a crash could leave an older segment before a gap, and the gap would look like a
-    /// lost batch.
+    /// Keeps the oldest unneeded segment for reuse, or removes it. Segments go one at a time and in
+    /// order: otherwise a crash could leave an older segment before a gap, and the gap would look
+    /// like a lost batch.
     pub(super) fn retire(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         let Some(spare) = self.purged.front().copied().filter(|_| !self.retiring) else { return };
         self.retiring = true;
@@ -74,7 +73,7 @@ impl Wal {
         }
     }
 
-    /// Whether the oldest unneeded segment becomes a spare (law 4).
+    /// Whether the oldest unneeded segment is kept for reuse (law 4).
     fn reuses(&self, Spare { geometry, .. }: Spare) -> bool {
         let files = self.segments.len() + self.purged.len() + self.spares.ready().len();
         let is_needed = self.full || files <= 2;
@@ -111,7 +110,8 @@ impl Wal {
             self.lost.remove(&spare.sequence);
             self.spares.add(spare);
         }
-        // Otherwise another spare was completed in the meantime, and this file is removed.
+        // If the file was not kept, another spare file became ready in the meantime, and this call
+        // removes the file.
         self.retire(ops);
     }
 

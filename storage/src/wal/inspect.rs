@@ -5,11 +5,11 @@
 //!
 //! Laws:
 //!  1. Nothing is written to the disk.
-//!  2. The log ends where recovery would end it. An interrupted write is no finding.
+//!  2. The log ends where recovery would end it. An interrupted write is not reported as damage.
 //!  3. An entry of the result has passed its checksum, and no later batch has replaced it.
 //!
-//! Worked example: the batches have 5@1, 6@1 and 7@1, and a bit of 6@1 has flipped. The result has one
-//! finding, the entries 5 and 7, and the bytes of 6 as unverified.
+//! Worked example: the batches have 5@1, 6@1 and 7@1, and a bit of 6@1 has flipped. The result has
+//! one damaged place, the entries 5 and 7, and the bytes of 6 as unverified.
 
 mod included;
 
@@ -36,13 +36,13 @@ const CHECKING: &str = "cannot read a part of the log";
 /// The entries and the damage that a read-only check finds in a range of the log.
 #[derive(Debug, Default)]
 pub struct LogInspection {
-    /// The damaged places that cost no wanted entry.
+    /// The damaged places that affect no entry in the requested range.
     pub redundant: Vec<Fault>,
     /// The other damaged places.
     pub damaged: Vec<Fault>,
-    /// The wanted entries that can be read.
+    /// The readable entries in the requested range.
     pub entries: BTreeMap<Index, Entry>,
-    /// The data of wanted entries that are damaged or may have been replaced. Any byte may be wrong.
+    /// The data of requested entries that are damaged or may have been replaced. Any byte may be wrong.
     pub unverified: BTreeMap<Index, Bytes>,
     /// The last entry that the log is known to have had.
     pub last: Index,
@@ -213,7 +213,6 @@ impl LogInspection {
         }
     }
 
-    /// Notes damage that concerns some entries.
     fn note(&mut self, place: String, cause: String, entries: RangeInclusive<Index>, first: Index) {
         let (from, to) = (entries.start().0, entries.end().0);
         let content = match from.cmp(&to) {
@@ -231,7 +230,8 @@ impl LogInspection {
         ));
     }
 
-    /// `end` is the number of the last known batch, and the place after it.
+    /// Checks whether the end of the log is lost. `end` is the number of the last known batch, and
+    /// the place after it.
     fn check_end(&mut self, end: Option<(u64, String)>, newest: u64, witnessed: Option<Reached>) {
         let known = end.as_ref().map(|(number, _)| *number);
         if known == Some(newest) {

@@ -1,4 +1,4 @@
-//! Notices files of a running log that are cut, gone or overwritten, and stops using them.
+//! Notices files of a running log that are truncated, gone or overwritten, and stops using them.
 //!
 //! Writes to a removed file succeed as long as the file is open. So do writes to a segment whose header
 //! is destroyed. Without this check the log would acknowledge entries that no start can find. Left out:
@@ -20,20 +20,20 @@ use crate::disk::{BLOCK, Disk, DiskOp, FileId, FileName, Token, shows_damage};
 /// What is wrong with a lost segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// The file is cut or gone, and is not used again.
+    /// The file is truncated or gone, and is not used again.
     File,
-    /// The file can begin another life.
+    /// Only the header is destroyed. The file can be reused as a new segment.
     Header,
 }
 
-/// One look at the files of a running log.
+/// One check of the files of a running log.
 #[derive(Debug)]
 pub struct FileCheck {
     needed: Vec<Spare>,
     witness_writes: Option<u64>,
     /// The files with their lengths, once they are listed.
     files: Option<Vec<(FileName, u64)>>,
-    /// The offset of a damaged copy of the witness.
+    /// The offset of a damaged copy in the witness file (`wal/end`).
     damaged_copy: Option<u64>,
     /// The segments whose headers are durable. The check leaves only those that have lost both copies.
     headless: Vec<Segment>,
@@ -41,7 +41,7 @@ pub struct FileCheck {
 }
 
 impl FileCheck {
-    /// Looks at the disk. Blocks.
+    /// Performs the check. Blocks on the disk.
     pub fn perform(&mut self, disk: &dyn Disk) {
         self.files = disk.list(FOLDER).ok();
         self.damaged_copy = self.witness_writes.and_then(|_| Witness::damaged_copy(disk));
@@ -75,8 +75,8 @@ impl Wal {
         newest.is_some_and(|segment| !self.lost.contains_key(&segment.sequence))
     }
 
-    /// Replaces the files that a check has found damaged. Returns the findings, and for each
-    /// whether the file had entries.
+    /// Replaces the files that a check has found damaged. Returns the faults, and for each whether
+    /// the file had entries.
     #[doc(hidden)]
     pub fn files_checked(
         &mut self,
@@ -88,7 +88,7 @@ impl Wal {
         };
         let len_of = |file| files.iter().find(|(name, _)| *name == file).map(|(_, len)| *len);
         let (mut findings, needed) = (Vec::new(), self.needed_files());
-        // The header of a file that has become a spare meanwhile is zeroed on purpose.
+        // Skip a file that was recycled meanwhile: its header was zeroed on purpose.
         let is_in_use = |found: &Segment| self.segments.iter().any(|it| it.uuid == found.uuid);
         let headless: Vec<_> =
             check.headless.into_iter().filter(is_in_use).map(|it| it.sequence).collect();
@@ -112,7 +112,8 @@ impl Wal {
         let file = Witness::file();
         let is_unchanged = check.witness_writes == self.witness.writes_at_rest();
         if is_unchanged && check.witness_writes.is_some() {
-            // A witness that was made anew is another file.
+            // A recreated witness file (`wal/end`) has a new file id, so record the ids if they are
+            // unknown.
             self.witness.origin.files = self.witness.origin.files.or(check.ids);
         }
         let (fault, len) = match (len_of(file.clone()), check.damaged_copy) {
@@ -131,7 +132,7 @@ impl Wal {
         findings
     }
 
-    /// The segments in use and the spares.
+    /// The segments in use, and the files that are ready for reuse.
     fn needed_files(&self) -> Vec<Spare> {
         let used =
             self.segments.iter().filter(|segment| !self.lost.contains_key(&segment.sequence));
@@ -139,7 +140,7 @@ impl Wal {
         used.chain(self.spares.ready().iter().copied()).collect()
     }
 
-    /// Stops all writes to a lost segment file. Returns `false` if the file was only a spare.
+    /// Stops all writes to a lost segment file. Returns `false` if the file was only an unused spare.
     fn give_up(&mut self, sequence: u64, loss: Loss, ops: &mut Vec<(Token, DiskOp)>) -> bool {
         if self.spares.remove(sequence) {
             self.order(Purpose::Discard, DiskOp::Remove { file: file_name(sequence) }, ops);
@@ -147,7 +148,7 @@ impl Wal {
         }
         self.lost.insert(sequence, loss);
         if self.segments.back().is_some_and(|segment| segment.sequence == sequence) {
-            // The next seal begins a new segment, also in an idle log.
+            // Allow another empty batch (seal), so that even an idle log begins a new segment.
             (self.tail, self.sealed) = (None, false);
         }
         true

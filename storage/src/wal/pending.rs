@@ -1,10 +1,10 @@
 //! Joins waiting appends into one batch: group commit without a timer.
 //!
 //! While `depth` batches are in flight, new appends are encoded into a batch here. It is issued
-//! when the pipeline has room. Left out: all that is known only then (its number, place, chain and
-//! watermark).
+//! when the pipeline has room. Left out: the fields that are known only then (its number, offset,
+//! chain checksum and watermark).
 //!
-//! A member uses a depth of three.
+//! A member runs with a `depth` of three.
 //!
 //! Laws:
 //!  1. Records are consecutive. An append that replaces entries begins a new batch.
@@ -19,7 +19,7 @@ use holdfast_core::id::{Index, Position, Term, WalSeq};
 use super::batch::{HEADER, push_record, record_len};
 use crate::disk::Buffer;
 
-/// A batch that waits. It has room for a header, then the records.
+/// A batch that waits to be issued.
 #[derive(Debug)]
 pub struct Pending {
     /// The encoded batch, with zeros for the header.
@@ -38,7 +38,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// An empty batch behind `prev`, in the memory of `buffer`.
+    /// An empty batch that follows the entry `prev`, in the memory of `buffer`.
     pub fn new(mut buffer: Buffer, prev: Position, hard_state: HardState, seq: WalSeq) -> Pending {
         buffer.clear();
         buffer.extend(&[0; HEADER]);
@@ -54,8 +54,8 @@ impl Pending {
         }
     }
 
-    /// Whether the append can join this batch, which may have at most `bytes_max` bytes (laws 1 and
-    /// 2).
+    /// Whether the append can join this batch: its entries must be consecutive, and the batch may
+    /// have at most `bytes_max` bytes (laws 1 and 2).
     pub fn takes(&self, append: &Append, bytes_max: usize) -> bool {
         let next = Index(self.first.0 + u64::from(self.count));
         let follows = append.entries.first().is_none_or(|entry| entry.at.index == next);

@@ -6,15 +6,15 @@
 //!
 //! Laws:
 //!  1. At most `depth` batches are in flight.
-//!  2. A batch settles when it and all batches before it are written and synced, and when the
-//!     [`witness`](super::witness) names a batch of its segment and has its term and vote (but
-//!     see law 4).
+//!  2. A batch settles when it and all earlier batches are written and synced. Also, the
+//!     [`witness`](super::witness) (the file `wal/end`) must name a batch of its segment, and have
+//!     its term and vote. Law 4 adds a condition.
 //!  3. A header's watermark is the newest batch that had settled when this one was issued. So batch
 //!     `n` is issued only after `n - depth` has settled.
-//!  4. The directory of a full segment is completed only when the first batch of the next segment is
-//!     durable. Without a witness, recovery takes a complete directory for proof of a further file.
-//!     So that first batch also waits for the directory, and a purge of the full segment waits for
-//!     that batch.
+//!  4. The directory of a full segment is completed only when the first batch of the next segment
+//!     is durable. If the witness file is lost, recovery concludes from a complete directory that a
+//!     further file existed. So that first batch settles only after the directory is written, and a
+//!     purge of the full segment waits for that batch.
 //!
 //! Worked example: the depth is 2, and batches 5 and 6 are in flight. 6 completes, and nothing
 //! settles. 5 completes, and both settle. The appends that have arrived meanwhile leave as batch 7
@@ -49,7 +49,7 @@ const FULL_AT_SYNC: &str =
 
 impl Wal {
     /// Issues waiting batches while there is room in the pipeline and in a segment. Also keeps a
-    /// spare segment ready.
+    /// preallocated segment ready.
     pub(super) fn pump(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         if self.fault.is_some() {
             return;
@@ -72,14 +72,15 @@ impl Wal {
         self.keep_room(ops);
     }
 
-    /// Whether to make a spare segment. [`spares`](super::spares) has the reasons.
+    /// Whether to preallocate a segment. [`spares`](super::spares) has the reasons.
     pub(super) fn wants_spare(&self) -> bool {
         let is_only_file = self.segments.len() == 1 && self.purged.is_empty();
         is_only_file
             || self.tail.as_ref().is_some_and(|tail| !tail.has_room(self.spares.room() / 2 + 1))
     }
 
-    /// Continues in another segment. Returns the write of the full one's missing directory blocks.
+    /// Switches to a new segment. Returns the write of the directory blocks that the full segment
+    /// still lacks.
     fn enter(&mut self, spare: Spare) -> Option<DiskOp> {
         let full = self.tail.replace(Tail::new(spare.geometry)).zip(self.segments.back().copied());
         self.segments.push_back(Segment {
@@ -134,8 +135,8 @@ impl Wal {
             parts.extend([(0, self.block(&head)), (BLOCK as u64, self.block(&head))]);
         }
         let described = tail.place(header.extent(), &bytes);
-        // Without its witness, a log whose last batch has a descriptor can seem to have gone on in
-        // another file. So an idle log ends with a batch that has none.
+        // An idle log must end with a batch that has no descriptor yet. Otherwise, if the witness
+        // file is lost, recovery could conclude that a further segment existed.
         let is_seal = header.count == 0 && header.flags == 0 && header.seq == self.issued_seq();
         self.sealed = is_seal && described.is_none();
         parts.extend(described.map(|(slot, descriptors)| (slot, self.block(descriptors))));
@@ -212,7 +213,7 @@ impl Wal {
         self.retire_durable_batches(ops);
     }
 
-    /// Settles the batches that can settle (law 2).
+    /// Reports batches as durable, in order, as far as the witness file allows it (law 2).
     pub(super) fn retire_durable_batches(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         while let Some(flight) = self.flights.front_mut().filter(|flight| flight.done) {
             let (batch, first) =
@@ -266,8 +267,8 @@ impl Wal {
         self.queue.push_back(pending);
     }
 
-    /// Performs the cleaning writes of recovery, writes a batch without entries, and makes the
-    /// reserve if it is missing. Writes that the disk has no room for are left to the running log.
+    /// Performs recovery's writes that erase cut batches, writes a batch without entries, and makes the
+    /// reserve file if it is missing. Writes that the disk has no room for are left to the running log.
     pub(super) fn write_empty(&mut self, disk: &dyn Disk, flags: u16) -> Result<(), Fault> {
         let mut ops = Vec::new();
         self.resubmit_refused(&mut ops);

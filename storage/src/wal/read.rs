@@ -17,8 +17,8 @@ use super::segment::file_name;
 use super::spans::Span;
 use crate::disk::{Disk, unreadable};
 
-/// A read of entries that any thread can do. The log may give up their files meanwhile. Then the
-/// read fails, and never returns other entries.
+/// A read of entries that any thread can perform. If the log drops their files meanwhile, the read
+/// fails. It never returns wrong entries.
 #[derive(Debug)]
 pub struct LogRead {
     /// The batches, each with the `uuid` of its segment.
@@ -53,7 +53,7 @@ impl Wal {
         read
     }
 
-    /// Reads at once what [`Wal::locate`] finds.
+    /// Reads the entries that [`Wal::locate`] finds, on the calling thread.
     pub fn entries(
         &self,
         disk: &dyn Disk,
@@ -64,7 +64,7 @@ impl Wal {
         self.locate(from, below, bytes_max).entries(disk)
     }
 
-    /// The entry before the first one whose term is known, then the first entry of each later term.
+    /// The earliest position whose term is known, then the first entry of each later term.
     pub fn terms(&self) -> Vec<Position> {
         self.terms.runs()
     }
@@ -93,7 +93,7 @@ impl Wal {
         ends.take_while(|(last, _)| *last <= upto).collect()
     }
 
-    /// The bytes that [`Wal::purge`] would free for `upto`. Segments that become spares free none.
+    /// The bytes that [`Wal::purge`] would free for `upto`. Segments that are kept for reuse free none.
     #[doc(hidden)]
     pub fn freed_by_purge(&self, upto: Index) -> u64 {
         self.spares.freed_by(self.purgeable(upto).into_iter().map(|(_, bytes)| bytes))
@@ -105,8 +105,8 @@ impl Wal {
     }
 }
 
-/// The bytes of batches that are located beyond the wanted bytes of entries, because batches also
-/// contain headers and replaced entries.
+/// The extra bytes of batches that a read covers beyond the requested bytes of entries, because
+/// batches also contain headers and replaced entries.
 const SLACK_BYTES: u64 = 1 << 20;
 
 fn extent_of(span: &Span) -> u64 {
@@ -114,8 +114,8 @@ fn extent_of(span: &Span) -> u64 {
 }
 
 impl LogRead {
-    /// The same read for the scrubber: from the medium, and of whole batches, until these have
-    /// `disk_bytes`.
+    /// Turns this into a read for the scrubber. It bypasses the system's cache, and reads whole
+    /// batches until they reach `disk_bytes`.
     #[must_use]
     pub fn checking(mut self, disk_bytes: u64) -> LogRead {
         let sums = self

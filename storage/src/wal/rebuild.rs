@@ -3,7 +3,8 @@
 //! So a running log never has a hole. The steps are:
 //!  1. `data/new-log` is written. It has all of the [`Salvage`].
 //!  2. The files of the log are removed, and a new log gets the entries without a gap.
-//!  3. `data/new-log` becomes `data/lost-entries` if there is a virtual tail. Otherwise it is removed.
+//!  3. `data/new-log` becomes `data/lost-entries` if there is a *virtual tail*: a lost entry that
+//!     the member may have acknowledged. Otherwise it is removed.
 //!
 //! A start that finds `data/new-log` begins again at step 2. The driver removes `data/lost-entries`
 //! when the durable log has reached the tail. FORMAT.md defines the content of the two files.
@@ -39,18 +40,18 @@ impl Salvage {
         FileName::new("data", "new-log")
     }
 
-    /// The file of a member whose log has not reached its virtual tail yet.
+    /// The file that exists while the log still lacks entries that the member may have acknowledged.
     pub fn file() -> FileName {
         FileName::new("data", "lost-entries")
     }
 
-    /// The file with a virtual tail that a leader has named.
+    /// The file with a virtual tail (the last entry that may be lost) that a leader has named.
     #[doc(hidden)]
     pub fn named_tail_file() -> FileName {
         FileName::new("data", "lost-tail")
     }
 
-    /// Writes that file.
+    /// Writes `tail` to the file `data/lost-tail`.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -61,7 +62,7 @@ impl Salvage {
         replace_file(disk, Salvage::named_tail_file(), content)
     }
 
-    /// Step 1, for the log that continues the checkpoint at `after`.
+    /// Saves the salvage as `data/new-log` (step 1), for the log that continues the checkpoint at `after`.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -69,7 +70,7 @@ impl Salvage {
         replace_file(disk, Salvage::unfinished_file(), self.encode(after))
     }
 
-    /// Steps 2 and 3.
+    /// Replaces the log by a new one, then renames or removes `data/new-log` (steps 2 and 3).
     ///
     /// # Errors
     /// The disk fails, or has no room for the new log.
@@ -119,8 +120,8 @@ impl Salvage {
         }
     }
 
-    /// Reads one of the three files, of `len` bytes. Entries that are damaged in it are lost, too.
-    /// `None` if both copies of its header are damaged.
+    /// Reads `new-log`, `lost-entries` or `lost-tail`, which has `len` bytes. Entries that are
+    /// damaged in the file are lost, too. `None` if both copies of its header are damaged.
     ///
     /// # Errors
     /// The file is of a newer release.
@@ -166,7 +167,7 @@ impl Salvage {
         out
     }
 
-    /// Decodes the content of one of the three files.
+    /// Decodes the content of `new-log`, `lost-entries` or `lost-tail`.
     fn decode(bytes: &[u8], after: Position) -> Result<Option<Salvage>, String> {
         let copy = |at| take_checked(&mut Reader::new(bytes.get(at..)?.strip_prefix(MAGIC)?))?;
         let Some(mut header) = copy(0).or_else(|| copy(BLOCK)).map(Reader::new) else {
@@ -210,7 +211,7 @@ fn push_checked(out: &mut Buffer, fields: &[u8], data: &[u8]) {
     [&head[..], fields, data].into_iter().for_each(|part| out.extend(part));
 }
 
-/// The reverse. The inner `None` is a damaged record, the outer one the end.
+/// Reads what `push_checked` has appended. The inner `None` is a damaged record, the outer one the end.
 fn take_checked<'a>(reader: &mut Reader<'a>) -> Option<Option<&'a [u8]>> {
     let (len, crc) = (reader.u32().filter(|len| *len > 0)?, reader.u32()?);
     Some(Some(reader.take(len as usize)?).filter(|bytes| crc32fast::hash(bytes) == crc))
@@ -270,14 +271,14 @@ mod tests {
     }
 
     #[test]
-    fn a_salvage_comes_back_from_its_file() {
+    fn a_salvage_round_trips_through_its_file() {
         let salvage = Salvage::decode(&example().encode(AFTER), AFTER).unwrap().unwrap();
         assert_eq!(format!("{salvage:?}"), format!("{:?}", example()));
     }
 
     proptest! {
         #[test]
-        fn damage_to_the_file_loses_entries_but_no_promise(
+        fn damage_to_the_salvage_file_may_lose_entries_but_not_the_vote_or_the_tail(
             flips in vec((0..2 * BLOCK + 300, 1..=255u8), 1..4),
             noise in vec(any::<u8>(), 0..200),
         ) {

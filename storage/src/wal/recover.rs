@@ -6,15 +6,16 @@
 //! meaning of the batches ([`replay`](crate::wal::recover::replay)).
 //!
 //! Laws:
-//!  1. No batch that a durable watermark or the witness covers is lost without a fault.
+//!  1. Recovery fails if a batch is lost that a later header or the witness file (`wal/end`) shows
+//!     to have been durable.
 //!  2. Cut batches are gone from the disk when recovery returns. If the disk has no room even for
 //!     that, they are gone before anything is appended ([`room`](super::room)).
-//!  3. Recovering twice gives the same log as recovering once, except for the seal that each
-//!     recovery adds.
+//!  3. Recovering twice gives the same log as recovering once, except for the seal (an empty batch)
+//!     that each recovery adds.
 //!
 //! Worked example: the batches 1 to 7 are complete, 8 is torn, and 9 is complete with watermark 7.
-//! The log is 1 to 7. The headers of 8 and 9 are zeroed, a note says which entries are gone, and a
-//! seal becomes the new batch 8.
+//! The log is 1 to 7. The headers of 8 and 9 are zeroed, a note says which entries are gone, and an
+//! empty batch becomes the new batch 8.
 
 pub(super) mod classify;
 mod note;
@@ -128,19 +129,19 @@ struct Recovery<'a> {
     after: Position,
     /// Files with a header, in the order of their first batches.
     live: Vec<Scan>,
-    /// Files without a header: spares, or damaged ones.
+    /// Files without a header: unused or damaged ones.
     bare: Vec<Scan>,
     notes: Vec<RecoveryNote>,
     next_sequence: u64,
     reserve: Reserve,
     witness: Witness,
-    /// The batch that the witness names.
+    /// The last durable batch according to the witness file (`wal/end`).
     witnessed: Option<Reached>,
-    /// Cleaning writes that the disk had no room for.
+    /// Writes that erase cut batches, and that the disk had no room for.
     refused: Vec<DiskOp>,
 }
 
-/// The range of batches that are the log.
+/// The range of batches that recovery keeps.
 struct LogRange {
     /// The number of the first batch.
     start: u64,
@@ -156,9 +157,9 @@ struct LogRange {
 struct Replayed {
     replay: Replay,
     newest: Header,
-    /// The commit index of the newest batch that is not a restart without effect.
+    /// The commit index of the newest batch, ignoring a restart whose snapshot was never installed.
     commit: Index,
-    /// Whether the newest batch is a restart without effect: its snapshot was never used.
+    /// Whether the newest batch is a restart whose snapshot was never installed.
     voided: bool,
 }
 
@@ -257,9 +258,9 @@ impl<'a> Recovery<'a> {
         Ok(batches)
     }
 
-    /// The batches behind `newest` that files without a header show. Batches in a directory are
-    /// genuine. Batches in the data area are genuine if they continue the chain of checksums, which
-    /// no client can know.
+    /// The batches after `newest` that are found in files without a header. Batches in a directory
+    /// are genuine. Batches in the data area could be forged by a client's value, so they count
+    /// only if they continue the chain of checksums.
     fn headerless_batches(&self, newest: Option<&Header>) -> Vec<&Header> {
         let number = newest.map_or(0, |newest| newest.number);
         let listed = self.bare.iter().flat_map(|scan| scan.found.range(number + 1..));
@@ -360,7 +361,7 @@ impl<'a> Recovery<'a> {
         Fault::of(FaultKind::DamagedLog, "cannot recover the log", place, cause)
     }
 
-    /// Refuses a log that has lost its witness and may have gone on in a further file.
+    /// Refuses a log whose witness file (`wal/end`) is lost, if a further segment may have existed.
     fn check_unwitnessed(&self) -> Result<(), Fault> {
         let Some(scan) = self.live.last().filter(|_| self.witnessed.is_none()) else {
             return Ok(());
@@ -382,8 +383,8 @@ impl<'a> Recovery<'a> {
         ))
     }
 
-    /// Replaces a lost witness before any batch gets a descriptor. After a power failure, the next start
-    /// would take that descriptor for the sign of a lost file.
+    /// Recreates a lost witness file (`wal/end`) before any descriptor is written. Otherwise, after a
+    /// power failure, the next start would mistake that descriptor for the sign of a lost segment.
     fn restore_witness(&mut self, newest: &Header) -> Result<(), Fault> {
         let has_it = |scan: &&Scan| scan.found.contains_key(&newest.number);
         let had_one = |scan: &&Scan| scan.head.as_ref().is_some_and(|head| head.has_witness);
@@ -397,7 +398,7 @@ impl<'a> Recovery<'a> {
         self.witness.restore(self.disk, &self.identity, reached, &mut self.reserve)
     }
 
-    /// The fault if the segment that the witness names is not part of the log.
+    /// The fault if the witness file (`wal/end`) names a segment that the log lacks.
     fn lost_file(&self) -> Option<Fault> {
         let Reached { number, sequence, last, .. } = self.witnessed?;
         let is_later = |scan: &Scan| scan.sequence == sequence || first_number(scan) > number;
@@ -474,7 +475,7 @@ impl<'a> Recovery<'a> {
         self.notes.push(RecoveryNote::Cut { number, place, entries, rebooted });
     }
 
-    /// Zeroes every trace of the batches behind the end of the log, and restores missing
+    /// Zeroes every trace of the batches after the end of the log, and restores missing
     /// descriptors. All of that is durable afterwards (law 2).
     fn clean(&mut self, judgement: &LogRange) -> Result<(), Fault> {
         let LogRange { start, end, redescribed, .. } = *judgement;
@@ -520,7 +521,7 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Keeps complete files without content as spares, and removes the others.
+    /// Keeps complete files without content for reuse, and removes the others.
     fn spares(&mut self) -> Result<Spares, Fault> {
         let mut spares = Spares::new(&self.options, self.next_sequence);
         for scan in self.bare.drain(..) {
@@ -590,8 +591,7 @@ impl<'a> Recovery<'a> {
         };
         let undone: Vec<bool> =
             (0..headers.len()).map(|nth| self.is_undone(&headers[nth..])).collect();
-        // A restart that did not happen does not tell where the log begins. The batch behind it
-        // does.
+        // A cancelled restart does not tell where the log begins. The batch after it does.
         let begin = headers.iter().zip(&undone).find(|(_, undone)| !**undone);
         let begin = begin.map_or(first, |(header, _)| header);
         let mut replay = Replay::new(begin);
@@ -618,8 +618,9 @@ impl<'a> Recovery<'a> {
         Ok(Replayed { replay, newest, commit, voided })
     }
 
-    /// Whether the first of these batches is a restart whose snapshot was never used. Then the next
-    /// batch says so, or there is none and the checkpoint is older than the snapshot.
+    /// Whether the first of these batches is a restart whose snapshot was never installed. That is
+    /// so if the next batch has the flag `VOID`, or if there is no next batch and the checkpoint is
+    /// older than the snapshot.
     fn is_undone(&self, batches: &[Header]) -> bool {
         let restart = batches[0].flags & RESTART != 0;
         let above = restart_place(&batches[0]).index > self.after.index;
@@ -708,7 +709,7 @@ fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {
     done.map(|_| ()).map_err(|error| Fault::disk("cannot clean up the log", place, error))
 }
 
-/// The position behind which the log continues after a restart.
+/// The position after which the log continues, according to a restart batch.
 fn restart_place(header: &Header) -> Position {
     Position { index: Index(header.first.0 - 1), term: header.prev_term }
 }
@@ -725,7 +726,7 @@ fn end_of(header: &Header) -> u64 {
 /// accept them again, with the same result.
 ///
 /// # Panics
-/// If it does not.
+/// If the second recovery fails or gives another result.
 #[cfg(feature = "test-aids")]
 pub fn fuzz_recover(segments: &[Vec<u8>]) {
     use holdfast_core::id::{ClusterId, Incarnation, MemberId};

@@ -2,19 +2,19 @@
 //!
 //! If the next segment does not fit on the disk, the log continues in the current one until that is
 //! full. On a disk that writes each block to a new place, not even the next batch may fit. The disk
-//! returns such a write ([`NoRoom`]), and it waits here. Batches behind it may be durable already.
-//! But batches count in their order, so they are not acknowledged either. If the process ends now,
+//! returns such a write ([`NoRoom`]), and it waits here. Later batches may be durable already, but
+//! are not acknowledged either, because acknowledgements are in order. If the process ends now,
 //! recovery cuts the log before the waiting batch.
 //!
-//! Thin volumes and file systems such as btrfs are such disks: they need free space even to
-//! overwrite a block. On every disk the log leaves up to 192 MiB free, so that a checkpoint has room
-//! to give space back. A small disk or a small store needs less (`disk/file.rs`).
+//! Thin volumes and file systems such as btrfs need free space even to overwrite a block. On every
+//! disk the log leaves up to 192 MiB free, so that a checkpoint has room to give space back. A
+//! small disk or a small store needs less (`disk/file.rs`).
 //!
-//! Meanwhile reads continue, nothing acknowledged is lost, and no refused write counts as durable,
-//! in part or as a whole. The first refused write also removes the [`reserve`](crate::wal::room::reserve), so
-//! that deletes and elections can continue. A failed sync is different, even if the cause is a full
-//! disk: it stops the log, like any failed sync, and the next start finds out which data is on the
-//! disk.
+//! While the disk is full, reads continue, nothing acknowledged is lost, and no refused write
+//! counts as durable, in part or as a whole. The first refused write also removes the
+//! [`reserve`](crate::wal::room::reserve), so that deletes and elections can continue. A failed
+//! sync is different, even if the cause is a full disk: it stops the log, like any failed sync, and
+//! the next start finds out which data is on the disk.
 //!
 //! Laws:
 //!  1. No batch is issued while a refused write waits.
@@ -36,7 +36,7 @@ use super::{Purpose, Wal, WalEvent};
 use crate::disk::{BLOCK, DiskOp, Done, NoRoom, Owner, Token, is_full};
 use reserve::Reserve;
 
-/// Room for a restart, and for two small batches that may come before it.
+/// Room for the restart batch after a snapshot, and for two small batches that may come before it.
 const RESTART_ROOM: u64 = 3 * BLOCK as u64;
 
 impl Wal {
@@ -57,7 +57,7 @@ impl Wal {
             Some(Purpose::Batch | Purpose::Clean | Purpose::Witness | Purpose::Describe) => {
                 self.wait_for_room(number, refused.into_order(), ops);
             }
-            // A file that cannot become a spare is removed, which frees space.
+            // A file that cannot be prepared for reuse is removed, which frees space.
             Some(Purpose::Retire) => {
                 self.orders.remove(&number);
                 let spare = *self.purged.front().expect("it is being retired");
@@ -71,7 +71,7 @@ impl Wal {
         None
     }
 
-    /// Keeps a refused operation for another attempt, and gives up the reserve for it.
+    /// Keeps a refused operation for a retry, and deletes the reserve file to make room for it.
     pub(super) fn wait_for_room(
         &mut self,
         number: u64,
@@ -91,8 +91,7 @@ impl Wal {
         }
     }
 
-    /// Whether the full disk would keep a restart from being written, so that no snapshot could be
-    /// installed.
+    /// Whether the disk is too full to write a restart batch, so that no snapshot could be installed.
     #[doc(hidden)]
     pub fn is_stuck(&self) -> bool {
         let has_room = self.tail.as_ref().is_some_and(|tail| tail.has_room(RESTART_ROOM));
@@ -100,7 +99,7 @@ impl Wal {
         self.full && (waits || !has_room && !self.spares.is_ready())
     }
 
-    /// Whether a refused write or a cleaning write must succeed before the next batch.
+    /// Whether a refused write, or a postponed write of recovery, must succeed before the next batch.
     pub(super) fn must_write_first(&self) -> bool {
         !self.refused.is_empty() || self.cleaning > 0
     }
@@ -122,8 +121,8 @@ impl Wal {
         self.resubmit_refused(ops);
     }
 
-    /// Makes a spare segment and the reserve if they are missing. Reports when the disk has room
-    /// again.
+    /// Preallocates a segment and makes the reserve file, if they are missing. Reports when the
+    /// disk has room again.
     pub(super) fn keep_room(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         if self.starting || self.must_write_first() {
             return;
@@ -139,14 +138,12 @@ impl Wal {
         }
     }
 
-    /// Begins to make the reserve, if it is missing.
     pub(super) fn make_reserve(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         if let Some(op) = self.reserve.make() {
             self.order(Purpose::Reserve, op, ops);
         }
     }
 
-    /// Handles the end of a step in making the reserve.
     pub(super) fn reserved(&mut self, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {
         match result {
             Ok(_) => {
@@ -163,8 +160,8 @@ impl Wal {
         }
     }
 
-    /// Takes over a cleaning write of recovery that had no room. It must succeed before any batch
-    /// is issued.
+    /// Takes over a write that erases cut batches, for which recovery had no room. It must succeed
+    /// before any batch is issued.
     pub(super) fn clean_later(&mut self, op: DiskOp) {
         self.orders.insert(self.next_order, Purpose::Clean);
         self.refused.push((self.next_order, op));
@@ -175,7 +172,7 @@ impl Wal {
         ));
     }
 
-    /// Handles the end of a cleaning write.
+    /// Handles the completion of a write from `clean_later`.
     pub(super) fn cleaned(&mut self, result: io::Result<Done>) {
         match result {
             // A purge may have removed the file while the write was waiting.

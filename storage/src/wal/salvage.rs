@@ -2,16 +2,18 @@
 //!
 //! Changes nothing. Leaves out how a new log is made of the result ([`rebuild`](super::rebuild)).
 //!
-//! The end of the log is the one that recovery would find: the first batch that is neither proven
-//! nor whole. The header of the batch before it has the term, the vote and the last entry. If that
-//! header is gone, the witness has the term and the vote. The member may have acknowledged any entry
-//! up to the end of that term. Without the witness there is no result.
+//! The log ends where recovery would end it: at the first batch that is neither intact nor known to have
+//! been durable. The header of the previous batch has the term, the vote and the last entry. If that
+//! header is gone, the witness file (`wal/end`) has the term and the vote. The member may then have
+//! acknowledged any entry up to the end of that term. Without the witness there is no result.
 //!
 //! Laws:
-//!  1. Each entry of the result has passed its own checksum, in a batch of the segment's current life.
+//!  1. Each entry of the result has passed its own checksum, and is not left over from an earlier
+//!     use of its file.
 //!  2. An entry counts as committed only if a header says so, and all entries from the checkpoint to
 //!     the end of that header's log are there. A lost batch may have replaced entries.
-//!  3. If the result does not reach the last entry of the log, that entry is the virtual tail.
+//!  3. If the result does not reach the last entry of the log, that entry is the *virtual tail*:
+//!     the member may have acknowledged it.
 //!
 //! Worked example: the checkpoint is at 4@1, and the batches have 5@1, 6@1 and 7@1. The record of 6@1
 //! is damaged. The result is a log up to 5@1 at most, the fragment 7@1, and the tail 7@1.
@@ -34,7 +36,6 @@ use super::segment::{FOLDER, sequence_of};
 use super::witness::Witness;
 use crate::disk::Disk;
 
-/// What is left of a log.
 #[derive(Clone, Debug, Default)]
 pub struct Salvage {
     /// The term and the vote. `commit` lies between the checkpoint and the end of `entries`.
@@ -59,8 +60,8 @@ struct Batch {
     entries: Vec<Entry>,
 }
 
-/// Reads the log that continues the checkpoint at `after`. `None` if the witness is lost, or if
-/// neither the log nor the witness has the term and the vote.
+/// Reads the log that continues the checkpoint at `after`. `None` if the witness file (`wal/end`)
+/// is lost, or if neither it nor the log has the term and the vote.
 ///
 /// # Errors
 /// The files are of another member or of a newer release, or cannot be listed.
@@ -92,14 +93,14 @@ pub fn salvage(
         before.is_none_or(|before| header_crc(&before.header.encode()) == batch.header.chain)
     };
     let last = batches.get(&newest).filter(|last| !last.is_cut);
-    // A log that ends before its checkpoint is an older copy, and so is its witness.
+    // A log that ends before its checkpoint is an older copy. Its witness file is then outdated, too.
     if last.is_some_and(|last| last.header.last().index < after.index) {
         return Ok(None);
     }
     let last = last.filter(|_| batches.iter().all(is_chained));
     let (hard_state, end) = match (last, witnessed.vote) {
         (Some(last), _) => (last.header.hard_state, last.header.last()),
-        // A witness with an earlier term than the checkpoint is an older copy.
+        // A witness file (`wal/end`) with an earlier term than the checkpoint is an older copy.
         (None, Some((term, vote))) if term >= after.term => {
             let later = batches.range(witnessed.number..).next_back();
             let witnessed = HardState { term, vote, commit: after.index };
@@ -126,7 +127,6 @@ fn batches_of(scan: Scan, bytes: &[u8], after: Index) -> Vec<(u64, Batch)> {
     scan.found.into_iter().map(batch).collect()
 }
 
-/// Takes the entries out of the batches.
 fn fragments_of(batches: &mut [Batch]) -> Fragments {
     let mut fragments = Fragments::default();
     for Batch { header, entries, .. } in batches {
@@ -141,7 +141,8 @@ fn fragments_of(batches: &mut [Batch]) -> Fragments {
     fragments
 }
 
-/// Joins the readable entries, and finds the commit index and the virtual tail (laws 2 and 3).
+/// Joins the readable entries. Finds the commit index, and the last entry that may have been
+/// acknowledged (laws 2 and 3).
 fn assemble(
     mut batches: Vec<Batch>,
     after: Position,

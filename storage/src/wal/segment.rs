@@ -15,8 +15,7 @@
 //!     header contains nothing that was acknowledged, or is damaged.
 //!  2. The directory has a slot for each batch that fits into the data area, so the directory is
 //!     never full first.
-//!  3. Segments are in the order of their first batch numbers. The numbers in file names only tell
-//!     files apart.
+//!  3. Segments are ordered by their first batch numbers. The numbers in file names only tell files apart.
 //!
 //! Worked example: a file of 64 KiB has 16 blocks: 2 for the header, 4 for the directory, 10 for
 //! batches.
@@ -29,8 +28,8 @@ use crate::disk::{BLOCK, FileName};
 pub const FOLDER: &str = "wal";
 /// The shortest file that has room for a batch. Any shorter file has been truncated.
 pub const LEN_MIN: u64 = (2 + LANES + 1) * BLOCK as u64;
-/// Successive descriptors go to this many blocks in turn. It is also the largest depth of the
-/// pipeline.
+/// Successive descriptors are spread round-robin over this many blocks. This is also the largest
+/// depth of the pipeline.
 pub const LANES: u64 = 4;
 /// Descriptors in one block.
 pub const SLOTS: u64 = (BLOCK / HEADER) as u64;
@@ -44,7 +43,6 @@ pub fn file_name(sequence: u64) -> FileName {
     FileName::new(FOLDER, &format!("{sequence:016x}.seg"))
 }
 
-/// The name of a file that is still being made.
 pub fn new_name(sequence: u64) -> FileName {
     FileName::new(FOLDER, &format!("{sequence:016x}.new"))
 }
@@ -87,7 +85,6 @@ impl Geometry {
         self.len - self.data
     }
 
-    /// The number of slots in the directory.
     pub fn slots(&self) -> u64 {
         (self.data / BLOCK_BYTES - 2) * SLOTS
     }
@@ -106,9 +103,9 @@ impl Geometry {
 pub struct SegmentHeader {
     pub cluster: ClusterId,
     pub member: MemberId,
-    /// The run of the process that began this life.
+    /// The run of the process that began this segment.
     pub incarnation: Incarnation,
-    /// Identifies this life of the file.
+    /// Identifies this segment. It changes whenever the file is reused.
     pub uuid: u64,
     /// The number in the file's name.
     pub sequence: u64,
@@ -120,7 +117,8 @@ pub struct SegmentHeader {
     pub first: Index,
     /// Checksum of the header of the batch before it.
     pub chain: u32,
-    /// Whether its writer keeps a [`witness`](super::witness).
+    /// Whether the release that wrote it keeps a [`witness`](super::witness) file with the log's
+    /// durable end.
     pub has_witness: bool,
 }
 
@@ -180,8 +178,8 @@ impl SegmentHeader {
     }
 }
 
-/// The `uuid` for a life of a file. It differs from that of every other life: a run never begins
-/// two segments with the same batch, and each run has another incarnation.
+/// The `uuid` of a new segment. It is unique: a run of the process never begins two segments with
+/// the same batch, and each run has another incarnation.
 pub fn life(incarnation: Incarnation, first_number: u64) -> u64 {
     mix(incarnation.0 ^ mix(first_number))
 }
@@ -197,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_directory_never_fills_first() {
+    fn the_directory_of_a_segment_never_fills_before_its_data_area() {
         for blocks in LEN_MIN / BLOCK_BYTES..3_000 {
             let geometry = Geometry::of(blocks * BLOCK_BYTES).expect("long enough");
             assert!(geometry.slots() >= geometry.room() / BLOCK_BYTES, "{geometry:?}");
@@ -229,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_strictly() {
+    fn segment_names_are_parsed_strictly() {
         assert_eq!(sequence_of(&file_name(0x1f)), Some(0x1f));
         for name in
             ["1f.seg", "000000000000001F.seg", "000000000000001f.new", "+00000000000001f.seg"]

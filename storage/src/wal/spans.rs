@@ -33,7 +33,6 @@ pub struct Span {
 pub struct Spans(VecDeque<Span>);
 
 impl Spans {
-    /// Removes the entries from `first` on.
     pub fn truncate(&mut self, first: Index) {
         while self.0.back().is_some_and(|span| span.first >= first) {
             self.0.pop_back();
@@ -64,7 +63,6 @@ impl Spans {
         self.0.range(if holds { at } else { self.0.len() }..)
     }
 
-    /// All spans, the oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Span> {
         self.0.iter()
     }
@@ -91,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_batch_trims_what_it_replaces() {
+    fn a_later_batch_shortens_the_spans_whose_entries_it_replaces() {
         let mut spans = Spans::default();
         spans.push(span(1, 4, 1));
         spans.push(span(5, 10, 1));

@@ -1,15 +1,17 @@
-//! Keeps spare segment files for the log, and makes new ones before they are needed.
+//! Keeps *spares*: preallocated segment files that are ready for the log. Makes new ones before
+//! they are needed.
 //!
-//! A spare is made when the current segment has half the room of a new one left, unless a checkpoint
-//! has freed an old segment until then. So under a steady load files are used again, and none has to be
-//! zeroed. The second file of a log is made at once, so that two files can take turns on a full disk.
+//! A spare is made when the room left in the current segment falls to half that of a new one,
+//! unless a checkpoint has freed an old segment by then. So under a steady load files are reused,
+//! and none has to be zeroed. The second file of a log is made at once, so that the log can
+//! alternate between two files on a full disk.
 //!
 //! The first files are small, so that a quiet member takes little space. The *usual* length doubles with
 //! each new segment while it is less than the writes of ten seconds, or than a 32nd of the log. So zeroing
 //! keeps up with the writers, and a long log has few files.
 //!
-//! The usual length never shrinks: a full disk stops the writers, and would then seem to have room again
-//! for each smaller length.
+//! The usual length never shrinks. Otherwise it would shrink when a full disk stops the writers,
+//! and the disk would seem to have room again at each smaller length.
 //!
 //! A file is made under a temporary name, and renamed when its zeros are durable. So a `.seg` file
 //! that is too short has been damaged. A full disk stops the making of files, not the log. The log
@@ -42,7 +44,6 @@ pub struct Spare {
     pub geometry: Geometry,
 }
 
-/// The running step in making a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Create,
@@ -55,8 +56,8 @@ pub struct Spares {
     geometry: Geometry,
     /// The largest usual length.
     len_max: u64,
-    /// The bytes of the batches in the last `periods`. `None` before the first period, because a log that
-    /// is rebuilt gets all its entries at once.
+    /// The bytes of the batches written in the last `periods` ticks. `None` before the first tick,
+    /// because a log that is rebuilt gets all its entries at once.
     written_bytes: Option<u64>,
     periods: u32,
     next_sequence: u64,
@@ -91,7 +92,8 @@ impl Spares {
         }
     }
 
-    /// The log has begun a segment of `len` bytes, and has `log_bytes` with it.
+    /// Call this when the log has begun a segment of `len` bytes. `log_bytes` is the size of the
+    /// log including that segment.
     pub fn entered(&mut self, len: u64, log_bytes: u64) {
         let wanted = self.written_bytes.unwrap_or(0).max(log_bytes / 32);
         self.grow_to(wanted.min(2 * len));
@@ -125,7 +127,7 @@ impl Spares {
         (self.geometry.len..=self.len_max).contains(&len)
     }
 
-    /// The fewest bytes that become free when files of these lengths are given up in this order.
+    /// The fewest bytes that become free when segments of these lengths are purged in this order.
     pub fn freed_by(&self, lengths: impl Iterator<Item = u64>) -> u64 {
         let mut wanted = READY_MAX.saturating_sub(self.ready.len());
         let is_removed = |len: &u64| {
@@ -196,7 +198,8 @@ impl Spares {
         matches!(self.making, Some((_, Step::Rename)))
     }
 
-    /// Forgets the file that is being made. Returns its room for a batch.
+    /// Forgets the file that is being made. Returns the size of the largest batch that would have
+    /// fitted into it.
     pub fn abandon(&mut self) -> u64 {
         self.making.take().expect("an order was out").0.geometry.room()
     }

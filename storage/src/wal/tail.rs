@@ -3,10 +3,10 @@
 //! Left out: the name of the file, and the results of the writes.
 //!
 //! Laws:
-//!  1. A block is written once, in the data area and in the directory. A directory block is written
-//!     with the batch whose descriptor fills it, or after the segment is full. So most batches are
-//!     one write. A descriptor written beside its own batch would prove nothing more about it, and
-//!     would cost a fifth more CPU time for a put of a single client.
+//!  1. Each block is written once, in the data area and in the directory. A directory block is
+//!     written with the batch whose descriptor fills it, or after the segment is full. So most
+//!     batches are one write. Writing each descriptor together with its batch would add no evidence
+//!     of durability, and would cost a fifth more CPU time for a put of a single client.
 //!
 //! Worked example: the descriptors of the batches 0, 4, 8 … 124 of a segment share a block, which
 //! is written with batch 124. If 124 does not fit into the segment any more, [`Tail::end`] returns
@@ -27,7 +27,6 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// At the start of a segment.
     pub fn new(geometry: Geometry) -> Tail {
         Tail { geometry, at: geometry.data, nth: 0, lanes: vec![0; LANES as usize * BLOCK] }
     }
@@ -48,7 +47,6 @@ impl Tail {
         bytes <= self.geometry.len - self.at
     }
 
-    /// Whether the segment has no batch yet.
     pub fn is_new(&self) -> bool {
         self.nth == 0
     }

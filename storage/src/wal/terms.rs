@@ -22,7 +22,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// An empty log behind `base`.
+    /// An empty log that begins after `base`.
     pub fn new(base: Position) -> Terms {
         Terms { runs: [base].into(), last: base.index }
     }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_grow_shrink_and_forget() {
+    fn the_terms_are_right_after_appends_truncations_and_purges() {
         let mut terms = Terms::new(Position::new(10, 2));
         for (index, term) in [(11, 2), (12, 2), (13, 5), (14, 6)] {
             terms.push(Position::new(index, term));

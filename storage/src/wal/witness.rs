@@ -1,9 +1,10 @@
 //! The witness: the file `wal/end`, which names a batch that was durable.
 //!
-//! A watermark proves only earlier batches, and lies next to them. So a log that has lost its end,
-//! or its newest file, would look like a shorter log. The witness is the proof that lies elsewhere.
-//! It also has the second copy of what no peer can give back: the term, the vote and the birth.
-//! Its third part lets a start recognise a copy ([`origin`]). Left out: the verdict on a batch that it proves ([`recover`](super::recover)).
+//! The watermark in a batch shows only that earlier batches were durable, and is stored next to them. So a
+//! log that has lost its end, or its newest file, would look like a shorter log. The witness records the
+//! end in a separate file. It also has a second copy of what no peer can give back: the term, the vote and
+//! the birth (id of the data directory). Its third part lets a start recognise a copied directory
+//! ([`origin`]). Left out: how recovery uses the witness ([`recover`](super::recover)).
 //!
 //! Laws:
 //!  1. The witness names only a batch that is durable, like all batches before it.
@@ -18,8 +19,8 @@
 //!     copy may have been the newer one.
 //!
 //! The file is also written twice a second while there are writes, and at an orderly stop. Recovery
-//! refuses a log that ends before the named batch. So a lost file is always noticed, and a damaged
-//! end for all writes but those of the last second before a crash.
+//! refuses a log that ends before the named batch. So a lost file is always noticed. A damaged end
+//! is noticed too, unless it affects only the writes of the last second before a crash.
 //!
 //! Worked example: batch 90 is the first of a segment, and is durable. It is acknowledged when the
 //! witness names 90. Batches 91 to 500 are acknowledged at once. [`Wal::witness`] then names 500.
@@ -41,7 +42,8 @@ pub(super) use origin::Origin;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALEND");
 const FORMAT: u32 = 1;
-/// The size of the first part of a copy, in bytes. Earlier releases read and write only this part.
+/// The size of the first part of each of the file's two copies, in bytes. Earlier releases read and
+/// write only this part.
 const FIRST: usize = 64;
 /// The format of the second part, and the size of the first two parts in bytes.
 const SECOND_FORMAT: u32 = 1;
@@ -63,11 +65,11 @@ pub struct Reached {
     pub vote: Option<(Term, Option<MemberId>)>,
 }
 
-/// One valid copy.
+/// The content of one of the two copies in the witness file.
 #[derive(Clone, Copy, Debug)]
 struct Content {
     owner: (ClusterId, MemberId),
-    /// 0 if it is unknown.
+    /// The birth (random id) of the data directory; 0 if it is unknown.
     birth: u64,
     reached: Reached,
     origin: Origin,
@@ -151,7 +153,8 @@ impl Content {
         Ok([copy(0)?, copy(BLOCK as u64)?])
     }
 
-    /// The newer one of two copies, and the place of the other. A copy of another log counts as damaged.
+    /// The newer one of two copies, and the position of the other. A copy that belongs to another
+    /// log counts as damaged.
     fn newer(copies: [Option<Content>; 2], whose: &WalIdentity) -> (Option<Content>, u64) {
         let is_own = |copy: &Content| copy.owner == (whose.cluster, whose.member);
         let [first, second] = copies.map(|copy| copy.filter(is_own));
@@ -171,21 +174,21 @@ pub struct Witness {
     len: Option<u64>,
     /// The copy that is written next.
     copy: u64,
-    /// The newest batch that this run has named durably.
+    /// The newest batch that this run has durably recorded in the file.
     named: Reached,
-    /// The copies that this run has written.
+    /// The number of copies that this run has written.
     writes: u64,
-    /// The birth of the member; 0 if it is unknown.
+    /// The birth (random id) of the data directory; 0 if it is unknown.
     birth: u64,
-    /// What the next write says about the files.
+    /// The file ids and flags for the next write, by which a start recognises a copied directory.
     pub(super) origin: Origin,
     /// `origin` has changed, and no write has begun since.
     is_outdated: bool,
-    /// The batch that the running operation is for.
+    /// The batch that the running write records.
     naming: Option<Reached>,
-    /// The newest batch that is to be named.
+    /// The newest batch that is to be recorded.
     wanted: Reached,
-    /// The newest durable batch whose loss would matter: any but a seal.
+    /// The newest durable batch whose loss would matter. Seals (empty batches) do not count.
     pub newest: Reached,
 }
 
@@ -222,7 +225,7 @@ impl Witness {
         Some((newer.reached, newer.origin))
     }
 
-    /// Writes both copies during a recovery. On a full disk they take the room of the reserve.
+    /// Writes both copies during a recovery. On a full disk, deletes the reserve file to make room.
     pub(super) fn restore(
         &mut self,
         disk: &dyn Disk,
@@ -260,7 +263,7 @@ impl Witness {
         Ok(())
     }
 
-    /// The cluster, the member and its birth, if a valid copy has them.
+    /// The ids of the cluster, the member and its data directory, if a valid copy has them.
     pub fn owner(disk: &dyn Disk) -> Option<(ClusterId, MemberId, u64)> {
         let copies = Content::read_both(|offset, into| disk.read(&Witness::file(), offset, into));
         let copy = copies.ok()?.into_iter().flatten().find(|copy| copy.birth != 0)?;
@@ -285,25 +288,27 @@ impl Witness {
         self.named.number >= number
     }
 
-    /// Laws 2 and 5: whether a batch may be acknowledged. Its segment begins with `first_number`.
+    /// Whether a batch may be acknowledged: the file must name a batch of its segment, and have its
+    /// term and vote (laws 2 and 5). The segment begins with `first_number`.
     pub(super) fn allows(&self, batch: &Reached, first_number: u64) -> bool {
         self.covers(first_number) && self.named.vote == batch.vote
     }
 
-    /// The writes of this run, if none is running and both copies are of this run.
+    /// The number of writes in this run. `None` while a write is running, or until this run has
+    /// written both copies.
     pub(super) fn writes_at_rest(&self) -> Option<u64> {
         (self.naming.is_none() && self.writes >= COPIES).then_some(self.writes)
     }
 }
 
 impl Wal {
-    /// Notes the end of the durable log in a file of its own, unless it is noted already. Recovery
-    /// then refuses a log that ends earlier.
+    /// Records the end of the durable log in the witness file (`wal/end`), unless it is recorded
+    /// already. Recovery then refuses a log that ends earlier.
     pub fn witness(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         self.name(self.witness.newest, ops);
     }
 
-    /// The batch that [`Wal::witness`] notes if it is called now.
+    /// The batch that [`Wal::witness`] would record if it were called now.
     pub fn to_witness(&self) -> u64 {
         self.witness.newest.number
     }
@@ -313,7 +318,8 @@ impl Wal {
         self.witness.covers(number)
     }
 
-    /// Notes the end of the log, and that the member stops in order. Returns the noted batch.
+    /// Records the end of the log, and that the member is shutting down cleanly. Returns the
+    /// recorded batch.
     #[doc(hidden)]
     pub fn note_stop(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> u64 {
         (self.witness.origin.is_stopped, self.witness.is_outdated) = (true, true);
@@ -321,7 +327,7 @@ impl Wal {
         self.to_witness()
     }
 
-    /// Whether the witness has all that it was told to note.
+    /// Whether the witness file is up to date, with no write running.
     #[doc(hidden)]
     pub fn is_witness_at_rest(&self) -> bool {
         self.witness.naming.is_none() && !self.witness.is_outdated
@@ -333,14 +339,16 @@ impl Wal {
         self.witness.origin.is_copy
     }
 
-    /// From now on, missing entries are a loss.
+    /// Clears the flag that the member has started from a copy. From then on, missing entries count
+    /// as lost data.
     #[doc(hidden)]
     pub fn forget_copy(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         (self.witness.origin.is_copy, self.witness.is_outdated) = (false, true);
         self.witness(ops);
     }
 
-    /// Keeps a second copy of the member's birth, and notes its files. Blocks if the witness has to be written.
+    /// Records the birth (id of the data directory) and the file ids of witness and superblock in
+    /// the witness file. Blocks if that needs a write.
     ///
     /// # Errors
     /// The disk fails.
@@ -364,7 +372,7 @@ impl Wal {
         }
     }
 
-    /// Lets the witness name a durable batch, now or after the running write.
+    /// Records a durable batch in the witness file, now or after the running write.
     pub(super) fn name(&mut self, reached: Reached, ops: &mut Vec<(Token, DiskOp)>) {
         let witness = &mut self.witness;
         if reached.number > witness.wanted.number {
@@ -396,7 +404,7 @@ impl Wal {
         DiskOp::Write { file, parts, sync: true }
     }
 
-    /// Handles the end of the witness's operation with this number.
+    /// Handles the completion of the witness file's operation with this number.
     pub(super) fn witnessed(
         &mut self,
         number: u64,

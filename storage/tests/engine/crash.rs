@@ -1,4 +1,5 @@
-//! Random histories with checkpoints, failed writes and power cuts, and with readers of old states.
+//! Random runs of the engine with checkpoints, failed writes and power cuts, and with readers of
+//! old states.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::model::records;
 use super::rig::{Rig, counts_for, identity, meta, options};
 
 #[test]
-fn any_run_shows_what_its_twin_shows_and_a_crash_leaves_a_checkpoint() {
+fn any_run_of_the_engine_matches_its_model_and_a_crash_leaves_a_checkpoint() {
     let mut crashes = 0;
     for seed in 0..60 {
         let rng = &mut Rng::new(seed);
@@ -80,7 +81,7 @@ fn a_checkpoint_without_new_records_writes_no_value_file() {
 }
 
 #[test]
-fn a_full_disk_at_any_order_abandons_the_checkpoint_and_nothing_else() {
+fn a_full_disk_at_any_operation_only_abandons_the_checkpoint() {
     let rng = &mut Rng::new(6);
     let mut rig = Rig::new(1, rng);
     for failing in 0.. {
@@ -114,7 +115,7 @@ fn a_full_disk_at_any_order_abandons_the_checkpoint_and_nothing_else() {
 }
 
 #[test]
-fn another_failure_of_the_superblock_poisons() {
+fn a_superblock_write_that_fails_for_another_reason_than_space_stops_the_engine() {
     let rng = &mut Rng::new(7);
     let mut rig = Rig::new(1, rng);
     rig.absorb(rng);
@@ -138,7 +139,7 @@ fn another_failure_of_the_superblock_poisons() {
 }
 
 #[test]
-fn large_keys_and_values_come_back() {
+fn large_keys_and_values_survive_a_checkpoint_and_a_restart() {
     let rng = &mut Rng::new(8);
     let mut rig = Rig::empty(1, 3);
     let mut batch = Batch::new(Mark::EMPTY);
@@ -158,7 +159,7 @@ fn large_keys_and_values_come_back() {
 }
 
 #[test]
-fn an_index_that_ends_with_a_piece_survives_a_power_cut() {
+fn an_index_that_ends_at_a_piece_boundary_survives_a_power_cut() {
     const PIECE: usize = 1 << 20;
     let rng = &mut Rng::new(11);
     let mut full_pieces = 0;
@@ -240,7 +241,7 @@ fn publishing_gives_each_reader_its_own_state() {
 }
 
 #[test]
-fn what_nobody_can_read_is_given_back() {
+fn checkpoints_reclaim_the_space_of_compacted_records() {
     let rng = &mut Rng::new(8);
     let mut rig = Rig::new(1, rng);
     for _ in 0..20 {

@@ -34,7 +34,6 @@ fn open(disk: FaultyDisk) -> Result<Engine, Fault> {
     Engine::open(Arc::new(disk), identity(1), options(1))
 }
 
-/// Opens the engine, and reads every record.
 fn open_and_read(disk: FaultyDisk) -> Result<Engine, Fault> {
     let engine = open(disk)?;
     engine.records(RevSub::default(), &mut |_| ControlFlow::Continue(()))?;
@@ -80,7 +79,7 @@ fn a_damaged_block_harms_only_its_own_records() {
 }
 
 #[test]
-fn a_block_that_is_read_again_is_whole_only_if_the_medium_has_it() {
+fn a_reread_block_counts_as_intact_only_if_it_is_intact_on_the_medium() {
     let rig = checkpointed(3);
     let file = rig.disk.find(".values");
     let (good, mut bad) = (rig.disk.bytes(&file), rig.disk.bytes(&file));
@@ -166,7 +165,7 @@ fn refused(disk: FaultyDisk, file: &FileName) {
 }
 
 #[test]
-fn one_good_copy_of_the_superblock_is_enough_and_none_is_told() {
+fn one_good_copy_of_the_superblock_is_enough_and_having_none_is_a_fault() {
     let rig = checkpointed(6);
     let superblock = rig.disk.find("superblock");
     let damaged = |copies: &[usize]| {
@@ -223,7 +222,7 @@ fn hot_blocks_are_read_once() {
 }
 
 #[test]
-fn who_wants_one_of_many_large_values_does_not_wait_for_all() {
+fn reading_the_first_of_many_large_values_does_not_load_them_all() {
     let rng = &mut Rng::new(9);
     let mut rig = Rig::empty(1, 3);
     let mut batch = Batch::new(Mark::EMPTY);
@@ -254,7 +253,7 @@ fn who_wants_one_of_many_large_values_does_not_wait_for_all() {
     assert!(one * 10 <= all, "{one} reads for one, {all} for all");
 }
 
-/// A peer that has kept a deletion longer may have sent such a record.
+/// A repair from a peer that has kept the deletion longer can bring a put that refers to it.
 #[test]
 fn a_put_may_name_a_deletion_that_this_member_has_reclaimed() {
     let mut rig = Rig::empty(1, 3);

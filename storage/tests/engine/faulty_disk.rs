@@ -21,14 +21,14 @@ pub struct FaultyDisk {
     files: Mutex<MemoryDisk>,
     /// The durable content of the files that were written since their last sync.
     unsynced: Mutex<Image>,
-    /// Files that the system's cache has. Only reads of the medium get past them.
+    /// Files in the system's cache. Only `read_medium` bypasses them.
     pub cached: Mutex<Image>,
     reads: AtomicU64,
     /// The number of operations after which all others fail.
     pub operations_left: Mutex<Option<u64>>,
     /// Whether the disk is full. Then not even existing blocks can be written again.
     full: AtomicBool,
-    /// Whether the disk reports less free space than the files that it can take.
+    /// Simulates compression: the disk can take more files than its reported free space suggests.
     pub compresses: AtomicBool,
 }
 
@@ -63,17 +63,14 @@ impl FaultyDisk {
         self.unsynced.lock().unwrap()
     }
 
-    /// Sets whether all writes fail for lack of room.
     pub fn set_full(&self, full: bool) {
         self.full.store(full, Ordering::Relaxed);
     }
 
-    /// The names of the engine's files.
     pub fn names(&self) -> Vec<String> {
         self.list("data").unwrap().iter().map(|(file, _)| file.to_string()).collect()
     }
 
-    /// The first file whose name ends with `suffix`.
     pub fn find(&self, suffix: &str) -> FileName {
         FileName(self.names().into_iter().find(|name| name.ends_with(suffix)).unwrap().into())
     }

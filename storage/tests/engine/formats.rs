@@ -1,4 +1,5 @@
-//! Tests of the first and the newest formats: old files open, and new ones cost what has changed.
+//! Tests of the first and the newest formats: old files open, and new checkpoints write only what
+//! has changed.
 
 use std::path::Path;
 use std::sync::Arc;

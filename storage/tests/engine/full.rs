@@ -31,7 +31,7 @@ fn write_unsynced_superblock(rig: &Rig) {
     rig.disk.perform(op).expect("it is written");
 }
 
-/// The newer superblock was written, but perhaps not synced.
+/// An engine whose process was killed after it had written the newer superblock, perhaps without a sync.
 fn killed_at_the_superblock(rng: &mut Rng) -> Rig {
     let mut rig = at_the_superblock(rng);
     write_unsynced_superblock(&rig);
@@ -105,7 +105,8 @@ fn a_crash_while_two_states_are_discarded_leaves_a_whole_state_or_none() {
         assert!(rig.engine.waits_for_room() && rig.discard_state());
         while !rig.ops.is_empty() {
             rig.complete_one();
-            // Only a crash between the marker's removal and its creation forgets the discarding.
+            // The discarding is forgotten only by a crash between removing the `.discarded` file
+            // and recreating it.
             let is_forgotten = matches!(rig.ops.front(), Some((_, DiskOp::Create { .. })));
             for disk in [rig.disk.copy(), rig.disk.crash(Vec::new(), rng)].map(Arc::new) {
                 let engine = Engine::rescue(disk.clone(), identity(1), options(seed), &|_| true);

@@ -68,7 +68,7 @@ fn a_full_disk_ends_an_import() {
 }
 
 #[test]
-fn a_log_can_begin_behind_an_entry() {
+fn a_log_can_begin_after_a_given_entry() {
     let (disk, at) = (FaultyDisk::default(), Position::new(5, 3));
     let identity = |incarnation| WalIdentity {
         cluster: ClusterId(0xc),

@@ -1,4 +1,4 @@
-//! Tests the limits and the checks of questions for records, and of their answers.
+//! Tests the limits and the validation of repair requests for records, and of their answers.
 
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::{LeaseId, MemberId, Position, RevSub, Revision};
@@ -18,7 +18,7 @@ fn at(main: i64) -> RevSub {
     RevSub::new(main, 0)
 }
 
-/// A record whose pair has `bytes`.
+/// A record whose encoded pair is `bytes` long.
 fn record(main: i64, bytes: usize) -> Record {
     let key = main.to_be_bytes();
     let pair = |len: usize| {
@@ -74,7 +74,7 @@ fn answer(number: u64, mains: impl IntoIterator<Item = i64>, below: RevSub) -> R
 }
 
 #[test]
-fn sixteen_questions_are_answered_at_a_time_again_and_again() {
+fn at_most_sixteen_repair_requests_are_answered_at_a_time() {
     let mut rig = holding(2, PAIR_BYTES);
     for asked in [15, 16, 17, 1, 40, 16] {
         for number in 0..asked {
@@ -87,7 +87,7 @@ fn sixteen_questions_are_answered_at_a_time_again_and_again() {
 
 #[test]
 fn an_answer_ends_with_the_record_that_brings_it_to_a_mebibyte() {
-    // A record counts for 32 bytes beside its pair.
+    // A record counts for 32 bytes in addition to its pair.
     let half = (1 << 19) - 32;
     for (bytes, below) in [(half - 1, 5), (half, 4)] {
         let mut rig = holding(5, bytes);
@@ -101,7 +101,7 @@ fn an_answer_ends_with_the_record_that_brings_it_to_a_mebibyte() {
 }
 
 #[test]
-fn eight_gaps_are_fetched_at_a_time_until_none_is_left() {
+fn eight_damaged_blocks_are_fetched_at_a_time_until_none_is_left() {
     let mut rig = lacking(17);
     for expected in [8, 8, 1, 0] {
         let questions = sent_repairs(&mut rig);
@@ -115,7 +115,7 @@ fn eight_gaps_are_fetched_at_a_time_until_none_is_left() {
 }
 
 #[test]
-fn only_a_sound_answer_to_the_question_fills_a_gap() {
+fn only_a_valid_answer_to_the_request_repairs_a_damaged_block() {
     let cases: [(&str, MemberId, u64, &[i64], i64); 9] = [
         ("sound", PEER, 0, &[2, 3, 4], 5),
         ("another peer", MemberId(3), 0, &[2, 3, 4], 5),

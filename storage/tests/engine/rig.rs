@@ -36,8 +36,8 @@ pub fn identity(member: u64) -> EngineIdentity {
     EngineIdentity { cluster: ClusterId(0xc), member: MemberId(member) }
 }
 
-/// Most seeds divide the work of a checkpoint into small pieces, so that it ends sometimes with a
-/// whole piece and sometimes within one.
+/// Most seeds divide the work of a checkpoint into small pieces, so that it ends both at and
+/// between piece boundaries.
 pub fn options(seed: u64) -> EngineOptions {
     let sizes = match seed % 4 {
         3 => Sizes::default(),
@@ -208,7 +208,7 @@ impl Rig {
         self.save(by_turns(self.model.mark));
     }
 
-    /// The same, with this kind of reclaiming.
+    /// Like `checkpoint`, with the given kind of reclaiming.
     pub fn save(&mut self, reclaim: Reclaim) {
         self.publish();
         assert!(self.begin(reclaim));

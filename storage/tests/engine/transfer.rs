@@ -25,7 +25,7 @@ struct Pair {
     /// The percentages of messages that are lost, and that are repeated.
     faults: (u64, u64),
     chunks: u64,
-    /// The bytes of these chunks.
+    /// The total bytes of the chunks that `chunks` counts.
     bytes: usize,
     /// The chunk with this number, in the order of first arrival, is damaged whenever it arrives.
     victim: Option<usize>,
@@ -34,7 +34,7 @@ struct Pair {
     shipped: Option<bool>,
     /// How often the receiver has reported an invalid snapshot.
     refused: usize,
-    /// How often it has reported that the snapshot does not fit.
+    /// How often the receiver has reported that the snapshot does not fit.
     lacked_room: usize,
 }
 
@@ -67,7 +67,7 @@ impl Pair {
         assert!(engine.ship(RECEIVER, &meta, Term(term), &mut self.link));
     }
 
-    /// Makes a random step: a message arrives, an operation completes, or a period passes.
+    /// Makes a random step: a message arrives, an operation completes, or a tick passes.
     fn step(&mut self, rng: &mut Rng) {
         match rng.below(10) {
             0..5 if !self.link.is_empty() => {
@@ -152,7 +152,6 @@ impl Pair {
         panic!("the transfer does not end: {:?} {:?}", self.staged, self.shipped);
     }
 
-    /// Installs the staged snapshot.
     fn install(&mut self) {
         let meta = self.staged.take().expect("a snapshot is staged");
         let mark = self.rigs[0].durable.mark;
@@ -200,7 +199,7 @@ fn a_snapshot_arrives_over_a_bad_link() {
 }
 
 #[test]
-fn the_sender_keeps_the_files_it_sends_and_not_longer() {
+fn the_sender_keeps_its_files_exactly_until_the_transfer_ends() {
     let rng = &mut Rng::new(50);
     let mut pair = Pair::new(rng);
     let shipped = pair.rigs[0].durable.clone();
@@ -256,7 +255,7 @@ fn the_sender_keeps_the_files_it_sends_and_not_longer() {
 }
 
 #[test]
-fn a_broken_transfer_goes_on_where_it_was_and_shared_value_files_are_not_sent() {
+fn a_broken_transfer_resumes_and_shared_value_files_are_not_sent() {
     let rng = &mut Rng::new(51);
     let mut pair = Pair::new(rng);
     pair.ship(5);
@@ -286,7 +285,7 @@ const KEEPS_PAGE_FILE: u64 = 14;
 
 /// The second snapshot has the page file of the first one, which the receiver has installed.
 #[test]
-fn pages_that_both_members_have_are_not_sent_again() {
+fn a_page_file_that_both_members_have_is_not_sent_again() {
     let rng = &mut Rng::new(58);
     let mut pair = Pair::new(rng);
     pair.rigs[0].reopen(KEEPS_PAGE_FILE);
@@ -334,7 +333,7 @@ fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
 }
 
 #[test]
-fn a_transfer_that_the_log_has_overtaken_leaves_nothing() {
+fn a_transfer_that_the_log_has_overtaken_leaves_no_files() {
     let rng = &mut Rng::new(57);
     let mut pair = Pair::new(rng);
     pair.ship(5);
@@ -402,7 +401,7 @@ fn a_crash_at_any_moment_leaves_the_old_or_the_new_state() {
 }
 
 #[test]
-fn a_discarded_snapshot_leaves_nothing() {
+fn a_discarded_snapshot_leaves_no_files() {
     let rng = &mut Rng::new(52);
     let mut pair = Pair::new(rng);
     pair.ship(5);
@@ -456,7 +455,7 @@ fn digest(data: &[u8]) -> u64 {
 }
 
 #[test]
-fn nonsense_from_a_peer_is_refused_and_harms_nothing() {
+fn invalid_transfer_messages_from_a_peer_are_refused_and_harm_nothing() {
     let rng = &mut Rng::new(53);
     let mut rig = Rig::new(1, rng);
     let own: Vec<String> =
@@ -521,7 +520,7 @@ fn nonsense_name(rng: &mut Rng) -> String {
 /// A leader may believe that its follower is further behind than it is, and offer a snapshot that
 /// the follower does not need. If the follower only refused it, the leader would offer it for ever.
 #[test]
-fn an_offer_of_what_is_there_is_refused_and_told() {
+fn an_offer_of_a_snapshot_that_is_not_needed_is_refused_and_reported_as_staged() {
     let rng = &mut Rng::new(57);
     let mut rig = Rig::lived(20, 10, rng);
     let applied = rig.engine.mark().applied;
@@ -544,7 +543,7 @@ fn an_offer_of_what_is_there_is_refused_and_told() {
 }
 
 #[test]
-fn an_offer_of_names_that_this_member_uses_harms_none_of_them() {
+fn an_offer_with_the_names_of_the_receivers_own_files_harms_none_of_them() {
     let rng = &mut Rng::new(55);
     let mut rig = Rig::new(1, rng);
     rig.absorb(rng);
@@ -573,7 +572,7 @@ fn an_offer_of_names_that_this_member_uses_harms_none_of_them() {
 }
 
 #[test]
-fn a_doubled_answer_is_not_answered_twice() {
+fn a_duplicate_have_message_does_not_send_the_chunk_twice() {
     let rng = &mut Rng::new(56);
     let mut pair = Pair::new(rng);
     pair.ship(5);
@@ -682,7 +681,7 @@ fn an_engine_that_installs_or_has_failed_takes_no_snapshot() {
 }
 
 #[test]
-fn a_silent_sender_counts_as_gone_unless_the_disk_works_or_the_snapshot_is_complete() {
+fn a_silent_sender_counts_as_gone_unless_the_disk_is_busy_or_the_snapshot_is_complete() {
     let periods = |rig: &mut Rig| {
         [(); 4].map(|()| {
             rig.tick(&mut Vec::new());

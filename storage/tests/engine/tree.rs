@@ -119,8 +119,8 @@ fn assert_same_places(root: &Root, model: &Model, probes: &[Vec<u8>]) {
     }
 }
 
-/// Reads the key that is about to change, a key beside it, or none, because the tree remembers the
-/// last path.
+/// Tests the tree's cache of the last path: reads the key that is about to change, a key beside it,
+/// or none.
 fn look(tree: &mut Tree, model: &Model, key: &[u8], how: usize) {
     let seen = |tree: &Tree, key: &[u8]| tree.get(key).map(|value| value.into_vec());
     let there = |key: &[u8]| model.get(key).map(|(value, _)| value.clone());
@@ -136,7 +136,7 @@ fn look(tree: &mut Tree, model: &Model, key: &[u8], how: usize) {
     }
 }
 
-/// Applies an operation to both. An operation that is no change does nothing.
+/// Applies an operation to the tree and the model. Ignores operations that change nothing.
 fn apply(op: Op, tree: &mut Tree, model: &mut Model) {
     match op {
         Op::Insert(key, value, live) => {
@@ -162,8 +162,8 @@ fn apply(op: Op, tree: &mut Tree, model: &mut Model) {
     }
 }
 
-/// Runs `ops` on both, compares every root that is dropped or still held at the end, and empties
-/// the tree.
+/// Runs `ops` on a tree and a model, compares every root that is dropped or still held at the end,
+/// and empties the tree.
 fn run(ops: Vec<Op>, probes: &[Vec<u8>]) {
     let (mut tree, mut model) = (Tree::new(), Model::new());
     let mut roots: Vec<(Root, Model)> = Vec::new();
@@ -212,7 +212,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn same_as_a_map(
+    fn the_tree_behaves_like_a_map(
         ops in prop::collection::vec(op(), 1..1200),
         probes in prop::collection::vec(key(), 1..40),
     ) {
@@ -220,7 +220,7 @@ proptest! {
     }
 
     #[test]
-    fn same_as_a_map_when_all_entries_are_big(
+    fn the_tree_behaves_like_a_map_when_all_entries_are_big(
         ops in prop::collection::vec((key(), 400usize..512, any::<bool>(), any::<bool>()), 1..400),
         probes in prop::collection::vec(key(), 1..20),
     ) {
@@ -234,7 +234,7 @@ proptest! {
     /// Separators of 300 or 600 bytes make branches with few children. So whole branches become
     /// empty, are joined, and are split again.
     #[test]
-    fn same_as_a_map_when_ranges_come_and_go(
+    fn the_tree_behaves_like_a_map_when_key_ranges_are_inserted_and_removed(
         ranges in prop::collection::vec((0usize..600, 1usize..300, any::<bool>()), 1..24),
         spacing in 1usize..4, filler in prop_oneof![Just(300usize), Just(600)],
     ) {

@@ -36,7 +36,8 @@ impl Api {
         self.call(&format!("PATCH {path}"), header, &changes.to_string()).map(drop)
     }
 
-    /// The cells of the table that `kubectl get` would print. It reads pages of 500 rows, as kubectl does.
+    /// The cells of the table that `kubectl get` would print. Each page of the list has 500 rows,
+    /// as in kubectl.
     pub fn table(&self, path: &str) -> Result<Vec<Value>, String> {
         let header = "Accept: application/json;as=Table;g=meta.k8s.io;v=v1";
         let (mut rows, mut next) = (Vec::new(), String::new());

@@ -23,7 +23,7 @@ pub(super) fn mark(cell: u64) -> String {
 pub(super) fn multiply(store: &mut Copier, cells: u64) -> Result<(), String> {
     let (first, mut pairs) = (mark(0), store.read("/registry/")?);
     pairs.retain(|pair| pair.key.windows(first.len()).any(|text| text == first.as_bytes()));
-    // The first cell gets new UIDs too, because one of its own could begin with the number of a copy.
+    // The first cell gets new UIDs too, because an original UID could begin with the number of a copy.
     (0..cells).try_for_each(|cell| store.write(&pairs, |bytes| moved(bytes, cell)))
 }
 

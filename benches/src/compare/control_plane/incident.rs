@@ -16,7 +16,7 @@ pub(super) enum Incident {
     MemberRestarts,
     ApiServerRestarts,
     DiskLost,
-    /// The new disk of the member that has lost one.
+    /// The new disk from `DiskLost` fills up.
     DiskFills,
     SnapshotSaved,
 }
@@ -44,7 +44,8 @@ impl Incident {
         }
     }
 
-    /// A member stays down, or a disk stays full, for `outage`. Returns false if this user cannot cause it.
+    /// Causes the incident. A member stays down, or a disk stays full, for `outage`. Returns false
+    /// if this user lacks the privileges.
     pub fn cause(self, plane: &Mutex<Plane>, outage: Duration) -> Result<bool, String> {
         let follower = patiently(|| lock(plane).store.follower())?;
         let member = match self {

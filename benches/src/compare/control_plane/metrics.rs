@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The counters of one API server since its start, or their growth in some time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Counters {
-    /// The requests to the store that took at most so many microseconds.
+    /// The number of requests to the store, by upper latency bound in microseconds.
     pub buckets: BTreeMap<u64, f64>,
     pub requests: f64,
     pub seconds: f64,
@@ -43,7 +43,7 @@ impl Counters {
         counters
     }
 
-    /// Adds `other` so many times. A factor of -1 subtracts it.
+    /// Adds `other` multiplied by `factor`. A factor of -1 subtracts it.
     pub fn add(&mut self, other: &Counters, factor: f64) {
         for (bound, count) in &other.buckets {
             *self.buckets.entry(*bound).or_default() += factor * count;
@@ -57,7 +57,7 @@ impl Counters {
         1e3 * self.seconds / self.requests.max(1.0)
     }
 
-    /// The share of requests that took longer, in percent. `ms` must be the end of a bucket.
+    /// The percentage of requests that took longer than `ms`, which must be the bound of a bucket.
     pub fn percent_above(&self, ms: u64) -> f64 {
         let within = self.buckets.get(&(ms * 1_000)).copied().unwrap_or(f64::NAN);
         100.0 * (1.0 - within / self.requests)
@@ -100,7 +100,7 @@ mod tests {
         apiserver_watch_cache_initializations_total{resource=\"nodes\"} 1\n";
 
     #[test]
-    fn all_operations_form_one_histogram_and_the_first_list_is_no_repetition() {
+    fn all_operations_form_one_histogram_and_the_first_list_does_not_count_as_repeated() {
         let mut counters = Counters::parse(PAGE);
         let found = [counters.quantile_ms(0.99), counters.mean_ms(), counters.repeated_lists];
         assert_eq!(found.map(|number| format!("{number:.1}")), ["23.0", "4.0", "2.0"]);
@@ -111,7 +111,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_damaged_page_has_at_most_the_buckets_of_its_lines(
+        fn damaged_metrics_text_yields_no_extra_buckets_and_no_negative_quantile(
             place in 0..PAGE.len(),
             text in "\\PC{0,8}",
         ) {

@@ -18,7 +18,7 @@ use crate::compare::trials::output_of;
 const API_SERVER: &str = "kube-apiserver";
 const CLIENTS: [&str; 3] = ["kube-controller-manager", "kube-scheduler", "kwok"];
 
-/// The version that `.ci/kwok` builds. The released one would starve the stores.
+/// The patched version that `.ci/kwok` builds. The released one would take CPU time from the stores.
 const KWOK_VERSION: &str = "0.8.0-resuming";
 
 /// The flags of each program. `CERTIFICATES` stands for the folder of the certificates.
@@ -90,7 +90,7 @@ impl Programs {
         let mut more =
             vec![format!("--secure-port={port}"), format!("--etcd-servers={store_urls}")];
         if run.options.quick {
-            // The run is over before the first compaction at the default of five minutes.
+            // With the default of five minutes, the run would end before the first compaction.
             more.push("--etcd-compaction-interval=20s".to_owned());
         }
         let mut running = vec![start(API_SERVER, FLAGS[0], &more)?];
@@ -106,7 +106,6 @@ impl Programs {
         &self.api
     }
 
-    /// A client of the API server, and the server's process.
     pub fn api_server(&self) -> (Api, u32) {
         (self.api.clone(), self.running[0].process.pid())
     }
@@ -115,7 +114,6 @@ impl Programs {
         self.running.iter().map(|program| program.process.pid()).collect()
     }
 
-    /// Waits until the controller manager and the scheduler have won their elections.
     pub fn wait_for_leaders(&self) -> Result<(), String> {
         let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
         let wait = |name| patiently(|| self.api.text(&format!("{leases}/{name}"))).map(drop);
@@ -129,8 +127,8 @@ impl Programs {
         server.start_again()
     }
 
-    /// Starts the programs again that have ended, and returns their number. The controller manager
-    /// and the scheduler end when they lose their election. The end of another program spoils the run.
+    /// Restarts the programs that have ended, and returns their number. The controller manager and the
+    /// scheduler end when they lose their election. The end of any other program invalidates the run.
     pub fn restart_ended(&mut self) -> Result<u64, String> {
         let mut ended = 0;
         for (nth, program) in self.running.iter_mut().enumerate() {

@@ -19,7 +19,6 @@ use crate::loadgen::Usage;
 
 const MIB: f64 = (1 << 20) as f64;
 
-/// The result of one side.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Record {
     pub size: Size,
@@ -29,7 +28,6 @@ pub(super) struct Record {
     pub periods: Vec<Period>,
     pub rollouts: Calls,
     pub lists: Calls,
-    /// Why the run has ended before its time.
     pub error: Option<String>,
 }
 
@@ -40,11 +38,11 @@ pub(super) struct Sample {
     pub store_cpu: f64,
     pub kubernetes_cpu: f64,
     pub machine_cpu: f64,
-    /// The most MiB that one member had since the sample before.
+    /// The peak memory of any member since the previous sample, in MiB.
     pub memory: f64,
     pub disk: f64,
     pub revision: u64,
-    /// The API server's requests to the store since the sample before.
+    /// The 99th percentile of the API server's requests to the store since the previous sample.
     pub p99_ms: f64,
 }
 
@@ -57,7 +55,6 @@ pub(super) struct Period {
     pub ended_members: u64,
 }
 
-/// What the API server has answered for one sample.
 pub(super) struct Reading {
     server: u32,
     counters: Option<Counters>,
@@ -74,7 +71,7 @@ pub(super) struct Recorder {
     first_machine_cpu: f64,
     /// The API server's process, and its last counters.
     counters: (u32, Counters),
-    /// The API server's metrics count these as repeated, although every start has them.
+    /// The lists that every start of the API server makes, although its metrics count them as repeated.
     repeated_lists_of_a_start: f64,
     /// The count of each event that reports a node as not ready.
     not_ready: BTreeMap<String, u64>,
@@ -128,7 +125,7 @@ impl Recorder {
         self.period().ended_members += members;
     }
 
-    /// Call this every second, because the counters of a process end with it.
+    /// Call this every second, because a process's counters are lost when it ends.
     pub fn read_processes(&mut self, store: &Store, programs: &Programs) {
         for (pids, is_store) in [(store.pids(), true), (programs.pids(), false)] {
             for (pid, usage) in pids.iter().filter_map(|it| Some((*it, Usage::of(&[*it]).ok()?))) {
@@ -143,7 +140,7 @@ impl Recorder {
         }
     }
 
-    /// What cannot be read now counts for a later sample.
+    /// Records a sample. Counters that cannot be read now are added to a later sample.
     pub fn sample(&mut self, store: &Store, programs: &Programs, reading: Reading) {
         // The server may have been restarted during the reading.
         let counters = reading.counters.filter(|_| reading.server == programs.api_server().1);
@@ -190,7 +187,7 @@ impl Recorder {
         } else if now.requests >= self.counters.1.requests {
             grown.add(&self.counters.1, -1.0);
         } else {
-            // Another thread's later reading came first.
+            // This reading is stale: another thread has already recorded a later one.
             return Counters::default();
         }
         self.counters = (server, now);

@@ -10,7 +10,6 @@ use crate::compare::render::chart::{Chart, Series};
 use crate::compare::render::svg;
 use crate::compare::{Options, write};
 
-/// A row of the summary.
 struct Figure {
     name: &'static str,
     of: fn(&Record) -> f64,
@@ -55,7 +54,8 @@ const FIGURES: [Figure; 17] = [
     shown("failed rollouts and lists", 0, |it| (it.rollouts.failed + it.lists.failed) as f64),
 ];
 
-/// The file, the title, the unit, and the value of a sample that follows another one.
+/// A chart's file name, title and unit, and the function that computes a value from two consecutive
+/// samples.
 type Plot = (&'static str, &'static str, &'static str, fn(&Sample, &Sample) -> f64);
 
 const PLOTS: [Plot; 4] = [
@@ -67,7 +67,7 @@ const PLOTS: [Plot; 4] = [
     ("latency", "Storage latency of the API server", "99th percentile, ms", |_, it| it.p99_ms),
 ];
 
-/// Reports the records of runs with this size and time. Returns whether Holdfast keeps the law.
+/// Reports the records of runs with this size and duration. Returns whether the runs pass all checks.
 pub(super) fn write_all(options: &Options, size: Size, seconds: f64) -> Result<bool, String> {
     let read = |side| {
         let text = fs::read_to_string(options.out.join(Record::file_name(side))).ok()?;
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn holdfast_fails_only_for_what_etcd_does_not_cause_and_for_its_own_end() {
+    fn holdfast_fails_only_if_a_judged_figure_exceeds_etcds_or_a_member_ends() {
         let count = |holdfast| {
             failures(&[(Side::Etcd, record(500.0, 2, 1)), (Side::Holdfast, holdfast)]).len()
         };

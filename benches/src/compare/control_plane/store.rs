@@ -29,14 +29,13 @@ const RESTART_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Store {
     side: Side,
     members: harness::Cluster,
-    /// The member that has got a new disk, and that disk.
     volume: Option<(usize, Volume)>,
-    /// The control group of each member, if they have some.
+    /// The control group of each member, if control groups are used.
     groups: Vec<PathBuf>,
     /// When each member was found to have ended by itself.
     ended: [Option<Instant>; MEMBERS],
     logs: PathBuf,
-    /// Declared last, so that the members have ended and the volume is gone when it is removed.
+    /// Declared last, so that it is removed after the members have ended and the volume is unmounted.
     _folder: Folder,
 }
 
@@ -144,7 +143,7 @@ impl Store {
         Ok(self.members.start_as(at, &mut command)?)
     }
 
-    /// Starts the members again that have ended by themselves. Returns how many have just ended.
+    /// Restarts the members that have ended by themselves. Returns how many have just ended.
     pub fn restart_ended(&mut self) -> Result<u64, String> {
         let mut count = 0;
         for at in 0..MEMBERS {
@@ -182,7 +181,7 @@ impl Store {
         Copier::connect(self.members.layout.client_address(0), self.members.tls())
     }
 
-    /// Deletes Kubernetes' leases, so that the next programs need not wait for those of the earlier ones.
+    /// Deletes Kubernetes' leases, so that newly started programs need not wait for them to expire.
     pub fn forget_leaders(&self) -> Result<(), String> {
         output_of(self.ctl(0).args(["del", "--prefix", "/registry/leases/"])).map(drop)
     }
@@ -207,7 +206,7 @@ impl Store {
         &self.members.layout.dir
     }
 
-    /// The side's own client, for one member.
+    /// The `etcdctl` command of this side, addressed to one member.
     fn ctl(&self, at: usize) -> Command {
         let mut command = tool(self.side, &self.members.layout.binary, "etcdctl");
         command.args(self.members.tls().iter().flat_map(|tls| tls.client_flags()));
@@ -230,7 +229,7 @@ impl Store {
 impl Drop for Store {
     fn drop(&mut self) {
         self.members.kill_together(&Vec::from_iter(0..MEMBERS));
-        // The run has its result. A log that is missing, or a group that stays, does not change it.
+        // Errors are ignored: a missing log or a leftover control group does not change the run's result.
         for (at, layout) in (0..MEMBERS).map(|at| (at, &self.members.layout)) {
             let _ = fs::copy(layout.log(at), self.logs.join(format!("{}.log", layout.name(at))));
             let _ = self.groups.get(at).map(fs::remove_dir);
@@ -238,7 +237,7 @@ impl Drop for Store {
     }
 }
 
-/// Makes a control group with the chart's limit. The two versions of the kernel's interface name it differently.
+/// Makes a control group with the Helm chart's memory limit. Cgroup v1 and v2 name that limit differently.
 fn limited_group(parent: &Path, name: &str) -> Result<PathBuf, String> {
     let group = parent.join(name);
     fs::create_dir_all(&group).map_err(at(&group))?;

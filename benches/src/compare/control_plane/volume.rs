@@ -27,7 +27,7 @@ impl Volume {
         Some(Volume { folder: folder.to_owned() })
     }
 
-    /// Takes all free space. Repeat this, because the member frees some.
+    /// Fills all free space. Call this repeatedly, because the member frees some.
     pub fn fill(&self) -> Result<(), String> {
         let path = self.filler();
         let file = File::options().create(true).append(true).open(&path).map_err(at(&path))?;
@@ -45,7 +45,6 @@ impl Volume {
         fs::remove_file(self.filler()).map_err(at(&self.folder))
     }
 
-    /// The member's data directory on this volume.
     pub fn data_dir(&self) -> PathBuf {
         self.folder.join("data")
     }

@@ -26,7 +26,6 @@ pub(super) struct Size {
     pub pods: u64,
 }
 
-/// The calls of one client.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Calls {
     pub answered: u64,
@@ -61,7 +60,6 @@ impl Size {
     }
 }
 
-/// Creates the nodes, namespaces and deployments of the first cell.
 pub(super) fn create_cell(api: &Api, size: Size) -> Result<(), String> {
     let create = |path: &str, object: Value| patiently(|| api.create(path, &object));
     for number in 0..size.cell().nodes {

@@ -5,7 +5,7 @@
 //!  2. Each member streams all pods once before a run of the Kubernetes mix, because API servers
 //!     list everything when they start. This also reads back the files that the other side has
 //!     pushed out of the page cache. The rows `paced`, `loaded` and `start` leave this out.
-//!  3. Wrong and missing answers in a run of the mix do not end it. They stand beside its numbers.
+//!  3. Wrong and missing answers do not end a run of the mix. They are reported beside its numbers.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -36,7 +36,6 @@ pub(super) struct Row {
     /// The name on the command line.
     pub id: &'static str,
     pub title: &'static str,
-    /// The cluster sizes with which the row runs.
     pub members: &'static [usize],
     pub is_open_loop: bool,
     pub quantities: &'static [Quantity],
@@ -131,7 +130,6 @@ pub(super) const ROWS: [Row; 7] = [
     },
 ];
 
-/// The size of a cluster, of its data and of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Size {
     pub members: usize,
@@ -146,11 +144,9 @@ pub(super) struct Measured {
     pub errors: Vec<String>,
 }
 
-/// A cluster that holds the pods.
 pub(super) struct Store {
     cluster: Cluster,
     size: Size,
-    /// Runs of the mix so far.
     runs: u64,
 }
 
@@ -202,7 +198,7 @@ impl Store {
         Ok(without_errors(&config).map_err(|what| format!("stream: {what}"))?.seconds)
     }
 
-    /// Streams all pods from each member (law 2).
+    /// Streams all pods from each member, as API servers do when they start (law 2).
     fn stream_from_each(&self) -> Result<(), String> {
         self.cluster.endpoints().iter().try_for_each(|member| self.stream_from(*member).map(drop))
     }

@@ -58,7 +58,6 @@ fn growth([small, large]: [&Pairs; 2], side: Side) -> Option<Summary> {
     Summary::of(ratios?)
 }
 
-/// The errors and failures of all runs, each with its side and its number of pods.
 fn errors(line: &Line, sizes: [u64; 2]) -> Vec<String> {
     let mut all = Vec::new();
     for (size, quantities) in sizes.iter().zip(&line.runs) {

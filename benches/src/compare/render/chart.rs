@@ -4,13 +4,11 @@ use super::svg::{Anchor, Svg};
 
 const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 400.0;
-/// The margins around the axes: left, right, top, bottom.
 const LEFT: f64 = 80.0;
 const RIGHT: f64 = 24.0;
 const TOP: f64 = 48.0;
 const BOTTOM: f64 = 52.0;
 
-/// A line: its name, its colour, its points.
 pub struct Series {
     pub name: &'static str,
     pub colour: &'static str,
@@ -33,8 +31,8 @@ struct Axis {
 }
 
 impl Axis {
-    /// An axis that covers all values. With `whole`, it ends at whole powers of ten, and covers at
-    /// least one. Otherwise it covers at least a tenth of one.
+    /// An axis that covers all values. With `whole`, it ends at powers of ten, and spans at least
+    /// one decade. Otherwise it spans at least a tenth of a decade.
     fn over(values: impl Iterator<Item = f64>, whole: bool, places: (f64, f64)) -> Axis {
         let logs: Vec<f64> = values.map(f64::log10).collect();
         let low = logs.iter().copied().fold(f64::INFINITY, f64::min);
@@ -100,7 +98,6 @@ impl Chart<'_> {
         svg.finish()
     }
 
-    /// A picture with the title, the names of the axes, and the legend.
     fn titled(&self) -> Svg {
         let mut svg = Svg::new(WIDTH, HEIGHT);
         svg.words((LEFT, 20.0), Anchor::Start, 14.0, self.title);
@@ -126,7 +123,7 @@ fn mark_y(svg: &mut Svg, y: f64, value: f64) {
     svg.words((LEFT - 6.0, y + 4.0), Anchor::End, 11.0, &short(value));
 }
 
-/// Round numbers at equal distances, from 0 to the first one that no value exceeds.
+/// Evenly spaced round numbers, from 0 to the first one that no value exceeds.
 fn steps(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let most = values.fold(1.0, f64::max);
     let power = 10_f64.powf((most / 10.0).log10().floor()).max(1.0);
@@ -150,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_power_of_ten_is_as_far_as_the_next() {
+    fn powers_of_ten_are_evenly_spaced_on_a_logarithmic_axis() {
         let axis = Axis::over([2.0, 700.0].into_iter(), true, (100.0, 0.0));
         assert_eq!(axis.values, (0.0, 3.0));
         let steps: Vec<f64> = axis.powers().map(|power| axis.place(power)).collect();
@@ -159,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_above_zero_is_left_out() {
+    fn a_chart_leaves_out_points_that_are_not_above_zero() {
         let points = vec![(1.0, 0.0), (10.0, 5.0), (100.0, f64::NAN)];
         let series = vec![Series { name: "a", colour: "#000", points }];
         let chart = Chart { title: "t", x_label: "x", y_label: "y", series };

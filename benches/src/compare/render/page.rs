@@ -15,7 +15,6 @@ const BAR: f64 = 6.0;
 const GAP: f64 = 8.0;
 const TOP: f64 = 64.0;
 
-/// The metrics with a bar, and their colours.
 const BARS: [(Metric, &str); 4] = [
     (Metric::Throughput, "#1f6feb"),
     (Metric::P99, "#2da44e"),
@@ -23,7 +22,8 @@ const BARS: [(Metric, &str); 4] = [
     (Metric::Value, "#8250df"),
 ];
 
-/// How many times better Holdfast is, on a logarithmic scale: throughput, p99, CPU, and facts.
+/// Draws how many times better Holdfast is, on a logarithmic scale: throughput, p99, CPU, and facts
+/// (single numbers).
 pub fn picture(outcome: &Outcome) -> String {
     let height: f64 = outcome.lines.iter().map(height_of).sum();
     let mut svg = Svg::new(RIGHT + 180.0, TOP + height + 20.0);
@@ -84,7 +84,7 @@ fn x_of(times: f64) -> f64 {
     LEFT + share * (RIGHT - LEFT)
 }
 
-/// A page with the machine, the picture and the table.
+/// An HTML page with the machine, the picture and the table.
 pub fn html(outcome: &Outcome) -> String {
     let machine = outcome.machine.iter().map(|(name, value)| {
         format!("<tr><td>{}</td><td>{}</td></tr>\n", escape(name), escape(value))
@@ -102,7 +102,6 @@ pub fn html(outcome: &Outcome) -> String {
     )
 }
 
-/// The text's tables, as HTML.
 fn tables(text: &str) -> String {
     let mut html = String::new();
     let mut open = false;
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn better_is_right_of_one() {
+    fn a_ratio_above_one_is_drawn_to_the_right_and_clamped_to_the_edges() {
         assert!(x_of(10.0) > x_of(1.0) && x_of(0.5) < x_of(1.0));
         assert!((x_of(1e9) - RIGHT).abs() < 1e-9 && (x_of(0.0) - LEFT).abs() < 1e-9);
     }

@@ -11,7 +11,6 @@ pub struct Svg {
     body: String,
 }
 
-/// The position of words relative to their point.
 #[derive(Clone, Copy, Debug)]
 pub enum Anchor {
     Start,

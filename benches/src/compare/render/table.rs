@@ -5,7 +5,7 @@ use crate::compare::cluster::Side;
 use crate::compare::outcome::{Kind, Line, Outcome};
 use crate::compare::stats::{Metric, Summary};
 
-/// The tables of an outcome: workloads, then facts, then where etcd is better.
+/// The tables of an outcome: workloads, then facts (single numbers), then the cases where etcd is better.
 pub fn text(outcome: &Outcome) -> String {
     let mut text = String::new();
     for members in member_counts(outcome) {
@@ -99,8 +99,8 @@ pub fn value_text(summary: Option<Summary>) -> String {
     }
 }
 
-/// A ratio as text: `7.53x`, or `1/12.3` if it is below 1. The lowest and highest ratios of its
-/// pairs follow. `~` marks a ratio whose pairs lie on both sides of 1.
+/// A ratio as text: `7.53x`, or `1/12.3` if it is below 1. The lowest and highest ratios of single
+/// pairs of runs follow. `~` means that these lie on both sides of 1.
 pub fn ratio_text(ratio: &Summary) -> String {
     let mark = if ratio.says_nothing() && ratio.low < ratio.high { "~" } else { "" };
     let median = times_text(ratio.median);
@@ -119,7 +119,7 @@ fn times_text(ratio: f64) -> String {
     }
 }
 
-/// About three digits.
+/// Formats a number with about three significant digits.
 pub fn number_text(number: f64) -> String {
     match number.abs() {
         100.0.. => format!("{number:.0}"),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_reads_as_people_say_it() {
+    fn a_ratio_is_written_as_a_factor_or_a_fraction_with_its_range() {
         let ratio = |median, low, high| ratio_text(&Summary { median, low, high });
         assert_eq!(ratio(7.526, 7.526, 7.526), "7.53x");
         assert_eq!(ratio(0.0813, 0.08, 0.1), "1/12.3 (1/12.5..1/10.0)");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_of_the_table_is_as_wide_as_the_next() {
+    fn all_lines_of_the_table_have_the_same_width() {
         let text = text(&outcome(false));
         assert!(text.contains("| 9.00x (8.00x..10.0x) |"), "{text}");
         let table: Vec<_> = text.lines().filter(|line| line.starts_with('|')).collect();
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_file_system_leaves_numbers_and_no_ratio() {
+    fn on_a_memory_file_system_the_table_shows_numbers_but_no_ratio() {
         let text = text(&outcome(true));
         assert!(text.contains("no ratio: the data is on tmpfs, a memory file system"), "{text}");
         assert!(text.contains("1000") || text.contains("940"), "{text}");

@@ -1,9 +1,9 @@
 //! Measures `snapshot save` and `snapshot restore` of one member, each side with its own tools.
 //!
-//! The snapshot is saved to the member's disk, first alone, and then again beside a quiet client
-//! (`loadgen/bystander.rs`). A member starts on the restored data, and random keys are read from it.
-//! The limit is the time for a plain copy of the snapshot's file, with a flush at its end. The restore
-//! and the copy begin with an empty page cache.
+//! The snapshot is saved to the member's disk, first without load, and then beside a quiet client
+//! (`loadgen/bystander.rs`). A member starts on the restored data, and random keys are read from
+//! it. The lower bound is the time for a plain copy of the snapshot's file, with a flush at its
+//! end. The restore and the copy begin with an empty page cache.
 //!
 //! Worked example: `compare backup --objects 500000` stores 2 GB.
 
@@ -23,7 +23,6 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 const HEAD: &str = "| server | snapshot | save | restore | plain copy | quiet client's p99 alone \
                     | beside a save |\n|---|---|---|---|---|---|---|\n";
 
-/// The measurements of one side.
 struct Trial<'a> {
     side: Side,
     binary: &'a Path,
@@ -49,7 +48,6 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
 }
 
 impl Trial<'_> {
-    /// The cells of this side's row.
     fn run(&self) -> Result<String, String> {
         let cluster = Cluster::start_large(self.side, self.binary, self.data, 1)?;
         let address = cluster.endpoints()[0];

@@ -1,7 +1,7 @@
 //! Measures three members with etcd's own program, `tools/benchmark`.
 //!
-//! The commands are those of etcd's page on performance. Their puts all go to one key, because they
-//! leave `--key-space-size` at 1. Each run gets a new cluster.
+//! The commands are those of etcd's web page on performance. Their puts all go to one key, because
+//! they leave `--key-space-size` at 1. Each run gets a new cluster.
 //!
 //! Worked example: `compare benchmark --benchmark target/benchmark --rows put`.
 

@@ -1,4 +1,4 @@
-//! Measures the CPU time of single reads whose cost can grow with the store or with its history.
+//! Measures the CPU time of single reads whose cost can grow with the number of keys or of old revisions.
 //!
 //! Each row has a new member. Its job is repeated for two seconds, because the kernel counts CPU time in
 //! steps of 10 ms. A job must find the number of pairs or events that its row expects.
@@ -27,10 +27,10 @@ const POD_BYTES: u64 = 2_600;
 
 struct Row {
     id: &'static str,
-    /// `N` stands for the size.
+    /// `N` in the title stands for the row's size.
     title: &'static str,
     size: u64,
-    /// Whether Holdfast's memory budget is a quarter of that many pods.
+    /// Whether Holdfast's memory budget holds only a quarter of the row's pods.
     exceeds_budget: bool,
     /// Returns the CPU seconds of one job.
     measure: fn(&mut Trial) -> Result<f64, String>,
@@ -84,7 +84,6 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     table.finish(options, "cliffs.md")
 }
 
-/// The member of one side.
 struct Trial {
     cluster: Cluster,
     prober: Prober,
@@ -119,13 +118,13 @@ impl Trial {
         }
     }
 
-    /// Puts random ones of these keys, as often as the row's size says.
+    /// Makes `self.size` puts, each to a random one of `keys` keys.
     fn change(&self, keys: u64) -> Result<(), String> {
         let calls = Some(self.size);
         right(&Config { calls, conns: 4, inflight: 128, ..self.calls(Op::Put, keys) }).map(drop)
     }
 
-    /// The CPU seconds of one job, which must find `expected` things.
+    /// Repeats a job, and returns the CPU seconds per job. Each job must return the count `expected`.
     fn repeat(
         &mut self,
         expected: u64,
@@ -160,7 +159,7 @@ fn resume(trial: &mut Trial) -> Result<f64, String> {
     trial.repeat(500, |prober| prober.resume("/quiet", 2, 500))
 }
 
-/// Each of the 100 namespaces is one page.
+/// Each of the 100 namespaces fills one page of a list.
 fn page(trial: &mut Trial) -> Result<f64, String> {
     right(&trial.pods(Op::Load))?;
     let pages = Cell::new(0);
@@ -178,7 +177,7 @@ fn stream(trial: &mut Trial) -> Result<f64, String> {
 
 fn paged_list(trial: &mut Trial) -> Result<f64, String> {
     right(&trial.calls(Op::Load, trial.size))?;
-    // Each list has a revision of its own, so that it finds no count of an earlier one.
+    // Each list reads at a new revision, so that the server cannot reuse the key count of an earlier list.
     trial.repeat(trial.size, |prober| {
         let revision = prober.put("/other")? - 1;
         prober.list(Read { prefix: PREFIX, limit: 500, revision, ..Read::default() })
@@ -187,7 +186,7 @@ fn paged_list(trial: &mut Trial) -> Result<f64, String> {
 
 fn old_page(trial: &mut Trial) -> Result<f64, String> {
     right(&trial.calls(Op::Load, trial.size / 10))?;
-    // The pages use these revisions in turn, so that none finds the count of an earlier one.
+    // The lists use these revisions in turn, so that the server cannot reuse an earlier key count.
     let revisions: Vec<u64> =
         (0..1000).map(|_| trial.prober.put("/other")).collect::<Result<_, _>>()?;
     trial.change(trial.size / 10)?;

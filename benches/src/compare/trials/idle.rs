@@ -1,9 +1,9 @@
 //! Measures what idle clusters of three members cost.
 //!
-//! Each cluster gets 200 keys through one connection, which is then closed. Holdfast runs with the eight
-//! further edges of a large machine. The row `one` has one cluster. The row `many` has a hundred with TLS.
-//! If a cluster fails to start, the row measures the earlier ones.
-//! Memory is the proportional set size, which counts shared pages once.
+//! Each cluster gets 200 keys through one connection, which is then closed. Holdfast runs with
+//! eight extra edge threads, as on a large machine. The row `one` has one cluster. The row `many`
+//! has a hundred with TLS. If a cluster fails to start, the row measures the earlier ones. Memory
+//! is the proportional set size, which counts shared pages once.
 //!
 //! Worked example: `compare idle --rows many --clusters 20 --seconds 60`.
 
@@ -22,13 +22,12 @@ pub const IDS: [&str; 2] = ["one", "many"];
 const MEMBERS: usize = 3;
 const KEYS: u64 = 200;
 
-/// The time in which the threads of the start end, and the allocator returns freed memory.
+/// The wait for startup threads to end, and for the allocator to return freed memory.
 const SETTLING: Duration = Duration::from_secs(12);
 
 const HEAD: &str = "| server | TLS | clusters | a member: memory, MiB | millicores | threads | disk, MiB \
                     | all: memory, MiB | cores | elections |\n|---|---|---|---|---|---|---|---|---|---|\n";
 
-/// One row of one side.
 struct Trial<'a> {
     side: Side,
     binary: &'a Path,
@@ -62,7 +61,6 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
 }
 
 impl Trial<'_> {
-    /// The cells of this row.
     fn run(&self, setting: &Setting) -> Result<String, String> {
         let folder = |number| setting.data.join(format!("idle-{number}"));
         let started = (0..self.clusters).map_while(|number| {
@@ -70,7 +68,7 @@ impl Trial<'_> {
             self.start(&folder(number)).inspect_err(report).ok()
         });
         let cells = self.measure(started.collect());
-        // A cluster removes only its own folder within these.
+        // Each cluster removes only its own subfolder, so remove the parent folders here.
         (0..self.clusters).for_each(|number| drop(fs::remove_dir(folder(number))));
         cells
     }

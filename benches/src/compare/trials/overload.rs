@@ -28,7 +28,6 @@ const BUDGET_BYTES: u64 = 256 << 20;
 const RESIDENT_MAX: u64 = 6 << 30;
 const RESIDENT_LOOK: Duration = Duration::from_millis(20);
 
-/// The floods, each with its name and its title.
 const FLOODS: [(Flood, &str, &str); 6] = [
     (Flood::LargePuts, "large-puts", "400 puts of 1 MB in flight"),
     (Flood::SmallPuts, "small-puts", "100,000 small puts in flight"),
@@ -48,9 +47,8 @@ const HEAD: &str = "| flood | on the | server | p99 alone | p99 beside it | erro
 /// Floods on one member at the same time.
 struct Trial<'a> {
     floods: &'a [Flood],
-    /// The folder of a control group for that member.
     group: Option<&'a Path>,
-    /// The member among the cluster's endpoints. The leader is the first.
+    /// The index of the flooded member among the cluster's endpoints. The leader is the first.
     target: usize,
     side: (Side, &'a Path),
     time: Duration,
@@ -60,7 +58,7 @@ struct Results {
     alone: Experience,
     beside: Experience,
     elections: u64,
-    /// The most resident bytes of one member during the flood.
+    /// The peak resident bytes of any member during the flood.
     resident: u64,
     flood: String,
 }
@@ -187,7 +185,7 @@ impl Results {
     }
 }
 
-/// The most resident bytes that one of the processes has until the flood is over.
+/// Returns the peak resident bytes of any of the processes until the flood is over.
 fn most_resident(pids: &[u32], is_over: &AtomicBool) -> Result<u64, String> {
     let mut most = 0;
     while !is_over.load(Ordering::Relaxed) {

@@ -35,7 +35,6 @@ const PERIOD_SECONDS: f64 = 5.0;
 /// The longest time for each step of a replacement.
 const PATIENCE: Duration = Duration::from_secs(900);
 
-/// A cluster with its pods.
 struct Trial<'a> {
     cluster: Cluster,
     pods: Config,
@@ -159,7 +158,7 @@ fn change_members(holdfast: &Path, leader: SocketAddr, words: &[&str]) -> Result
     }
 }
 
-/// Updates random pods. After each period it compacts the history before that period.
+/// Updates random pods. After each period it compacts the revisions from before that period.
 fn update(pods: Config, is_over: &AtomicBool) -> Result<Tally, String> {
     let mut updates =
         Config { rate: 1000.0, inflight: 512, warmup: 0.0, duration: PERIOD_SECONDS, ..pods };

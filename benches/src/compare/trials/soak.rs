@@ -1,9 +1,10 @@
-//! Measures what the members of a cluster hold over a long time, at an equal rate of calls.
+//! Measures the resources that the members of a cluster use over a long time, with the same rate of
+//! calls for both sides.
 //!
-//! Three members keep 10,000 pods, and compact their history every minute. Each *cycle* has 20 s of
-//! Kubernetes' calls at 300 a second, 1,000 short leases, 300 new watchers and a scrape. Every tenth cycle
-//! saves a snapshot, and every fifteenth kills a follower. Both sides run at the same time, because they
-//! need little CPU time at this rate.
+//! Three members keep 10,000 pods, and compact old revisions every minute. Each *cycle* has 20 s of
+//! Kubernetes' calls at 300 a second, 1,000 short leases, 300 new watchers and a scrape of the
+//! metrics. Every tenth cycle saves a snapshot, and every fifteenth kills a follower. Both sides
+//! run at the same time, because they need little CPU time at this rate.
 //!
 //! Law: Holdfast fails if a mean of the run's last quarter exceeds that of its second quarter by a tenth,
 //! or if it needs more memory than etcd. A shorter run skips some checks of growth, and names them.
@@ -26,8 +27,9 @@ const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
 
-/// The quantities of a [`Sample`], and the seconds that a run needs to show their growth. A new member grows during
-/// its first minutes. Its disk space also rises and falls about every twelve minutes, which short quarters take for growth.
+/// The quantities of a [`Sample`], and the seconds that a run needs to show their growth. A new
+/// member grows during its first minutes. Its disk usage also rises and falls about every twelve
+/// minutes, which a short run would mistake for growth.
 const CHECKS: [(&str, f64); 5] = [
     ("memory", 1200.0),
     ("disk space", 4800.0),
@@ -42,16 +44,15 @@ const NOISE: [f64; 5] = [2.0, 2.0, 2.0, 2.0, 1.0];
 const HEAD: &str = "| server | quarter | memory, MiB | disk, MiB | open files | threads | p99, ms \
                     | memory that the metrics name |\n|---|---|---|---|---|---|---|---|\n";
 
-/// The first leader after a cycle.
+/// The resource usage of the cluster's first leader, measured after a cycle.
 struct Sample {
     minute: f64,
     /// Its memory, disk space, open files and threads, and the 99th percentile of the cycle's calls.
     values: [f64; 5],
-    /// The part of its memory that is not "other", if its metrics tell.
+    /// The part of its memory that its metrics attribute to a use (not to "other"), if known.
     named: Option<f64>,
 }
 
-/// The cluster of one side, and what its clients need.
 struct Soak {
     cluster: Cluster,
     /// The leader and one follower. The other follower is killed now and then.
@@ -60,7 +61,7 @@ struct Soak {
     calls_seconds: f64,
 }
 
-/// Measures both sides, and prints a table. Returns whether Holdfast keeps the law.
+/// Measures both sides, and prints a table. Returns whether Holdfast passes (see the law at the top).
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
     let time =
@@ -195,7 +196,7 @@ impl Soak {
             Footprint::of(&[pid])?.threads as f64,
             p99.as_secs_f64() * 1e3,
         ];
-        // The scrape speaks no TLS.
+        // The metrics scraper does not support TLS.
         let other = self.cluster.tls().is_none().then(|| other_memory(self.endpoints[0])).flatten();
         let named = other.map(|other| 1.0 - other / resident);
         Ok(Sample { minute: elapsed.as_secs_f64() / 60.0, values, named })
@@ -228,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn growth_counts_from_a_tenth_on() {
+    fn growth_of_more_than_a_tenth_is_not_steady() {
         let run = |growth: f64| -> Vec<Sample> {
             let values = |minute: f64| [100.0 + growth * minute, 500.0, 30.0, 9.0, 2.0];
             (0..80)
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_forty_minutes_skips_only_the_disk_space() {
+    fn a_run_of_forty_minutes_skips_only_the_check_of_disk_space() {
         let doubled = |nth: usize| {
             let mut values = [100.0; 5];
             let before = [Sample { minute: 15.0, values, named: None }];

@@ -21,13 +21,12 @@ use crate::loadgen::Tls;
 /// The flow-control windows that the client gives the server, for a stream and for the connection.
 const STREAM_WINDOW: u32 = 16 << 20;
 const CONN_WINDOW: u32 = 64 << 20;
-/// Largest message, and largest header block.
 const MESSAGE_MAX: usize = 1 << 30;
 const BLOCK_MAX: usize = 1 << 20;
 
 pub(in crate::loadgen) trait Answers {
     fn message(&mut self, conn: &mut Conn, slot: usize, message: &[u8]);
-    /// The next bytes of the answer to a RangeStream, whose messages are not joined.
+    /// Receives the next raw bytes of a RangeStream answer, whose messages are not reassembled.
     fn bytes(&mut self, _conn: &mut Conn, _slot: usize, _bytes: &[u8]) {}
     /// The slot's stream is over; the slot may be used again at once.
     fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>);
@@ -42,7 +41,7 @@ pub(in crate::loadgen) enum Says {
 
 #[derive(Default)]
 struct Slot {
-    /// 0 while idle.
+    /// The stream id; 0 while the slot is idle.
     stream: u32,
     send_window: i64,
     out: Vec<u8>,
@@ -64,8 +63,7 @@ pub(in crate::loadgen) struct Conn {
     socket: Socket,
     closed: bool,
     writable: bool,
-    /// Data that was read. Frames before `begun` were handled, and there is no data from `filled`
-    /// on.
+    /// The read buffer. The frames before `begun` were handled, and the data ends at `filled`.
     input: Vec<u8>,
     begun: usize,
     filled: usize,
@@ -87,8 +85,7 @@ pub(in crate::loadgen) struct Conn {
     /// A header block whose end has not come: its stream, the flags of its HEADERS frame, its
     /// bytes.
     partial: Option<(u32, u8, Vec<u8>)>,
-    /// Buffers for joining the parts of messages, to be used again. The last one is still in the
-    /// processor's cache.
+    /// Reusable buffers for reassembling messages. The last one is still in the processor's cache.
     joints: Vec<Vec<u8>>,
     decoder: Decoder,
     encoder: Encoder,
@@ -140,7 +137,7 @@ impl Conn {
         self.encoder.token = token.map(str::to_owned);
     }
 
-    /// All answers go to [`Answers::bytes`], so their size costs no memory.
+    /// Passes all answers to [`Answers::bytes`] without reassembly, so their size costs no memory.
     pub fn join_no_messages(&mut self) {
         self.joins_messages = false;
     }
@@ -225,7 +222,6 @@ impl Conn {
         }
     }
 
-    /// Whether a call would begin at once.
     pub fn may_begin(&self) -> bool {
         self.settled && self.streams.len() < self.streams_max
     }
@@ -375,7 +371,7 @@ impl Conn {
         for setting in payload.as_chunks::<6>().0 {
             let value = number(&setting[2..]);
             match setting[1] {
-                1 if value < 1024 => self.encoder.indexing = false, // before our first request
+                1 if value < 1024 => self.encoder.indexing = false, // arrives before our first request
                 3 => self.streams_max = value as usize,
                 4 => {
                     let more = i64::from(value) - self.stream_window;
@@ -422,7 +418,7 @@ impl Conn {
         Ok(())
     }
 
-    /// Passes the whole messages on, and keeps the rest with the slot.
+    /// Passes the complete messages on, and buffers an incomplete one in the slot.
     fn messages(
         &mut self,
         slot: usize,
@@ -477,7 +473,7 @@ impl Conn {
         Ok(())
     }
 
-    /// Ends a stream, and begins calls that wait for one.
+    /// Ends a stream, and begins the calls that wait for a free stream.
     fn end(&mut self, stream: u32, verdict: Result<(), String>, answers: &mut impl Answers) {
         let Some(slot) = self.streams.remove(&stream) else { return };
         let state = &mut self.slots[slot];
@@ -512,18 +508,17 @@ impl Hasher for StreamHasher {
     }
 }
 
-/// The first frames of a client.
 fn greeting() -> Vec<u8> {
     let mut output = frame::PREFACE.to_vec();
     frame(&mut output, 12, frame::SETTINGS, 0, 0);
-    output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]); // no push; the window of streams
+    output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]); // no push; initial stream window
     output.extend_from_slice(&STREAM_WINDOW.to_be_bytes());
     frame(&mut output, 4, frame::WINDOW_UPDATE, 0, 0);
     output.extend_from_slice(&(CONN_WINDOW - frame::WINDOW as u32).to_be_bytes());
     output
 }
 
-/// Lets the server send as much again as it has sent.
+/// Sends a WINDOW_UPDATE for the `unconfirmed` bytes that the server has sent.
 fn confirm(output: &mut Vec<u8>, stream: u32, unconfirmed: &mut u32) {
     frame(output, 4, frame::WINDOW_UPDATE, 0, stream);
     output.extend_from_slice(&std::mem::take(unconfirmed).to_be_bytes());

@@ -18,17 +18,15 @@ pub(in crate::loadgen) const END_HEADERS: u8 = 4;
 pub(in crate::loadgen) const PADDED: u8 = 8;
 pub(in crate::loadgen) const PRIORITY: u8 = 32;
 
-/// The first bytes of a client's connection.
 pub(in crate::loadgen) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(in crate::loadgen) const HEAD: usize = 9;
-/// Bytes before a gRPC message.
+/// The length of the prefix of a gRPC message.
 pub(in crate::loadgen) const PREFIX: usize = 5;
 /// The largest frame that either side sends.
 pub(in crate::loadgen) const FRAME_MAX: usize = 16 << 10;
 /// The windows of HTTP/2 before any SETTINGS.
 pub(in crate::loadgen) const WINDOW: i64 = 65_535;
 
-/// The methods that can be called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::loadgen) enum Call {
     Put,
@@ -91,7 +89,6 @@ impl Call {
     }
 }
 
-/// A frame that was read: its kind, its flags, its stream and its payload.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::loadgen) struct Frame<'a> {
     pub kind: u8,
@@ -119,7 +116,7 @@ pub(in crate::loadgen) fn next_frame<'a>(rest: &mut &'a [u8]) -> Result<Option<F
     Ok(Some(Frame { kind: head[3], flags: head[4], stream, payload }))
 }
 
-/// Appends the head of a frame.
+/// Appends a frame header.
 pub(in crate::loadgen) fn frame(
     out: &mut Vec<u8>,
     length: usize,
@@ -132,13 +129,12 @@ pub(in crate::loadgen) fn frame(
     out.extend_from_slice(&stream.to_be_bytes());
 }
 
-/// Sets the length of the frame whose head is at `head`, when its payload has been written.
+/// Sets the length in the frame header at offset `head`, after the payload has been written.
 pub(in crate::loadgen) fn close_frame(out: &mut [u8], head: usize) {
     let length = (out.len() - head - HEAD) as u32;
     out[head..head + 3].copy_from_slice(&length.to_be_bytes()[1..]);
 }
 
-/// Appends a gRPC message that `fill` writes.
 pub(in crate::loadgen) fn put_grpc(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
     let prefix = out.len();
     out.extend_from_slice(&[0; PREFIX]);
@@ -167,7 +163,6 @@ pub(in crate::loadgen) fn number(bytes: &[u8]) -> u32 {
     bytes.first_chunk().map_or(0, |four| u32::from_be_bytes(*four))
 }
 
-/// The payload without its padding.
 pub(in crate::loadgen) fn unpadded(payload: &[u8], flags: u8) -> Result<&[u8], String> {
     if flags & PADDED == 0 {
         return Ok(payload);

@@ -8,7 +8,6 @@ use holdfast_net::http2::hpack::{Decoder, Field};
 
 use super::frame::Call;
 
-/// The needed headers of a header block.
 #[derive(Debug, Default)]
 pub(in crate::loadgen) struct Head {
     pub http: Option<u32>,
@@ -39,13 +38,11 @@ impl Head {
     }
 }
 
-/// Writes the headers of requests on one connection.
 pub(in crate::loadgen) struct Encoder {
     /// Headers that the server's table holds, in the order in which they entered it.
     sent: Vec<&'static str>,
     /// Whether the server's table is large enough for all headers of a request.
     pub indexing: bool,
-    /// Whether the requests go over TLS.
     is_secure: bool,
     /// The token that all requests carry. It must not change after the first request.
     pub token: Option<String>,
@@ -56,7 +53,6 @@ impl Encoder {
         Encoder { sent: Vec::new(), indexing: true, is_secure, token: None }
     }
 
-    /// Writes the headers of a gRPC request to `path`.
     pub fn request(&mut self, out: &mut Vec<u8>, authority: &str, path: &'static str) {
         out.push(0x83); // :method POST
         out.push(if self.is_secure { 0x87 } else { 0x86 }); // :scheme https, or http
@@ -109,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_request_is_seven_bytes_and_reads_like_the_first() {
+    fn a_second_request_takes_seven_bytes_and_decodes_like_the_first() {
         let (mut encoder, mut decoder) = (Encoder::new(false), Decoder::default());
         let (mut first, mut second) = (Vec::new(), Vec::new());
         encoder.request(&mut first, "a", Call::Put.path());
@@ -122,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_comes_from_the_table_too() {
+    fn a_grpc_status_is_also_decoded_from_the_dynamic_table() {
         let mut decoder = Decoder::default();
         let mut decode = |block: &[u8]| Head::decode(&mut decoder, block);
         let mut block = vec![0x88, 0x40, 11];

@@ -17,14 +17,12 @@ use rustls::Connection;
 /// Bytes taken from the system at once.
 const READ_BYTES: usize = 128 << 10;
 
-/// A TCP connection, with or without TLS.
 pub(in crate::loadgen) struct Socket {
     tcp: TcpStream,
     records: Option<Box<Records>>,
 }
 
 impl Socket {
-    /// Takes over a connection, and begins a TLS session on it if there is one.
     pub fn new(tcp: TcpStream, session: Option<Connection>) -> io::Result<Socket> {
         tcp.set_nodelay(true)?;
         tcp.set_nonblocking(true)?;
@@ -35,7 +33,7 @@ impl Socket {
         &self.tcp
     }
 
-    /// Reads the data that has arrived (law 1).
+    /// Reads the data that has arrived. If `into` is not filled, nothing is left to read (law 1).
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match &mut self.records {
             Some(records) => records.read(&mut self.tcp, into),
@@ -43,7 +41,7 @@ impl Socket {
         }
     }
 
-    /// Writes as much as the system takes (law 2).
+    /// Writes as much as the system takes. Some data may stay buffered until the next write (law 2).
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.records {
             Some(records) => records.write(&mut self.tcp, bytes),
@@ -78,7 +76,7 @@ impl Records {
             match self.session.reader().read(&mut into[count..]) {
                 Ok(more @ 1..) => count += more,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Ok(0) | Err(_) if count > 0 => return Ok(count), // the next read ends the same way
+                Ok(0) | Err(_) if count > 0 => return Ok(count), // the next read reports this
                 ended => return ended,
             }
             if count == into.len() {

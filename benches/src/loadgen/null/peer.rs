@@ -11,14 +11,12 @@ use crate::loadgen::http2::frame::{Call, Frame, frame};
 use crate::loadgen::http2::hpack::Head;
 use crate::loadgen::http2::socket::Socket;
 
-/// The flow-control windows that the server gives the client, for a stream and for the connection.
 const STREAM_WINDOW: u32 = 16 << 20;
 const CONN_WINDOW: u32 = 1 << 30;
-/// Largest request.
 const MESSAGE_MAX: usize = STREAM_WINDOW as usize;
 
-/// `:status: 200`, and the content type and trailers. Those two are written out once on a
-/// connection, and are an index after that.
+/// `:status: 200`, the content type and the trailers. The last two are sent as literals once per
+/// connection, and as HPACK indexes after that.
 const STATUS: u8 = 0x88;
 const CONTENT_TYPE: &[u8] = b"\x5f\x10application/grpc";
 const TRAILERS: &[u8] = b"\x40\x0bgrpc-status\x010";
@@ -48,7 +46,7 @@ pub(super) struct Peer {
     decoder: Decoder,
     streams: BTreeMap<u32, Stream>,
     unconfirmed: u32,
-    /// Whether the client's table holds our content type, and our trailers.
+    /// Whether the client's HPACK table holds our content type, and whether it holds our trailers.
     known: (bool, bool),
 }
 
@@ -76,7 +74,6 @@ impl Peer {
         }
     }
 
-    /// Handles a ready socket: reads its data, and answers the requests.
     pub fn attend(&mut self, writable: bool, canned: &mut Canned) -> Noticed {
         let mut noticed = Noticed::default();
         self.writable |= writable;
@@ -223,7 +220,7 @@ fn put_headers(out: &mut Vec<u8>, stream: u32, known: &mut (bool, bool)) {
     match *known {
         (false, _) => out.extend_from_slice(CONTENT_TYPE),
         (true, false) => out.push(0x80 | 62),
-        (true, true) => out.push(0x80 | 63), // the trailers came into the table after it
+        (true, true) => out.push(0x80 | 63), // the trailers have shifted the index
     }
     known.0 = true;
     frame::close_frame(out, head);

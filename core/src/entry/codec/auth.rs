@@ -108,7 +108,7 @@ impl Reader<'_> {
     }
 
     fn permission(&mut self) -> Read<Permission> {
-        // This program writes no kind of more than 32 bits.
+        // This program writes no permission type of more than 32 bits.
         let kind = i32::try_from(self.int()?).map_err(|_| self.unknown(0x10))?;
         let (key, range_end): (Bytes, Bytes) = (self.bytes()?, self.bytes()?);
         Ok(Permission { key, range_end, kind: PermissionType(kind) })

@@ -18,7 +18,7 @@ const TAIL: [u8; 6] = [0, 0, 0, 0x61, 0, 0];
 
 const DATE_BYTES: usize = 16 + TAIL.len();
 
-/// Most bytes of an entry before its commands, if it has a time.
+/// The maximum size of an entry's header, including the time.
 pub(crate) const ROOM_BYTES: usize = HEAD_BYTES_MAX + DATE_BYTES;
 
 /// The time at which the leader appended an entry, in milliseconds since 1970. `None` for an empty
@@ -56,7 +56,6 @@ pub(crate) fn finish_in_room(count: u64, time: Option<u64>, mut encoded: Vec<u8>
     Bytes::from(encoded).slice(start..)
 }
 
-/// The number of an entry's commands, and their bytes.
 fn split(data: &[u8]) -> Option<(u64, &[u8])> {
     let mut rest = data.strip_prefix(&[VERSION])?;
     Some((take_varint(&mut rest)?, rest))

@@ -1,9 +1,9 @@
 //! Decodes log entries. Leaves out the entry's version. The head of `codec` has the format and its
 //! laws.
 //!
-//! Law: every item of a list takes at least one byte, so a wrong count ends with the input. A list
-//! reserves memory for at most one item per [`ITEM_BYTES`] of the remaining input. Each transaction
-//! lowers the depth that is left for those inside it.
+//! Law: every item of a list takes at least one byte, so decoding with a wrong count stops at the end of
+//! the input. A list reserves memory for at most one item per [`ITEM_BYTES`] of the remaining input. Each
+//! transaction lowers the nesting depth that is left for the transactions inside it.
 //!
 //! Worked example: `bytes` reads `05 61` and fails with `Truncated` at byte 1: the length says five
 //! bytes, and one follows.
@@ -23,13 +23,12 @@ use crate::entry::command::Command;
 use crate::id::{Incarnation, Index, LeaseId, MemberId, RequestId, Revision};
 use crate::support::varint::take_varint;
 
-/// Bytes of remaining input for each item that a list reserves memory for. So a wrong count
+/// A list reserves memory for one item per this many bytes of remaining input. So a wrong count
 /// reserves no more than a small multiple of the input.
 const ITEM_BYTES: usize = 16;
 
 pub(super) type Read<T> = Result<T, CodecError>;
 
-/// A position in an entry.
 pub(super) struct Reader<'a> {
     data: &'a Bytes,
     at: usize,

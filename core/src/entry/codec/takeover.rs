@@ -1,5 +1,5 @@
-//! Encodes the commands of a take-over with values that no other command has. So a release that knows
-//! no take-over decodes them, too.
+//! Encodes the commands for the take-over of an etcd cluster as existing commands with reserved
+//! values. So a release without take-overs can decode them, too.
 //!
 //! ```text
 //! command of etcd    member 0, with 00×5 major minor patch as its incarnation (big-endian, major > 0)
@@ -75,8 +75,8 @@ pub(super) fn decode_sender(id: RequestId) -> (RequestId, Option<Release>) {
     }
 }
 
-/// The command with the id and the release that its encoding stands for. They differ from the given
-/// ones only if a peer has named an impossible id or release.
+/// Returns the command with the request id and etcd release that it has after encoding and
+/// decoding. These change only if a peer has sent an impossible id or release.
 pub fn with_decoded_sender(command: Command) -> Command {
     let (id, etcd) = decode_sender(encode_sender(&command));
     Command { id, etcd, ..command }

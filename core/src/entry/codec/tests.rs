@@ -29,7 +29,7 @@ fn nested(depth: usize) -> Command {
 }
 
 #[test]
-fn the_worked_example_of_the_head() {
+fn a_put_is_encoded_as_in_the_worked_example() {
     let command = put(b"a", b"b");
     let mut expected = vec![1, 1];
     expected.extend(1u64.to_le_bytes());
@@ -50,7 +50,7 @@ fn keys_and_values_are_slices_of_the_entry() {
 }
 
 #[test]
-fn nesting_is_bounded_on_both_sides() {
+fn nesting_depth_is_limited_in_both_encoding_and_decoding() {
     let deepest = nested(TXN_DEPTH_MAX);
     let data = encode_entry(std::slice::from_ref(&deepest));
     assert_eq!(decode_entry(&data), Ok(vec![deepest]));
@@ -67,7 +67,7 @@ fn nesting_is_bounded_on_both_sides() {
 }
 
 #[test]
-fn an_unknown_version_says_what_to_do() {
+fn the_error_for_an_unknown_version_advises_an_upgrade() {
     let error = decode_entry(&Bytes::from_static(&[9, 0])).expect_err("no such version");
     assert_eq!(
         error.to_string(),
@@ -88,9 +88,9 @@ fn every_prefix_of_an_entry_is_an_error() {
     assert_eq!(error, CodecError { offset: data.len(), problem: Problem::Trailing });
 }
 
-/// The released decoder has no rule for times, so it must see an ordinary command.
+/// The released decoder does not know timestamps, so a timestamp must decode as an ordinary command.
 #[test]
-fn a_time_is_an_audit_without_digests() {
+fn a_time_decodes_as_an_audit_command_without_digests() {
     let commands = vec![put(b"a", b"b"); 127];
     let plain = encode_entry(&commands);
     let id = RequestId { member: MemberId(0), incarnation: Incarnation(1 << 40), sequence: 0 };
@@ -114,7 +114,7 @@ fn plain(op: Op) -> Command {
 const VARINT_MAX: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 
 #[test]
-fn the_steps_of_a_takeover_have_fixed_bytes_and_odd_ones_keep_their_meaning() {
+fn takeover_steps_have_a_fixed_encoding_and_irregular_forms_decode_the_same() {
     let downgrade = TakeoverOp::Downgrade { target: Some(Version { major: 3, minor: 6 }) };
     let switch = TakeoverOp::Switch { members: vec![MemberId(5 << 32 | 4)] };
     let cases: [(TakeoverOp, &[&[u8]]); 4] = [
@@ -138,7 +138,7 @@ fn the_steps_of_a_takeover_have_fixed_bytes_and_odd_ones_keep_their_meaning() {
 }
 
 #[test]
-fn the_release_of_etcd_has_fixed_bytes() {
+fn the_etcd_release_in_a_command_has_a_fixed_encoding() {
     let sent = vec![Command::of_etcd(Release(3, 6, 12), 9, Identity::default(), Op::AlarmList)];
     let data = Bytes::from_static(b"\x01\x01\0\0\0\0\0\0\0\0\x0c\x06\x03\0\0\0\0\0\x09\0\0\x07");
     assert_eq!(encode_entry(&sent), data);
@@ -150,7 +150,7 @@ fn the_release_of_etcd_has_fixed_bytes() {
 }
 
 #[test]
-fn markers_have_fixed_bytes() {
+fn history_markers_have_a_fixed_encoding() {
     let forced = Marker::of_forced_start(Incarnation(8 << 32 | 1));
     let begin = plain(Op::Member(MemberChange::BeginHistory(forced)));
     let entry = |max: &[u8]| entry_of(&[b"\x40\x09\0\0\0\x02\xff\xff\xff\0\x01", max]);

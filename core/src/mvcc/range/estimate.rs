@@ -14,7 +14,7 @@ use crate::api::request::Range;
 use crate::store::View;
 use crate::support::answer_memory::LARGE_BYTES;
 
-/// The pairs that suffice to expect a small answer.
+/// The number of pairs in the sample. More are examined only if the sample predicts a large answer.
 const SAMPLE_PAIRS: usize = 128;
 /// The most rows that are examined, tombstones included.
 const ROWS_MAX: usize = 4096;
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rows_stand_for_all_unless_they_promise_a_large_answer() {
+    fn the_estimate_samples_only_the_first_rows_unless_they_predict_a_large_answer() {
         let all = || Range::of(KeyRange { start: "0".into(), end: RangeEnd::Open });
         let mixed = &[(10, 100), (10, 900)][..];
         for (runs, range, expected) in [

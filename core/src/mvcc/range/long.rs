@@ -1,8 +1,9 @@
 //! Measures a range whose answer is too long to be built as a whole, and reads its pieces.
 //!
 //! Laws:
-//!  1. A scan whose hold allows it stops keeping pairs once they exceed what is left for whole answers. It
-//!     then only counts them, and its answer has an [`Unread`](crate::api::unread::Unread) in their place.
+//!  1. A scan stops keeping pairs once they exceed the memory left for whole answers, if its memory
+//!     reservation allows that. It then only counts them, and its answer has an
+//!     [`Unread`](crate::api::unread::Unread) in their place.
 //!  2. A range in key order needs no memory between its pieces. Any other order keeps the position of
 //!     each pair.
 //!  3. A sorted range with `keys_only` is always built as a whole, because its pairs are in no record.
@@ -17,10 +18,9 @@ use crate::id::RevSub;
 use crate::mvcc::Budget;
 use crate::store::View;
 
-/// The number of the field `kvs` in a RangeResponse.
 const PAIRS_FIELD: u8 = 2;
 
-/// Counting a pair from its row costs about this part of reading it.
+/// Counting this many pairs from their rows costs about as much as reading one.
 const COUNTED_PER_KEY: usize = 8;
 
 impl RangeScan {
@@ -29,7 +29,8 @@ impl RangeScan {
         RangeScan { bytes_max, ..RangeScan::within(view, range, below).without_count() }
     }
 
-    /// Chooses the lane of the answer's memory, and follows law 1. `used` is its memory now.
+    /// Tells the memory reservation the expected size, and only counts pairs if the answer is too
+    /// long (law 1). `used` is the answer's current memory.
     pub(super) fn plan_memory(&mut self, view: &dyn View, used: usize) {
         let in_order = self.in_order();
         let Some(hold) = &mut self.hold else { return };
@@ -53,8 +54,8 @@ impl RangeScan {
         }
     }
 
-    /// Counts the pairs from the place `next` on whose lengths the index has. Returns the place of the
-    /// next pair that must be read, and the end of the run of such pairs.
+    /// Counts the pairs from index `next` on, as long as the key index has their lengths. Returns
+    /// the index of the next pair that must be read, and the end of the run of such pairs.
     pub(super) fn count_indexed(
         &mut self,
         next: usize,

@@ -22,7 +22,7 @@ use crate::id::{RevSub, Revision};
 use crate::mvcc::{Budget, VersionSearch, decode};
 use crate::store::{Fault, Row, View};
 
-/// Most rows read in one scan of the index.
+/// The maximum number of rows read in one scan of the index.
 const SLICE_KEYS: usize = 1024;
 
 /// A version of a key that the scan has reached.
@@ -119,7 +119,7 @@ impl RangeScan {
         });
         budget.spend(seen.max(1), bytes);
         let mut next = next.filter(|_| rest.end != RangeEnd::Single);
-        // The index leads past a run of deleted keys. A read of an older revision may still see them.
+        // The index can skip a run of deleted keys, but a read of an older revision may still see them.
         if is_deleted && below >= view.mark().revision.after() {
             next = next.and_then(|start| view.nth_key(&KeyRange { start, ..rest }, 0));
         }
@@ -147,7 +147,7 @@ impl RangeScan {
                 self.index_only().then(|| index_only_pair(&row_kv(&key, &row))),
             )
         } else if has_filters(&self.range) || self.range.target != SortTarget::Key {
-            // The row goes back, so that the step can be repeated on another thread, or after a repair.
+            // Put the row back, so that the step can be repeated on another thread, or after a repair.
             if !budget.reaches(view, at) {
                 self.rows.push_front((key, row));
                 return Ok(());
@@ -174,8 +174,8 @@ impl RangeScan {
     }
 }
 
-/// The keys that a read of the newest revision must examine. Its range has `count` keys. A descending
-/// page needs only the last ones.
+/// The keys that a read of the newest revision must examine. Its range has `count` keys. A
+/// descending read with a limit needs only the last ones.
 pub(super) fn last_keys(view: &dyn View, range: &Range, count: i64) -> KeyRange {
     let descends = range.target == SortTarget::Key && range.order == SortOrder::Descend;
     let limit = limit_of(range).filter(|_| descends && !has_filters(range));

@@ -1,8 +1,8 @@
 //! Sorts found keys by another property than the key.
 //!
 //! Laws:
-//!  1. No more keys are kept than the range's limit. Keys behind them cannot be in the answer.
-//!  2. Equal keys are in the order in which they were found, in both directions.
+//!  1. No more keys are kept than the range's limit. Keys that sort after them cannot be in the answer.
+//!  2. Keys with equal sort values stay in the order in which they were found, in both directions.
 //!
 //! Worked example, by version with limit 1: a has version 3, b and c have version 1. b is kept,
 //! even if c comes first.
@@ -48,7 +48,6 @@ impl Sorted {
         full.then(last).flatten().map(|(_, found)| found)
     }
 
-    /// Takes the first key.
     pub fn take(&mut self) -> Option<Found> {
         let first = if self.descend { self.keys.pop_last() } else { self.keys.pop_first() };
         first.map(|(_, found)| found)

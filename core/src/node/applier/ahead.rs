@@ -1,19 +1,18 @@
 //! Applies entries before they are committed, if this member has the only vote and waits for its
 //! disk.
 //!
-//! The only voter commits an entry as soon as its disk has written it. No other entry can take its
-//! place, because another leader would need this member's vote. So the driver spends the time in
-//! which it would wait for the disk on applying the entry. When the entry is durable, the driver
-//! only has to publish and answer. With 256 clients a third of a put's latency was this work, when
-//! it came after the flush.
+//! The only voter commits an entry as soon as its disk has written it. No other entry can take its place,
+//! because another leader would need this member's vote. So the driver applies the entry while it would
+//! otherwise wait for the disk. When the entry is durable, the driver only has to publish and answer. With
+//! 256 clients, applying after the flush would be a third of a put's latency.
 //!
 //! Laws:
-//!  1. Nothing is published or answered before the entry is committed. Until then it is an entry
-//!     applied in part ([`applier`](super), laws 1 and 2).
-//!  2. Only puts, deletions, transactions and comparisons of digests are applied ahead. They change
-//!     only one thing that decides whether later requests are admitted: the free space. So a put
-//!     over the quota may be answered "no space" at its deadline, before its entry is committed.
-//!     Clients must expect anyway that a write with this answer may take effect.
+//!  1. Nothing is published or answered before the entry is committed. Until then it is treated
+//!     like a partly applied entry ([`applier`](super), laws 1 and 2).
+//!  2. Only puts, deletions, transactions and comparisons of digests are applied ahead. They affect
+//!     the admission of later requests only through the free space. So a put over the quota may be
+//!     answered "no space" at its deadline, before its entry is committed. Clients must expect
+//!     anyway that a write with this answer may take effect.
 //!  3. Each call applies a small piece, so that new inputs need not wait.
 //!
 //! Worked example: a put is appended at 5@1, and the driver has nothing else to do. The node adds
@@ -33,7 +32,7 @@ use crate::time::Instant;
 const PIECE_KEYS: usize = 64;
 
 impl Node {
-    /// Whether there is an entry to apply ahead, and time for it.
+    /// Whether there is an entry to apply before its commit, and time to do so.
     pub fn looks_ahead(&self) -> bool {
         self.plan(None).works_ahead
     }

@@ -29,7 +29,6 @@ use crate::store::{Fault, Store, View};
 use crate::takeover::{Rules, switched_at};
 use crate::time::Instant;
 
-/// Time, store and output of a turn that applies entries.
 pub(in crate::node) struct ApplyContext<'a, S> {
     pub now: Instant,
     pub store: &'a mut S,
@@ -37,7 +36,6 @@ pub(in crate::node) struct ApplyContext<'a, S> {
 }
 
 impl Node {
-    /// The budget of one turn for applying entries.
     pub(in crate::node) fn apply_budget(&self) -> Budget {
         let limits = &self.config.limits;
         Budget::new(limits.apply_slice_keys, limits.apply_slice_bytes).without_waiting()
@@ -122,7 +120,7 @@ impl Node {
         };
         loop {
             let progress = entry.advance(&mut self.machine, context.store, budget)?;
-            // A new attempt may take several slices until it reaches the damaged value again.
+            // A paused retry changes nothing: it may take several turns to reach the damaged value again.
             if !matches!(progress, Progress::Paused) {
                 self.repairs.set_blocked(
                     context.now,
@@ -166,7 +164,7 @@ impl Node {
             && let Some(first) = self.auditor.compare(*now, by, audit)
         {
             out.facts.push(Fact::Parted { from: by, at: first });
-            // The others need this member's digests to see which side is wrong.
+            // The other members need this member's digests to see which side is wrong.
             if let Some(own) = self.auditor.take_unpublished() {
                 self.proposer.push(Op::Audit(own));
             }
@@ -258,7 +256,7 @@ impl Node {
         // A command that has crossed the quota is applied, but its request waits for the alarm.
         let (requests, space) = (&self.requests, &self.space);
         let is_unapplied = |id: RequestId| requests.owes(id) && !space.refuses(id.sequence);
-        // The leader of this term has committed an entry. If it still leads, it can answer questions.
+        // The leader of this term has committed an entry. If it still leads, it can answer lease requests.
         if self.proposer.applied(entry.at.term, is_unapplied) {
             self.last_turn.has_follow_up = true;
             self.members.term_begun(*now, entry.at.term, &self.requests);
@@ -288,7 +286,8 @@ impl Node {
         out.facts.push(Fact::Applied { at: entry.at, digest, revision });
     }
 
-    /// Takes the rules of the state: at a start, after a snapshot, and after the switch.
+    /// Adopts the state's rules (etcd's or Holdfast's): at a start, after a snapshot, and after the
+    /// switch from etcd's log.
     pub(in crate::node) fn follow_rules(&mut self, view: &dyn View) {
         self.raft.log_mut().switched = switched_at(view).unwrap_or_default();
         let at =
@@ -301,7 +300,7 @@ impl Node {
         }
     }
 
-    /// Leaves the mixed mode, if the applied entry at `at` was the switch.
+    /// Changes to Holdfast's rules, if the applied entry at `at` was the switch from etcd's log.
     pub(in crate::node) fn follow_switch(
         &mut self,
         now: Instant,
@@ -315,7 +314,8 @@ impl Node {
         }
     }
 
-    /// A snapshot is complete on this member's disk. It waits until no committed entry does.
+    /// Takes a snapshot that is complete on this member's disk. It is installed once no committed
+    /// entry waits to be applied.
     pub(in crate::node) fn staged(&mut self, snapshot: StagedSnapshot, out: &mut Output) {
         let at = snapshot.meta.at;
         if let Some(other) = self.applier.stage(snapshot).filter(|other| other.meta.at != at) {
@@ -352,7 +352,6 @@ impl Node {
     }
 }
 
-/// Reports an alarm that was raised or cleared.
 fn alarm_applied(op: &Op, at: Index, out: &mut Output) {
     out.facts.extend(match *op {
         Op::Alarm(AlarmOp::Raise { member, kind, .. }) => {

@@ -24,16 +24,15 @@ use crate::node::leases::WaitingQuestion;
 use crate::node::{IndexWaiter, Node};
 use crate::time::Instant;
 
-/// What the search has found.
+/// The lease revocations that were found in committed, unapplied entries.
 #[derive(Default)]
 pub(super) struct Revocations {
-    /// The last entry that was searched.
     searched: Index,
     /// The last searched entry that revokes each lease.
     last: BTreeMap<LeaseId, Index>,
-    /// Applying is behind while this entry is not applied.
+    /// The commit index at the last tick. Applying counts as behind until this entry is applied.
     committed_at_tick: Index,
-    /// The last turn has spent its bytes for the search.
+    /// The search used up its byte budget in the last turn.
     is_unfinished: bool,
 }
 
@@ -75,7 +74,8 @@ impl Node {
         self.reads.confirm_again();
     }
 
-    /// Takes out the renewals that need not wait until their read index is applied (law 1).
+    /// Takes out the renewals that can be answered before their read index is applied, because no
+    /// entry up to it revokes their lease (law 1).
     pub(in crate::node) fn take_early_renewals(&mut self, now: Instant) -> Vec<WaitingQuestion> {
         let applied = self.applier.published.applied.index;
         let (revocations, committed) = (&mut self.applier.revocations, &self.applier.committed);

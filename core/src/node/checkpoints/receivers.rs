@@ -37,8 +37,8 @@ impl SnapshotReceivers {
         self.reached.remove(&follower);
     }
 
-    /// The entry after which receivers need the log, if any does. `matched` gives the end of a
-    /// follower's log, or `None` if nothing is to be kept for that follower.
+    /// The index after which followers that get a snapshot need the log, if any does. `matched`
+    /// gives the end of a follower's log, or `None` if nothing is to be kept for that follower.
     pub(super) fn needed_after(
         &mut self,
         commit: Index,
@@ -62,8 +62,8 @@ impl SnapshotReceivers {
 mod tests {
     use super::*;
 
-    /// What is needed at each commit index, with the end of the follower's log; 0 for nothing. The
-    /// snapshot is at 10, each entry has a byte, and 50 bytes may be kept.
+    /// For each step (commit index, end of the follower's log), returns the index after which the log is
+    /// kept; 0 if nothing is kept. The snapshot is at 10, each entry has a byte, and 50 bytes may be kept.
     fn needed<const N: usize>(free_bytes: Option<u64>, steps: [(u64, u64); N]) -> [u64; N] {
         let limits = Limits { checkpoint_bytes: 1, catchup_entries: 5, ..Limits::default() };
         let (mut receivers, mut applied) =
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_stays_beyond_the_bound_or_the_free_space() {
+    fn no_log_is_kept_for_a_follower_beyond_the_byte_limit_or_the_free_space() {
         assert_eq!(needed(None, [(50, 0), (70, 0), (71, 40)]), [10, 0, 0]);
         assert_eq!(needed(Some(30), [(30, 0), (35, 0)]), [10, 0]);
     }

@@ -11,10 +11,9 @@ use std::collections::VecDeque;
 
 use crate::id::Index;
 
-/// A group is complete when it has this part of the limit.
+/// A group is complete when it has 1/`GROUPS` of the byte limit.
 const GROUPS: u64 = 16;
 
-/// The sizes of the newest entries.
 #[derive(Debug, Default)]
 pub(super) struct RecentEntries {
     /// The last entry and the bytes of each group, oldest first.
@@ -24,7 +23,6 @@ pub(super) struct RecentEntries {
 }
 
 impl RecentEntries {
-    /// Counts the next entry.
     pub fn push(&mut self, index: Index, bytes: u64, bytes_max: u64) {
         match self.groups.back_mut() {
             Some(group) if group.1 < bytes_max / GROUPS => *group = (index, group.1 + bytes),

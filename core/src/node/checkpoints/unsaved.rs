@@ -1,25 +1,24 @@
 //! Bounds the memory of records that no checkpoint has saved yet.
 //!
-//! The records of an entry stay in memory from the time when it is applied until a later checkpoint
-//! is durable. Their size does not follow from the log: a put with `ignore_value` is a small command
-//! that stores a whole value. So the node counts the bytes that entries store, in a replay and on a
-//! follower as on the leader. The thresholds are parts of [`Limits::unsaved_bytes_max`]:
+//! The records of an entry stay in memory from the time when it is applied until a later checkpoint is
+//! durable. Their size does not follow from the log: a put with `ignore_value` is a small command that
+//! stores a whole value. So the node counts the bytes that entries store: on the leader, on followers, and
+//! during a replay. The thresholds are fractions of [`Limits::unsaved_bytes_max`]:
 //!
 //! | from | what happens |
 //! |---|---|
-//! | a half, at the latest | a checkpoint is due (`node/checkpoints.rs`), and the edges hold floods back |
+//! | a half, at the latest | a checkpoint is due (`node/checkpoints.rs`), and the edges apply backpressure to floods |
 //! | three quarters | this member's clients wait with writes that need space; all other requests go on |
 //! | the limit | the member begins no further entry |
 //!
-//! The last step is for writes that are in the log already, or come through other members. Committed
-//! entries then pile up. From half of the limit on, a leader proposes no further entries, and a
-//! follower takes none.
+//! The last step is for writes that are in the log already, or come through other members.
+//! Committed entries then pile up. At half of the limit, at the latest, a leader proposes no
+//! further entries, and a follower accepts none.
 //!
 //! The limit is a quarter of the member's memory budget. With the default flags a checkpoint begins
-//! at a quarter of the limit, or at 64 MiB if that is less. At the limit, linearizable reads
-//! wait, too. The writers of all members slow down to the checkpoints of the leader
-//! and of a majority. Requests that wait for their answers do not count: they have limits of their
-//! own.
+//! at a quarter of the limit, or at 64 MiB if that is less. At the limit, linearizable reads wait,
+//! too. The writers of all members slow down to the checkpoint speed of the leader and of a
+//! majority. Requests that wait for their answers do not count: they have limits of their own.
 //!
 //! A member with few writes would keep megabytes for a long time. So a checkpoint also follows when
 //! [`Limits::aged_unsaved_bytes`] have waited for [`Limits::ageing_period`]. The same number of replaced or
@@ -57,20 +56,19 @@ pub(in crate::node) struct Unsaved {
     bytes: u64,
     /// The part of `bytes` that the checkpoint under way saves.
     saving: u64,
-    /// The bytes of all values that were ever replaced: at the last heartbeat, and at the last checkpoint.
+    /// The total bytes of replaced values, as of the last heartbeat and as of the last checkpoint.
     replaced: Option<(u64, u64)>,
-    /// Since when the bytes that no checkpoint is saving are worth one.
+    /// Since when enough bytes for a checkpoint have been waiting, not counting `saving`.
     waiting_since: Option<Instant>,
-    /// After a failed checkpoint, the time from which the bytes make the next one due.
+    /// After a failed checkpoint, the earliest time at which unsaved bytes may trigger the next one.
     retry_from: Option<Instant>,
     /// Writes that wait until [`Unsaved::release`].
     pub held: HeldWrites,
-    /// When they go on although no checkpoint has ended (law 3).
+    /// When the held writes continue even if no checkpoint has ended (law 3).
     held_until: Option<Instant>,
 }
 
 impl Node {
-    /// Whether the next entry must wait for a checkpoint.
     pub(in crate::node) fn waits_for_checkpoint(&self) -> bool {
         self.unsaved.is_at_limit() && !self.space.is_disk_full() && !self.applier.is_within_entry()
     }
@@ -92,8 +90,8 @@ impl Node {
         }
     }
 
-    /// A checkpoint could not be made (law 1). One that gives way to a snapshot says nothing about
-    /// the disk.
+    /// Handles a failed checkpoint, for which nothing may wait (law 1). A checkpoint that was
+    /// abandoned for a snapshot does not count as a disk problem.
     pub(in crate::node) fn checkpoint_failed(&mut self, now: Instant) {
         self.space.plan_retry(now, self.config.limits.election_timeout);
         if !self.checkpoints.failed() && !self.raft.is_installing() && self.may(Duty::SaveState) {
@@ -122,8 +120,8 @@ impl Unsaved {
         }
     }
 
-    /// The bytes that call for a checkpoint now. None do soon after a failure, because the next
-    /// checkpoint would fail in the same way.
+    /// The unsaved bytes that count towards a checkpoint now. Zero soon after a failure, because
+    /// the next checkpoint would fail in the same way.
     pub fn due_bytes(&self, now: Instant) -> u64 {
         if self.retry_from.is_some_and(|from| now < from) { 0 } else { self.bytes }
     }
@@ -152,7 +150,6 @@ impl Unsaved {
         if self.retry_from.is_some() { 0 } else { self.bytes }
     }
 
-    /// Counts the bytes that an entry has stored.
     pub fn grow(&mut self, bytes: u64) {
         self.bytes += bytes;
     }
@@ -163,7 +160,7 @@ impl Unsaved {
         self.replaced = self.replaced.map(|(seen, _)| (seen, seen));
     }
 
-    /// That checkpoint is durable.
+    /// The checkpoint in progress has become durable.
     pub fn saved(&mut self) {
         self.bytes -= std::mem::take(&mut self.saving);
         self.retry_from = None;
@@ -179,7 +176,6 @@ impl Unsaved {
         self.bytes >= self.bytes_max - self.bytes_max / 4
     }
 
-    /// Whether the next entry must wait.
     fn is_at_limit(&self) -> bool {
         self.bytes >= self.bytes_max
     }

@@ -1,8 +1,7 @@
 //! The leader's lease clock. It decides when each lease expires, by this member's monotonic clock.
 //!
-//! The state machine has the leases and their TTLs, the lessor only deadlines. It has them only on
-//! the leader, from the moment when that has applied an entry of its own term. Leaves out who
-//! proposes a revocation, and who waits for it.
+//! The state machine has the leases and their TTLs. The lessor has only deadlines, and only on a leader
+//! that has applied an entry of its own term. Leaves out who proposes a revocation, and who waits for it.
 //!
 //! Every five minutes the leader writes the remaining time of longer leases into the log, as a note
 //! for the next leader.
@@ -12,15 +11,15 @@
 //!     renewal on this member. After a promotion the time that the old leader has noted counts
 //!     instead of the TTL, if there is a note.
 //!  2. A lessor that is not primary has no leases. It renews none, and reports none as expired.
-//!  3. After a deadline only the outcome of the revocation counts. A renewal comes too late.
+//!  3. After a lease's deadline, a renewal comes too late. Only the outcome of the revocation counts.
 //!  4. An operation can only move a deadline to a later time.
 //!  5. An expired lease is reported once, together with the entry that granted it, since its id may
 //!     belong to a newer lease when the expiry is applied. A leader loses queued and appended
 //!     proposals only together with its leadership, so there is no need to report it again. If
 //!     applying the expiry is refused, as during a CORRUPT alarm, the lease lives on for
 //!     [`REVOKE_RETRY`].
-//!  6. No renewal is confirmed as long as the log contains a note of the lease's time left, or may
-//!     come to contain one. First the note is deleted through the log. So a note that a later
+//!  6. No renewal is confirmed as long as the log contains a note of the lease's remaining time, or
+//!     such a note is proposed. First the note is deleted through the log. So a note that a later
 //!     leader finds never shortens a renewal that was confirmed after it.
 //!  7. The remaining time that clients are told counts only confirmed renewals. One that still waits
 //!     keeps the lease alive on this leader, but the next leader would not know of it.
@@ -42,13 +41,14 @@ use crate::time::Instant;
 pub struct Lessor {
     primary: bool,
     leases: BTreeMap<LeaseId, Lease>,
-    /// Leases that were not reported yet.
+    /// Leases that were not reported as expired yet.
     due: BTreeSet<Place>,
-    /// Leases that were reported and are not revoked yet. All of them come before those in `due`.
+    /// Leases that were reported as expired, and are not revoked yet. All of them come before those
+    /// in `due`.
     reported: BTreeSet<Place>,
-    /// How often the time left of a lease is noted; `None` for never.
+    /// How often the remaining time of a lease is written to the log; `None` for never.
     interval: Option<Duration>,
-    /// When leases are to be noted next, if they have longer than that.
+    /// When each lease's remaining time is next written to the log, for leases that last beyond that time.
     notes: BTreeSet<(Instant, LeaseId)>,
 }
 
@@ -97,7 +97,7 @@ struct Lease {
     promised: Instant,
     granted: Index,
     is_reported: bool,
-    /// When the lease is to be noted; `NEVER` if it is not in `notes`.
+    /// When the lease's remaining time is next written to the log; `NEVER` if it is not in `notes`.
     note_at: Instant,
     noted: Noted,
 }
@@ -108,24 +108,23 @@ enum Noted {
     No,
     /// The log contains a note, or will contain one.
     Yes,
-    /// The same, and the deletion of the note follows it.
+    /// The log contains a note or will contain one, followed by the deletion of that note.
     TakenBack,
 }
 
 impl Lessor {
-    /// A lessor that is not primary.
     pub fn new() -> Lessor {
         Lessor::default()
     }
 
-    /// A lessor that notes the time left of leases once in each interval.
+    /// A lessor that logs the remaining time of leases once in each interval.
     pub fn noting(interval: Option<Duration>) -> Lessor {
         Lessor { interval, ..Lessor::default() }
     }
 
-    /// This member leads, and has applied an entry of its own term. Each lease gets the time that
-    /// the old leader has noted, or else its full TTL. It also gets `extend`, since nobody knows
-    /// what else the old leader has confirmed (law 6).
+    /// Makes the lessor primary: this member leads, and has applied an entry of its own term. Each
+    /// lease gets the remaining time that the old leader has logged, or else its full TTL. It also
+    /// gets `extend`, since nobody knows what else the old leader has confirmed (law 6).
     pub fn promote(
         &mut self,
         now: Instant,
@@ -142,13 +141,11 @@ impl Lessor {
         }
     }
 
-    /// This member no longer leads.
     pub fn demote(&mut self) {
         self.primary = false;
         self.forget();
     }
 
-    /// Whether this member keeps the deadlines of leases.
     pub fn is_primary(&self) -> bool {
         self.primary
     }
@@ -181,7 +178,7 @@ impl Lessor {
         }
     }
 
-    /// At most `max` leases whose time left is to be noted now, as notes to propose.
+    /// Returns the notes to propose for at most `max` leases whose remaining time is due to be logged.
     pub fn to_note(&mut self, now: Instant, max: usize) -> Vec<LeaseNote> {
         let found: Vec<(Instant, LeaseId)> =
             self.notes.iter().take_while(|(at, _)| *at <= now).take(max).copied().collect();
@@ -241,7 +238,7 @@ impl Lessor {
         }
     }
 
-    /// The remaining time of a lease (law 7).
+    /// The remaining time of a lease, counting only confirmed renewals (law 7).
     pub fn remaining(&self, now: Instant, id: LeaseId) -> Option<TimeLeft> {
         let lease = self.leases.get(&id)?;
         let left = lease.promised.since(now);
@@ -264,7 +261,7 @@ impl Lessor {
         report.collect()
     }
 
-    /// Number of leases that were reported and are not revoked yet.
+    /// The number of leases that were reported as expired, and are not revoked yet.
     pub fn reported(&self) -> usize {
         self.reported.len()
     }
@@ -280,7 +277,6 @@ impl Lessor {
         self.due.first().map_or(Instant::NEVER, |(at, ..)| *at)
     }
 
-    /// Adds a lease to the lists.
     fn insert(&mut self, now: Instant, id: LeaseId, mut lease: Lease) {
         let places = if lease.is_reported { &mut self.reported } else { &mut self.due };
         places.insert((lease.deadline, lease.granted, id));
@@ -348,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_noted_is_what_a_promotion_gives_and_is_taken_back_before_a_renewal() {
+    fn a_new_leader_uses_the_noted_time_and_deletes_the_note_before_a_renewal() {
         let mut lessor = Lessor::noting(Some(Duration::from_secs(20)));
         lessor.promote(at(0), Duration::from_secs(1), [row(7, 100, Some(30)), row(8, 9, None)]);
         let note = |left| LeaseNote { id: LeaseId(7), granted: Index(5), left };
@@ -378,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_reported_is_counted_until_it_is_gone() {
+    fn an_expired_lease_counts_as_reported_until_its_revocation_is_applied_or_refused() {
         let mut lessor = promoted(&[(1, 1), (2, 1), (3, 1)]);
         assert_eq!(expired(&mut lessor, at(102_000), 2).len(), 2);
         assert_eq!(lessor.reported(), 2);
@@ -416,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_is_held_does_not_expire() {
+    fn a_pending_renewal_keeps_its_lease_from_expiring() {
         let mut lessor = promoted(&[(7, 10)]);
         lessor.hold(at(110_000), LeaseId(7));
         assert_eq!(lessor.remaining(at(110_000), LeaseId(7)).map(|left| left.seconds), Some(1));
@@ -426,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worked_example() {
+    fn a_lease_is_renewed_and_expires_as_in_the_worked_example() {
         let mut lessor = promoted(&[(7, 10)]);
         assert_eq!(lessor.deadline(), at(111_000));
         assert_eq!(lessor.renew(at(105_000), LeaseId(7)), Renewal::Renewed { ttl: 10 });
@@ -446,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demoted_lessor_knows_nothing() {
+    fn a_demoted_lessor_has_no_leases() {
         let mut lessor = promoted(&[(7, 10)]);
         lessor.demote();
         assert!(!lessor.is_primary());
@@ -458,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_revocation_is_asked_for_again() {
+    fn a_refused_revocation_is_retried() {
         let mut lessor = promoted(&[(7, 10)]);
         assert_eq!(expired(&mut lessor, at(111_000), 9), [LeaseId(7)]);
         lessor.revocation_refused(at(111_100), LeaseId(7));
@@ -480,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_never_shortens_what_a_promotion_gave() {
+    fn a_renewal_never_moves_the_deadline_of_a_promotion_earlier() {
         let mut lessor = promoted(&[(7, 10)]);
         assert_eq!(lessor.renew(at(100_500), LeaseId(7)), Renewal::Renewed { ttl: 10 });
         assert_eq!(lessor.deadline(), at(111_000));

@@ -1,9 +1,9 @@
 //! The checks of a membership change before it is proposed.
 //!
-//! Most of them apply only with `--strict-reconfig-check`. They keep an operator from removing or
-//! adding members in an order that would cost the cluster its majority. The asked member counts its
-//! connections, as etcd does. The leader then counts the voters that work, because a member with a full
-//! disk or a fence stays connected.
+//! Most checks apply only with `--strict-reconfig-check`. They keep an operator from removing or
+//! adding members in an order that would cost the cluster its quorum. The member that gets the
+//! request counts its connections, as etcd does. The leader then counts the voters that can
+//! acknowledge a put, because a fenced member or one with a full disk stays connected.
 //!
 //! Worked example: of three voters one is down. Removing a running one is refused, because only one
 //! of the two that are left would be running. Removing the one that is down is allowed.
@@ -46,7 +46,7 @@ impl Checks<'_> {
     /// Checks that enough voters are started and connected to add another one.
     ///
     /// # Errors
-    /// Too few are.
+    /// Too few voters are started or connected.
     pub fn add_voter(&self) -> Result<(), ChangeError> {
         let (voters, started) = (self.known.voters().count(), started(self.known.voters()));
         // A single started voter may always get a second one, so that a cluster can be restored
@@ -58,11 +58,11 @@ impl Checks<'_> {
         self.add_learner()
     }
 
-    /// Checks that enough voters are connected: a majority of one voter more than now. A single
-    /// voter is always enough.
+    /// Checks that the connected voters would be a quorum of a cluster with one more voter. A
+    /// cluster with a single voter always passes.
     ///
     /// # Errors
-    /// Too few are.
+    /// Too few voters are connected.
     pub fn add_learner(&self) -> Result<(), ChangeError> {
         let voters = self.known.voters().count();
         let (healthy, needed) = (self.healthy(), quorum(voters + 1));
@@ -72,7 +72,7 @@ impl Checks<'_> {
     /// Checks that enough started and connected voters are left without this member.
     ///
     /// # Errors
-    /// Too few are.
+    /// Too few started or connected voters would be left.
     pub fn remove(&self, id: MemberId) -> Result<(), ChangeError> {
         if self.known.members.get(&id).is_some_and(|member| member.is_learner) {
             return Ok(());
@@ -83,14 +83,14 @@ impl Checks<'_> {
             return Err(not_enough_started(started, needed));
         }
         if id != self.own && !self.connected.contains_key(&id) {
-            return Ok(()); // it is not part of the working quorum
+            return Ok(()); // the member is not part of the working quorum
         }
         let healthy = self.healthy().saturating_sub(1);
         let needed = quorum(self.known.voters().count().saturating_sub(1));
         if healthy < needed { Err(unhealthy(healthy, needed)) } else { Ok(()) }
     }
 
-    /// How many of the voters have been connected for long enough, this member among them.
+    /// The number of voters that have been connected for long enough, including this member.
     fn healthy(&self) -> usize {
         let is_healthy = |member: &&Member| {
             let since = self.connected.get(&member.id);
@@ -129,11 +129,11 @@ pub(super) fn promotion(
     if started < needed { Err(not_enough_started(started, needed)) } else { Ok(()) }
 }
 
-/// The leader's check that the voters that work are a majority after a change. A new member does not
-/// work yet, and a new learner counts as a voter, as in etcd.
+/// Checks on the leader that the working voters are still a quorum after a change. A new member
+/// does not work yet, and a new learner counts as a voter, as in etcd.
 ///
 /// # Errors
-/// They are too few.
+/// Too few voters would work.
 pub(super) fn working_majority(change: &MemberChange, raft: &Raft) -> Result<(), ChangeError> {
     let mut voters = raft.voters();
     let mut rejection = Rejection::Unhealthy;

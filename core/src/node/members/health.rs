@@ -1,21 +1,22 @@
 //! Makes a member that cannot follow the log no worse than a dead one, for its peers and its clients.
 //!
-//! Such a member has a [`Trouble`]. It reports the trouble to all peers once per heartbeat, so that no
-//! count of working voters includes it (`raft/fitness.rs`). It also *withdraws*: it fails its open
-//! requests, refuses new ones, and greets no connection (`server/member/src/reception.rs`).
+//! Such a member has a [`Trouble`]. It reports the trouble to all peers once per heartbeat, so that they
+//! do not count it as a working voter (`raft/fitness.rs`). It also *withdraws*: it fails its open
+//! requests, refuses new ones, and does not answer new connections (`server/member/src/reception.rs`).
 //!
 //! Leaves out the alarm of a full disk (`space/full_disks.rs`), and how a member without room gets a
 //! snapshot (`health/discarding.rs`).
 //!
 //! Laws:
 //!  1. A member withdraws only while a leader confirms that a majority serves without it. So a lone
-//!     member, and one that the majority needs, take the deletes that free their disks. A leader before
-//!     peer protocol 10 confirms nothing.
-//!  2. A member needs no confirmation if it is fenced, was removed, or has discarded its state, because
-//!     it could serve nobody. The same holds beside an etcd (`takeover/yielding.rs`).
-//!  3. After its trouble has ended, a member stays away until it is at most an election timeout behind,
-//!     and for [`CALM_TIMEOUTS`]. A nearly full disk fills and frees itself every second, and each
-//!     withdrawal fails the open calls. A member whose data directory has come back only has to catch up.
+//!     member, or one that the majority needs, still accepts the deletes that free its disk. A
+//!     leader with a peer protocol below 10 confirms nothing.
+//!  2. A member needs no confirmation if it is fenced, was removed, or has discarded its state, because it
+//!     could serve nobody. The same holds in a cluster with an etcd (`takeover/yielding.rs`).
+//!  3. After its trouble has ended, a member stays withdrawn for [`CALM_TIMEOUTS`], and until it is
+//!     at most an election timeout behind. The reason: a nearly full disk fills and frees itself
+//!     every second, and each withdrawal fails the open calls. A member whose data directory has
+//!     come back only has to catch up.
 //!  4. A member that is only cut off has no trouble, and behaves as in etcd.
 //!
 //! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 serve, and n3 sends its
@@ -36,8 +37,8 @@ use crate::store::Store;
 use crate::time::Instant;
 use discarding::Discarding;
 
-/// Election timeouts for which a confirmation counts (law 1). It must outlast an election, or clients
-/// would return at each change of the leader.
+/// Election timeouts for which a leader's confirmation stays valid (law 1). It must outlast an
+/// election, or clients would return at each change of the leader.
 const CONFIRMED_TIMEOUTS: u32 = 3;
 
 /// Election timeouts without trouble before a member serves clients again (law 3).
@@ -48,7 +49,7 @@ pub(in crate::node) struct Health {
     pub withdrawal: Option<Withdrawal>,
     /// The member was fenced or withdrawn at the end of the last turn.
     refuses_clients: bool,
-    /// The last report, without its size.
+    /// The last report sent to the peers, without `kept_bytes`.
     told: HealthReport,
     pub is_report_due: bool,
     /// The last term in which this member has dropped entries of its leader.
@@ -60,13 +61,13 @@ pub(in crate::node) struct Health {
     resumed_at: Instant,
     confirmed_until: Instant,
     calm_from: Instant,
-    /// The entry that this member must apply (law 3), and when a later one takes its place.
+    /// The entry to apply before serving again (law 3), and when a later entry replaces this goal.
     goal: (Index, Instant),
     pub discarding: Discarding,
 }
 
 impl Node {
-    /// Keeps the laws. Called at the end of each turn, before its answers leave.
+    /// Decides whether this member withdraws. Called at the end of each turn, before its answers leave.
     pub(in crate::node) fn review_health(
         &mut self,
         now: Instant,
@@ -79,7 +80,7 @@ impl Node {
             && self.raft.role() == Role::Leader
             && let Some(has_majority) = self.verdict()
         {
-            // A full leader raises its alarm if nobody takes over, and must then take the deletes.
+            // A leader with a full disk raises NOSPACE if nobody takes over, and must then accept deletes.
             let is_needed = self.space.is_raising_alarm();
             self.take_verdict(now, has_majority && !is_needed, self.raft.commit());
         }
@@ -110,7 +111,7 @@ impl Node {
         if pause > self.config.limits.election_timeout {
             health.resumed_at = now;
         }
-        // The disk may have finished during the pause.
+        // The disk may have finished its write while the process was paused.
         let waits_since = self.appends.oldest().map(|batch| batch.since.max(health.resumed_at));
         // Clients that wait longer for the disk would have no time left to try another member.
         let patience = self.config.limits.request_timeout / 2;
@@ -136,7 +137,7 @@ impl Node {
         let finding = self.members.is_leaving().then_some(Finding::Removed);
         let trouble = trouble.filter(|trouble| match trouble {
             Trouble::Fenced => false,
-            // A member that has started without its state has never greeted a client, and lets calls wait.
+            // A member that has started without its state has accepted no client yet, and lets calls wait.
             Trouble::LacksState => self.space.awaits_snapshot,
             _ => now < self.health.confirmed_until,
         });
@@ -144,7 +145,7 @@ impl Node {
         finding.map(Withdrawal::Finding).or(trouble.map(Withdrawal::Trouble))
     }
 
-    /// Tells all peers of a change at once, and repeats a report once per heartbeat.
+    /// Sends all peers a changed health report at once, and repeats the report once per heartbeat.
     fn report_health(&mut self, trouble: Option<Trouble>, store: &impl Store, out: &mut Output) {
         let would_drop = self.has_too_many_entries() || self.space.refuses_growth();
         self.health.dropped_in.take_if(|term| !would_drop || *term < self.raft.term());
@@ -152,7 +153,7 @@ impl Node {
         let report = HealthReport { trouble, drops_entries, kept_bytes: 0 };
         let is_new = std::mem::replace(&mut self.health.told, report) != report;
         let is_due = std::mem::take(&mut self.health.is_report_due);
-        // The peers would take the report of a clone for one of its original.
+        // If this process is a clone, the peers would mistake its report for the original member's.
         let may_be_clone = self.fencing.fence() == Some(Finding::Elsewhere);
         if (is_new || is_due && report != HealthReport::default()) && !may_be_clone {
             let note =
@@ -161,7 +162,7 @@ impl Node {
         }
     }
 
-    /// This member drops a message, or the last entries of it.
+    /// Records that this member drops a message, or the message's last entries.
     pub(in crate::node) fn note_dropped(&mut self, message: &RaftMessage) {
         if message.kind == RaftKind::Append {
             self.health.dropped_in = self.health.dropped_in.max(Some(message.term));
@@ -194,8 +195,9 @@ impl Node {
         }
     }
 
-    /// A fenced member follows no leader. If its data directory can come back, it must still know how far
-    /// behind it is (law 3). The sender is not checked, because only leaders send verdicts.
+    /// Reads a leader's verdict while this member is fenced and follows no leader. If its data
+    /// directory can come back, the member must know how far behind it is (law 3). The sender is
+    /// not checked, because only leaders send verdicts.
     pub(in crate::node) fn overhear_verdict(&mut self, now: Instant, message: &Message) {
         if let Message::Health(HealthNote::Verdict { has_majority, commit }) = message
             && self.fencing.fence() == Some(Finding::Misplaced)
@@ -221,7 +223,8 @@ impl Node {
         }
     }
 
-    /// Whether a majority serves clients. `None` while a new leader may only lack the answers.
+    /// Whether a majority serves clients. `None` if a new leader may just be waiting for its peers'
+    /// answers.
     fn verdict(&self) -> Option<bool> {
         let voters = self.raft.voters();
         let serves = |id: &&MemberId| self.raft.works(**id) && self.raft.trouble(**id).is_none();

@@ -1,7 +1,8 @@
 //! Lets the leader replace a member that has lost its data (`--auto-replace`).
 //!
-//! A process without data sends a [`Claim`] for the member whose name and peer URLs it has
-//! ([`crate::fencing::newcomer`]). The leader then proposes four ordinary membership changes:
+//! A process without data sends a [`Claim`] (a request to take a member's place) for the member
+//! whose name and peer URLs it has ([`crate::fencing::newcomer`]). The leader then proposes four
+//! ordinary membership changes:
 //!
 //! | change | when |
 //! |---|---|
@@ -10,15 +11,15 @@
 //! | give the successor the peer URLs | at once; the process finds its new id by them |
 //! | promote the successor | it has caught up, and the old member had a vote |
 //!
-//! The id of a successor follows from the old id. So the table of members shows how far a
-//! replacement is, and the next leader continues it. The successor is added first, because a
-//! removal alone would look like that of an operator, which must be final.
+//! The id of a successor is derived from the old id. So the table of members shows the progress of
+//! a replacement, and the next leader continues it. The successor is added first, because a removal
+//! alone would look like an operator's removal, which must be final.
 //!
 //! Laws:
 //!  1. A member is removed only while a process claims its place. Silence alone removes nobody.
-//!  2. The claims have lasted for two election timeouts. The member was not connected in that time,
-//!     and has sent nothing.
-//!  3. A majority of the voters works, without the member (`raft/fitness.rs`).
+//!  2. The process has repeated its claim for two election timeouts. In that time the old member
+//!     was not connected, and has sent nothing.
+//!  3. A majority of the voters works, not counting the old member (`raft/fitness.rs`).
 //!  4. One replacement ends before the next one begins. Only an unfinished successor may itself be
 //!     replaced.
 //!  5. If a peer URL has TLS, a claim counts only with a peer certificate.
@@ -26,8 +27,8 @@
 //! Price: `--max-learners` does not count the successor. A successor that never starts blocks
 //! further replacements until an operator removes it.
 //!
-//! Worked example: n3 is claimed. The leader n1 adds n8, removes n3, and crashes. The next leader
-//! finds the learner n8, whose predecessor n3 is removed. It updates and promotes n8.
+//! Worked example: a process claims the place of n3. The leader n1 adds n8, removes n3, and crashes. The
+//! next leader finds the learner n8, whose predecessor n3 is removed. It updates and promotes n8.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,13 +50,13 @@ use crate::raft::Raft;
 use crate::store::View;
 use crate::time::Instant;
 
-/// Election timeouts for which a member must be claimed and silent (law 2).
+/// Election timeouts for which a member must be silent while a process claims its place (law 2).
 const SILENT_TIMEOUTS: u32 = 2;
 
-/// The leader acts only on a claim that is younger than this.
+/// The leader acts only on a claim (a request to replace a member) that is younger than this.
 const CLAIM_FRESH: Duration = Duration::from_secs(1);
 
-/// A longer pause between two claims begins the wait of law 2 again.
+/// A longer pause between two claims restarts the wait before a replacement (law 2).
 const CLAIM_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The pause between two reports that a replacement is postponed.
@@ -64,17 +65,27 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// An event of a replacement, for the log and the metrics of the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replacement {
-    /// A member is claimed, but cannot be replaced now.
-    Postponed { old: MemberId, reason: &'static str },
-    /// The successor was added.
-    Begun { old: MemberId, new: MemberId },
+    /// A process asks to replace a member, but that is not possible now.
+    Postponed {
+        old: MemberId,
+        reason: &'static str,
+    },
+    Begun {
+        old: MemberId,
+        new: MemberId,
+    },
     /// The successor was removed again.
-    Cancelled { new: MemberId, reason: &'static str },
+    Cancelled {
+        new: MemberId,
+        reason: &'static str,
+    },
     /// The successor has the peer URLs of the old member, and its vote if it had one.
-    Finished { new: MemberId },
+    Finished {
+        new: MemberId,
+    },
 }
 
-/// The times of the first and the last claim for a member since its last sign of life.
+/// The times of the first and the last request to replace a member since its last sign of life.
 #[derive(Clone, Copy, Debug)]
 struct Claimed {
     first: Instant,
@@ -94,7 +105,7 @@ struct Successor<'a> {
 /// A change, and the event to report when it is applied.
 type Step = (MemberChange, Option<Replacement>);
 
-/// What the leader decides by.
+/// The inputs of the leader's decision.
 struct Situation<'a> {
     node: &'a NodeContext<'a>,
     known: &'a Membership,
@@ -106,7 +117,7 @@ struct Situation<'a> {
 #[derive(Debug, Default)]
 pub(in crate::node) struct Replacements {
     claims: BTreeMap<MemberId, Claimed>,
-    /// The last claim without a certificate, if peers have TLS.
+    /// The member of the last claim that lacked a certificate although peers use TLS.
     uncertified: Option<MemberId>,
     /// The last proposed step, until it is applied.
     proposed: Option<(Step, Instant)>,
@@ -119,7 +130,7 @@ pub(in crate::node) struct Replacements {
 }
 
 impl Replacements {
-    /// Takes a claim (law 5).
+    /// Records a request to replace a member. With TLS, the request needs a peer certificate (law 5).
     pub fn claimed(&mut self, node: &NodeContext<'_>, claim: Claim, view: &dyn View) {
         if node.role != Role::Leader || claim.member == node.member {
             return;
@@ -137,7 +148,7 @@ impl Replacements {
         self.claims.entry(claim.member).or_insert(first).last = node.now;
     }
 
-    /// A peer has shown that it runs (law 2).
+    /// Records that a peer is alive, so that it is not replaced (law 2).
     pub fn heard(&mut self, peer: MemberId) {
         self.claims.remove(&peer);
     }
@@ -148,7 +159,6 @@ impl Replacements {
         }
     }
 
-    /// Reports the events of this turn.
     pub fn report(&mut self, out: &mut Output) {
         out.facts.extend(self.reports.drain(..).map(Fact::Replacement));
     }
@@ -177,7 +187,7 @@ impl Replacements {
             }
             return;
         }
-        // A change that was refused when it was applied must not fill the log.
+        // Limits retries, so that a change that is refused when applied does not fill the log.
         let is_recent =
             |(_, at): &(Step, Instant)| node.now.since(*at) < node.limits.election_timeout;
         // Without a pending change, the state has the members that the next change will find.
@@ -221,7 +231,7 @@ impl Replacements {
         Some((MemberChange::Promote { id }, Some(Replacement::Finished { new: id })))
     }
 
-    /// Laws 1 to 3. `Ok(false)` if only the time of law 2 is not over.
+    /// Whether `old` may be replaced (laws 1 to 3). `Ok(false)` if it has not been silent for long enough.
     fn is_replaceable(&mut self, old: MemberId, now: &Situation<'_>) -> Result<bool, &'static str> {
         if old == now.node.member || now.members.is_connected(old) {
             self.heard(old);
@@ -261,7 +271,8 @@ impl Replacements {
         }
     }
 
-    /// Whether a learner has recorded its birth, and is less than an election timeout behind.
+    /// Whether a learner has recorded its birth (data directory id), and is less than an election
+    /// timeout behind.
     fn has_caught_up(&mut self, id: MemberId, now: &Situation<'_>) -> bool {
         let runs = now.raft.works(id) && now.known.births.contains_key(&id);
         self.goal.take_if(|(_, until)| *until < now.node.now);
@@ -338,7 +349,7 @@ const NO_CERTIFICATE: &str = "the request came without a peer certificate: set \
 mod tests {
     use super::*;
 
-    /// The old member and the vote of the successor `id`, among these members and removed ids.
+    /// The member that `id` replaces and whether `id` gets a vote, given these members and removed ids.
     fn found(id: u64, others: &[u64], removed: &[u64]) -> Option<(Option<u64>, bool)> {
         let peer_urls = vec![PeerUrl::Pending("http://a:1").encode()];
         let learner = Member { id: MemberId(id), peer_urls, is_learner: true, ..Member::default() };

@@ -1,9 +1,9 @@
-//! Gives each entry of commands the leader's wall clock, for the archive. No other decision of the
-//! node depends on that clock.
+//! Stamps each entry of commands with the leader's wall-clock time, for the archive. No other
+//! decision of the node depends on that clock.
 //!
 //! Laws:
-//!  1. Only the leader dates an entry, when it appends the entry. So the time is after the requests
-//!     of the entry arrived, before they are answered, and the same on every member.
+//!  1. Only the leader stamps an entry, when it appends the entry. So the time lies between the
+//!     arrival of the entry's requests and their answers, and is the same on every member.
 //!  2. A leader whose clock is clearly behind the last applied entry appends an entry with only a
 //!     time. A restore then knows from when on the clock was right again, even if no client writes.
 //!
@@ -27,7 +27,6 @@ pub(in crate::node) struct Dater {
 }
 
 impl Dater {
-    /// Takes a reading of the wall clock.
     pub fn set(&mut self, now: u64) {
         self.now = Some(now);
     }
@@ -37,17 +36,16 @@ impl Dater {
         self.now.filter(|_| raft.role() == Role::Leader)
     }
 
-    /// An entry of commands as this member proposes it.
+    /// An entry of commands, with its timestamp if this member leads.
     pub fn dated(&self, data: &Bytes, raft: &Raft) -> Bytes {
         self.time(raft).map_or_else(|| data.clone(), |time| codec::with_time(data, time))
     }
 
-    /// Notes the time of an applied entry.
     pub fn applied(&mut self, data: &[u8]) {
         self.applied = codec::time_of(data).or(self.applied);
     }
 
-    /// Keeps law 2. Called once per heartbeat.
+    /// Proposes an entry with only a time if the clock has gone back (law 2). Called once per heartbeat.
     pub fn tick(&mut self, raft: &mut Raft) {
         let Some((now, applied)) = self.time(raft).zip(self.applied) else { return };
         if applied.saturating_sub(now) > SKEW_MS_MAX

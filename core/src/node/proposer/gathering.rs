@@ -1,17 +1,16 @@
 //! Decides when a leader writes its next log batch, and keeps forwarded proposals until then.
 //!
-//! A batch costs every member a write, a flush and some messages. One more command in it costs next
-//! to nothing. So under load one batch follows the other: the next one leaves when the last one is
-//! committed and seven tenths as many new commands have arrived. After a small batch, the next one
-//! leaves as soon as the leader's own disk is free. Neither wait is longer than
-//! [`Limits::batch_spacing`], unless the maximum number of batches is on its way to the disk. So if
-//! the disk or the network takes longer, several batches are under way at a time.
+//! A batch costs every member a write, a flush and some messages. One more command in it costs next to
+//! nothing. So under load, the next batch leaves when the last one is committed and the new commands are
+//! 70% of that batch's size. After a small batch, the next one leaves as soon as the leader's own disk is
+//! free. Neither wait is longer than [`Limits::batch_spacing`], unless the maximum number of batches is on
+//! its way to the disk. So with a slower disk or network, several batches are in flight at a time.
 //!
 //! Laws:
-//!  1. Forwarded commands wait like the leader's own, and leave before them. Only the limit on
-//!     batches on their way to the leader's disk does not hold them back (`node/turn/plan.rs`).
-//!  2. Forwarded commands are lost if the others depose this leader. The members that have forwarded
-//!     them propose them again ([`super::in_flight`]).
+//!  1. Forwarded commands wait like the leader's own, and are proposed first. But they are exempt
+//!     from the limit on batches in flight to the leader's disk (`node/turn/plan.rs`).
+//!  2. Forwarded commands are lost if this leader is deposed. The members that have forwarded them
+//!     propose them again ([`super::in_flight`]).
 //!
 //! By default the spacing is a millisecond, and three batches may be on their way to the disk. The
 //! log does a second group commit: it joins the appends that wait for a write
@@ -30,8 +29,8 @@ use crate::limits::Limits;
 use crate::message::RaftMessage;
 use crate::time::Instant;
 
-/// Tenths of the size of a large batch that must have gathered before the next one leaves. With 64
-/// clients, 0 and 9 both gave fewer puts a second.
+/// The commands that must wait before the next batch leaves, in tenths of the previous large batch.
+/// With 64 clients, the values 0 and 9 both gave fewer puts a second.
 const NEXT_BATCH_TENTHS: usize = 7;
 
 /// The forwarded proposals that wait for the leader's next log batch, and the previous batch.
@@ -55,19 +54,17 @@ struct Batch {
 }
 
 impl Gathering {
-    /// Keeps a follower's proposal, which has this number of commands.
+    /// Keeps a follower's proposal. `commands` is the number of its commands.
     pub fn keep(&mut self, proposal: RaftMessage, commands: usize) {
         self.commands += commands;
         self.bytes += proposal.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.forwarded.push(proposal);
     }
 
-    /// Bytes of the forwarded proposals.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether there are no forwarded proposals.
     pub fn is_empty(&self) -> bool {
         self.forwarded.is_empty()
     }

@@ -12,9 +12,8 @@
 //!  3. At most [`Limits::uncommitted_bytes_max`] are kept. A proposal for which there is no
 //!     room is not kept, and neither is one to a leader that does not check terms.
 //!
-//! Reads, lease renewals and membership changes are asked again, too. A membership change is
-//! checked again, and is refused if the remaining members are too few for it. All requests keep
-//! their deadlines.
+//! Reads, lease renewals and membership changes are retried, too. A membership change is checked again,
+//! and is refused if the remaining members are too few for it. All requests keep their deadlines.
 //!
 //! A request times out if its command was lost and not kept (law 3). The limit is 256 MiB by
 //! default, and leaders with a peer protocol below 3 do not check terms. A request also times out
@@ -43,7 +42,6 @@ pub(in crate::node) struct InFlight {
     applied: Term,
 }
 
-/// Commands that were proposed together.
 #[derive(Debug)]
 pub(in crate::node) struct Proposal {
     term: Term,
@@ -53,7 +51,6 @@ pub(in crate::node) struct Proposal {
 }
 
 impl InFlight {
-    /// Keeps a proposal of this term.
     pub fn keep(
         &mut self,
         term: Term,
@@ -91,7 +88,7 @@ impl InFlight {
         before < term
     }
 
-    /// Takes out the proposals of earlier terms than the last applied entry has (law 1).
+    /// Removes and returns the proposals whose term is below that of the last applied entry (law 1).
     pub fn take_lost(&mut self) -> Vec<Proposal> {
         let count = self.proposals.partition_point(|proposal| proposal.term < self.applied);
         let lost: Vec<Proposal> = self.proposals.drain(..count).collect();
@@ -99,7 +96,7 @@ impl InFlight {
         lost
     }
 
-    /// A snapshot has replaced the state (law 2).
+    /// Forgets all proposals, because a snapshot may contain them (law 2).
     pub fn forget(&mut self) {
         (self.proposals, self.bytes) = (VecDeque::new(), 0);
     }

@@ -3,13 +3,13 @@
 //! Each command is encoded once, when it arrives. An entry that takes all commands also takes their
 //! buffer, so nothing is copied. The total size of the queue is limited.
 //!
-//! An entry takes all waiting commands, unless it reaches one of the limits in [`crate::limits`]. A
-//! checkpoint holds whole entries. So an entry gets only as many puts with `ignore_value` as fit
-//! into a sixteenth of the memory budget if each value has the largest size. An entry that another
-//! member has made without this bound stays in memory as a whole until a checkpoint has saved it.
+//! An entry takes all waiting commands, unless it reaches one of the limits in [`crate::limits`]. Puts
+//! with `ignore_value` have a further limit, because a checkpoint holds whole entries: with values of the
+//! largest size, those of one entry must fit into a sixteenth of the memory budget. An entry that another
+//! member has made without this limit stays in memory as a whole until a checkpoint has saved it.
 //!
 //! Law: `encoded[start..]` has the commands that `waiting` lists, one after the other. The bytes
-//! before it have room for the head of an entry.
+//! before `start` leave room for an entry's header.
 //!
 //! Worked example: three puts of 30 bytes arrive. An entry takes the bytes of all three, and the
 //! queue is empty. If raft does not accept the entry, the bytes are put back.
@@ -26,15 +26,14 @@ use crate::entry::command::Command;
 use crate::id::RequestId;
 use crate::limits::Limits;
 
-/// Largest buffer that is allocated before its bytes arrive.
+/// The most bytes that are preallocated for the buffer.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
 
-/// First in, first out.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Queue {
     waiting: VecDeque<QueuedCommand>,
     encoded: Vec<u8>,
-    /// Bytes at the front that are already proposed, or are room for the head of an entry.
+    /// Bytes at the front that are already proposed, or are room for an entry's header.
     start: usize,
     /// Bytes of the commands in the last entry. They are an estimate for the next one.
     usual: usize,
@@ -46,7 +45,7 @@ pub(in crate::node) struct QueuedCommand {
     /// Whether it revokes an expired lease, or notes the remaining time of leases.
     pub is_of_lessor: bool,
     bytes: usize,
-    /// Most values that it stores again without containing them.
+    /// The most puts with `ignore_value` that the command carries out.
     kept_values: u64,
 }
 
@@ -76,7 +75,7 @@ impl Queue {
     /// Adds a session's command at the end.
     ///
     /// # Errors
-    /// It is larger than a request may be, or there is no room for it now.
+    /// The command is larger than a request may be, or the queue is full.
     pub fn admit(&mut self, command: &Command, limits: &Limits) -> Result<(), Rejection> {
         self.begin();
         let before = self.encoded.len();
@@ -127,8 +126,8 @@ impl Queue {
         if count == 0 {
             return None;
         }
-        // The log keeps the buffer of an entry for long. So a buffer that is less than half full is
-        // copied, not handed over. Refused commands can leave such a buffer.
+        // The log keeps an entry's buffer for a long time. So a buffer that is less than half full
+        // is copied, not handed over. Refused commands can leave such a buffer.
         let is_full = self.encoded.capacity() / 2 <= self.encoded.len();
         let mut entry = match is_full && bytes == self.encoded.len() - ROOM_BYTES {
             true => std::mem::take(&mut self.encoded),
@@ -164,8 +163,7 @@ impl Queue {
         }
     }
 
-    /// Queues commands again, those that `keep` wants. `encoded` has all of them, one after the
-    /// other.
+    /// Queues again the commands that `keep` selects. `encoded` has all commands, one after the other.
     pub fn put_back(
         &mut self,
         encoded: &[u8],
@@ -239,7 +237,7 @@ fn kept_values(txn: &Txn) -> u64 {
     u64::max(txn.success.iter().map(of_op).sum(), txn.failure.iter().map(of_op).sum())
 }
 
-/// A copy of commands, with room for the head of an entry before them.
+/// A copy of commands, with room for an entry's header before them.
 fn with_room(commands: &[u8]) -> Vec<u8> {
     let mut all = Vec::with_capacity(ROOM_BYTES + commands.len());
     all.resize(ROOM_BYTES, 0);
@@ -273,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_keeps_both_bounds_and_a_large_command_goes_alone() {
+    fn an_entry_obeys_its_byte_and_command_limits_and_a_large_command_goes_alone() {
         let limits = Limits { entry_bytes_max: 1000, entry_commands_max: 3, ..Limits::default() };
         let mut queue = Queue::default();
         let commands: Vec<_> =
@@ -291,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_few_puts_that_keep_their_values() {
+    fn an_entry_has_a_limited_number_of_puts_with_ignore_value() {
         let limits =
             Limits { request_bytes_max: 1000, unsaved_bytes_max: 12_000, ..Limits::default() };
         let Op::Put(plain) = put(0, 0).op else { unreachable!("it is a put") };
@@ -307,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_proposed_stays_and_comes_first_again() {
+    fn the_commands_of_a_dropped_entry_stay_at_the_front_of_the_queue() {
         let limits = Limits { entry_commands_max: 1, ..Limits::default() };
         let mut queue = Queue::default();
         queue.push(&put(1, 1));
@@ -324,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_or_dropped_leaves_the_others_as_they_were() {
+    fn a_refused_or_dropped_command_leaves_the_other_queued_commands_intact() {
         let room = codec::encoded_len(&put(1, 9)) * 3;
         let limits = Limits { request_bytes_max: 100, queued_bytes_max: room, ..Limits::default() };
         let mut queue = Queue::default();

@@ -15,7 +15,6 @@ use crate::entry::{Append, Entry, HardState};
 use crate::id::{Index, Position, WalSeq};
 use crate::time::Instant;
 
-/// A batch on its way to the disk.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node) struct Appended {
     seq: WalSeq,
@@ -23,7 +22,7 @@ pub(in crate::node) struct Appended {
     pub last: Position,
     /// The commit index that it saves.
     commit: Index,
-    /// When it was ordered.
+    /// When the write was issued.
     pub since: Instant,
 }
 
@@ -38,13 +37,12 @@ pub(in crate::node) struct Appends {
 }
 
 impl Appends {
-    /// For a start: the last batch in the log, the end of the log, and its commit index.
+    /// The state at startup, from the last batch in the log, the end of the log, and its commit index.
     pub fn new(last: WalSeq, durable: Position, durable_commit: Index) -> Appends {
         let under_way = VecDeque::new();
         Appends { next: last.next(), synced: last, durable, durable_commit, under_way }
     }
 
-    /// Makes the next batch.
     pub fn order(&mut self, now: Instant, hard_state: HardState, entries: Vec<Entry>) -> Append {
         let seq = self.next;
         let before = self.under_way.back().map_or(self.durable, |appended| appended.last);
@@ -68,12 +66,11 @@ impl Appends {
         self.under_way.clear();
     }
 
-    /// The last batch that was ordered.
+    /// The last batch that was sent to the disk.
     pub fn newest(&self) -> WalSeq {
         WalSeq(self.next.0 - 1)
     }
 
-    /// The last batch that is durable.
     pub fn newest_synced(&self) -> WalSeq {
         self.synced
     }
@@ -92,7 +89,7 @@ impl Appends {
         self.durable_commit
     }
 
-    /// The commit index in the last batch that was ordered.
+    /// The commit index in the last batch that was sent to the disk.
     pub fn ordered_commit(&self) -> Index {
         self.under_way.back().map_or(self.durable_commit, |appended| appended.commit)
     }

@@ -19,7 +19,7 @@ use crate::message::repair::Fragment;
 pub struct Fragments(BTreeMap<(Index, Term), Fragment>);
 
 impl Fragments {
-    /// Adds an entry. Of two copies, the one that knows the term before it stays.
+    /// Adds an entry. Of two copies, keeps the one that has the term of the preceding entry.
     pub fn add(&mut self, fragment: Fragment) {
         let at = fragment.entry.at;
         let known = self.0.entry((at.index, at.term)).or_insert_with(|| fragment.clone());
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_takes_the_branch_that_leads_to_its_end() {
+    fn a_chain_of_fragments_takes_the_branch_that_leads_to_the_wanted_position() {
         let (mut fragments, last) = (Fragments::default(), Position::new(4, 2));
         let best = |fragments: &Fragments| fragments.reachable(last).pop_last();
         for fragment in [fragment(5, 2, 2), fragment(5, 3, 3), fragment(7, 3, 3), fragment(6, 3, 3)]

@@ -1,4 +1,5 @@
-//! Refills a log that ends before its virtual tail (`raft/older_copy.rs`).
+//! Refills a log that ends before its virtual tail: the last entry that the member may have
+//! acknowledged (`raft/older_copy.rs`).
 //!
 //! A leader sends the missing entries as ordinary appends. But there may be no leader, because
 //! several members have damaged logs. So the member also asks its peers for entries, and joins
@@ -10,24 +11,27 @@
 //!     matching (thesis 3.6.3).
 //!  2. The tail is lowered to the end of a leader's log, if that leader's term is at least this
 //!     member's. Such a leader has every entry that is committed, or can still be.
-//!  3. The tail is given up if no other voter may have acknowledged a later entry than the last one
-//!     here. No majority has had the rest then. Members that a pending change makes voters count, too.
-//!     Removed voters need not be asked. With three or more voters, each majority from before a removal
-//!     includes another present voter. With two, no command follows an unapplied removal in the log.
-//!  4. A peer with damage names its own virtual tail. So its lost entries never count as absent.
+//!  3. The tail is given up if no other voter may have acknowledged an entry beyond the end of this
+//!     log. The missing entries then never had a majority. Members that a pending change makes
+//!     voters count, too. Removed voters need not be asked: with three or more voters, each
+//!     majority from before a removal includes another present voter, and with two, no command
+//!     follows an unapplied removal in the log.
+//!  4. A peer with a damaged log reports its own virtual tail. So the entries that it has lost
+//!     still count as possibly acknowledged.
 //!  5. The tail is lowered to a committed command that this run has proposed. A leader has appended
 //!     that command after all acknowledgements of earlier runs. This law needs no answer from the
 //!     leader, so it also works under a leader of an older release.
-//!  6. A peer that owes entries is asked only for the end of its log. It is asked for the entries again
-//!     when such an answer shows that they are lost ([`LossProbe`]).
-//!  7. If all voters have started from copies of their files, the tail is lowered to the end of the longest
-//!     log. The operator has then replaced every disk that had the rest. A member without a state cannot
-//!     lead, so its log does not count.
+//!  6. While a request for entries is unanswered, the peer is asked only for the end of its log.
+//!     The request is repeated when such an answer shows that the entries were lost in transit
+//!     ([`LossProbe`]).
+//!  7. If all voters have started from copies of their files, the tail is lowered to the end of the
+//!     longest log. The operator has then replaced every disk that had later entries. A member
+//!     without a state cannot lead, so its log does not count.
 //!
-//! An entry may also be left only in the checkpoint of a peer. That peer is asked for a snapshot.
+//! An entry may also survive only in the checkpoint of a peer. That peer is asked for a snapshot.
 //!
-//! Worked example: n1, n2 and n3 have the entries 1 to 4, and each has lost another one. Each asks
-//! the two others, gets the entry, and has a whole log again. Then they elect a leader.
+//! Worked example: n1, n2 and n3 had the entries 1 to 4, and each has lost a different entry. Each
+//! asks the two others, gets its entry, and has a whole log again. Then they elect a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,8 +60,8 @@ pub(super) struct LogRefill {
     questions: BTreeMap<MemberId, Question>,
     /// The peers that have started from copies.
     pub copies: BTreeSet<MemberId>,
-    /// Recovery has found a virtual tail, and the durable log has not reached it. If only a leader has
-    /// named the tail, that leader sends the entries.
+    /// Recovery has found that acknowledged entries may be missing, and the durable log still lacks
+    /// them. If only a leader has reported the loss, that leader sends the entries.
     is_short: bool,
     /// The end of the log at the last attempt to continue it. `None` if there are new answers.
     tried_from: Option<Position>,
@@ -97,7 +101,7 @@ impl RepairHandler<'_> {
         self.repairs.lost_tail(self.raft)
     }
 
-    /// Asks all peers for the end of their logs. Without a leader it asks for their entries, too.
+    /// Asks all peers for the end of their logs. If there is no leader, asks for their entries, too.
     pub(super) fn ask_for_entries(&mut self, out: &mut Output) {
         if self.lost_tail().is_none() {
             return;
@@ -121,7 +125,7 @@ impl RepairHandler<'_> {
         out.send(to, Message::Repair(ask));
     }
 
-    /// Answers a peer with the entries that are in memory, in the log or beside it.
+    /// Sends a peer the entries that are in memory: those of the log, and loose fragments.
     pub(super) fn tell_entries(
         &self,
         to: MemberId,
@@ -129,7 +133,7 @@ impl RepairHandler<'_> {
         from: Option<Index>,
         out: &mut Output,
     ) {
-        // The commit index already belongs to the snapshot, while the entries are still the old ones.
+        // During an install, the commit index is already the snapshot's, but the entries are the old ones.
         if self.raft.is_installing() {
             return;
         }
@@ -228,7 +232,7 @@ impl RepairHandler<'_> {
         }
     }
 
-    /// Appends gathered entries, and gives up the tail if no voter has more (laws 1 and 3).
+    /// Appends the gathered entries, and stops waiting for `tail` if no voter has more (laws 1 and 3).
     fn continue_log(&mut self, tail: Position) {
         let LogRefill { fragments, answers, tried_from, .. } = &mut self.repairs.refill;
         let last = self.raft.last();
@@ -290,7 +294,7 @@ impl RepairHandler<'_> {
         Some((**peer, answer.applied))
     }
 
-    /// The report of a member whose log is still short.
+    /// Tells the operator which entries this member's log still lacks.
     pub fn entries_in_question(&self) -> Option<String> {
         let (tail, last) = (self.lost_tail()?, self.raft.last());
         let fragments = &self.repairs.refill.fragments;
@@ -317,7 +321,8 @@ impl RepairHandler<'_> {
         ))
     }
 
-    /// Names a member only if all voters have answered, because a silent one may have a longer log.
+    /// Advises on which member to use `--force-new-cluster`. Names a member only if all voters have
+    /// answered, because a silent voter may have a longer log.
     fn forced_start_advice(&self) -> String {
         let (own, answers) = (self.config.member, &self.repairs.refill.answers);
         let others = self.raft.possible_other_voters().filter(|_| !self.raft.lacks_state());

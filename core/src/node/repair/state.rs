@@ -1,4 +1,4 @@
-//! Replaces a state that cannot be used by the snapshot of a peer. This is the last resort.
+//! Replaces an unusable state with the snapshot of a peer. This is the last resort.
 //!
 //! The state cannot be used if its key index is lost, or if the next command needs a damaged value
 //! that no peer sends. Any peer may send the snapshot, because it contains only committed entries.
@@ -6,8 +6,8 @@
 //! Laws:
 //!  1. If the log has the snapshot's last entry, the log stays. Its later entries may be
 //!     acknowledged.
-//!  2. Such a snapshot is put to use only when that entry is durable, because a start needs a log
-//!     that reaches the checkpoint.
+//!  2. Such a snapshot is installed only when its last entry is durable in the log, because at
+//!     startup the log must reach the checkpoint.
 //!  3. Nothing is applied, compacted or saved while the state is lost or being replaced.
 //!
 //! Worked example: the page file of n2 is gone, and its log has the entries 81 to 95. n2 votes and
@@ -27,7 +27,6 @@ use crate::time::Instant;
 /// Election timeouts for which a command waits for a damaged value before a snapshot is asked for.
 const PATIENCE_TIMEOUTS: u32 = 2;
 
-/// Whether the state can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StateHealth {
     Usable,
@@ -45,7 +44,7 @@ pub(super) enum StateHealth {
     Discarded {
         least: Index,
     },
-    /// A snapshot is being put to use.
+    /// A snapshot is being installed.
     Replacing,
 }
 
@@ -68,7 +67,7 @@ impl StateHealth {
     /// The entry that a snapshot must include to be of help, if one is needed.
     fn least(self) -> Option<Index> {
         match self {
-            // A part of the blocked entry may be applied. The engine takes only later snapshots then.
+            // The blocked entry may be partly applied. The engine then accepts only later snapshots.
             StateHealth::Blocked { at, .. } => Some(at.index.next()),
             StateHealth::Lost { least } | StateHealth::Discarded { least } => Some(least),
             StateHealth::Usable | StateHealth::Replacing => None,
@@ -112,14 +111,14 @@ impl Repairs {
         };
     }
 
-    /// Whether a snapshot is one that this member has asked for, or could have.
+    /// Whether a snapshot up to `at` would help this member's repair, even if the member has not
+    /// asked for it.
     pub fn wants_snapshot(&self, at: Position, raft: &Raft) -> bool {
         let is_short = self.lost_tail(raft).is_some() && at.index > raft.last().index;
         let helps = self.health.least().map_or(is_short, |least| at.index >= least);
         helps && !raft.is_installing() && raft.role() != Role::Leader
     }
 
-    /// Whether a snapshot is being put to use for a repair.
     pub fn is_replacing_state(&self) -> bool {
         matches!(self.health, StateHealth::Replacing)
     }
@@ -130,7 +129,7 @@ impl Repairs {
         raft.set(Condition::LacksState, true);
     }
 
-    /// A snapshot has become the state.
+    /// Ends the repair after a snapshot has replaced the state.
     pub fn state_is_usable(&mut self, raft: &mut Raft) {
         self.health = StateHealth::Usable;
         raft.set(Condition::MissesChange, false);
@@ -165,7 +164,7 @@ impl RepairHandler<'_> {
         }
     }
 
-    /// Sends a peer the checkpoint, or makes a later one for its next question.
+    /// Sends a peer the checkpoint. If that is too old, makes a newer one for the peer's next request.
     pub fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
         let is_known = self.raft.voters().contains(&to) || self.raft.learners().contains(&to);
         let is_busy = !self.may_save_state || self.raft.is_installing();
@@ -182,8 +181,8 @@ impl RepairHandler<'_> {
         }
     }
 
-    /// Begins to put a snapshot to use for which [`Repairs::wants_snapshot`] holds. Returns false if it
-    /// must wait for the log's disk (law 2).
+    /// Begins to install a snapshot for which [`Repairs::wants_snapshot`] holds. Returns false if
+    /// the snapshot's last entry is not durable in the log yet (law 2).
     pub fn replace_state(&mut self, snapshot: StagedSnapshot, out: &mut Output) -> bool {
         let StagedSnapshot { from, term, meta } = snapshot.clone();
         if self.raft.has_entry(meta.at) {

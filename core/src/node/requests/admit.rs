@@ -91,7 +91,8 @@ impl Node {
         }
     }
 
-    /// Takes a client's request in a mixed cluster (`node/takeover.rs`, law 4).
+    /// Takes a client's request in a cluster that may have etcds. Keeps refused commands out of the
+    /// log (`node/takeover.rs`, law 4).
     pub(in crate::node) fn admit_mixed(&mut self, now: Instant, request: Request, view: &dyn View) {
         let Request { id, identity, ask: Ask::Propose(op), deadline } = request else {
             return self.admit(now, request);
@@ -116,8 +117,8 @@ impl Node {
         }
     }
 
-    /// Refuses or queues the writes that have arrived during a NOSPACE alarm, once their read index
-    /// is applied. Within an entry they wait, because no client may see that state.
+    /// Refuses or queues the writes that have arrived during a NOSPACE alarm, once their read index is
+    /// applied. They wait while an entry is partly applied, because no client may see that state.
     pub(in crate::node) fn decide_held_writes(&mut self, view: &dyn View) {
         if self.applier.is_within_entry() {
             return;
@@ -170,8 +171,8 @@ impl Node {
     pub(in crate::node) fn propose(&mut self, now: Instant) {
         self.proposer.drop_unless_leader(self.raft.role());
         let limits = &self.config.limits;
-        // Forwarded proposals wait only until they are as many bytes as one turn may propose, unless
-        // this member cannot apply them.
+        // Forwarded proposals stop waiting once they reach the bytes that one turn may propose,
+        // unless this member has too many unapplied entries.
         let is_full = self.proposer.is_gathering_full(limits) && !self.has_too_many_entries();
         if is_full || self.plan(None).proposes_from <= now {
             self.proposer.propose_gathered(&mut self.raft);

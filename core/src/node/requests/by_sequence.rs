@@ -1,7 +1,7 @@
 //! Finds the open requests of this member by their sequence numbers, and by their deadlines.
 //!
-//! Each edge of a member numbers its requests in ascending order, so there is a ring for each edge.
-//! The number of a request also tells its edge ([`RequestId::edge`]).
+//! Each edge of a member numbers its requests in ascending order, so each edge has a ring buffer.
+//! The number of a request also identifies its edge ([`RequestId::edge`]).
 //!
 //! Laws: (1) the numbers and the deadlines of one edge ascend; (2) there are no more rings than
 //! [`EDGES_MAX`].
@@ -19,7 +19,6 @@ pub(in crate::node) struct OpenRequest {
     pub is_proposal: bool,
 }
 
-/// The open requests, in one ring for each edge.
 #[derive(Default)]
 pub(in crate::node) struct BySequence {
     rings: Vec<Ascending<OpenRequest>>,
@@ -54,8 +53,8 @@ impl BySequence {
         Some(waiting)
     }
 
-    /// The request with the earliest deadline, if `now` has reached it. Of equal deadlines that of
-    /// the lower edge comes first.
+    /// The request with the earliest deadline, if `now` has reached it. With equal deadlines, the
+    /// lower edge comes first.
     pub(in crate::node) fn first_late(&self, now: Instant) -> Option<(u64, OpenRequest)> {
         let firsts = self.rings.iter().filter_map(Ascending::first);
         let first = firsts.min_by_key(|(_, waiting)| waiting.deadline);
@@ -74,7 +73,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The reference is one map of all requests.
+        /// Compares with a model that keeps all requests in one map.
         #[test]
         fn edges_do_not_disturb_each_other(
             steps in vec((0..4u64, 0..4u64, 0..40usize), 0..300),

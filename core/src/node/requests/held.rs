@@ -21,7 +21,7 @@ impl HeldWrites {
     /// Keeps a write.
     ///
     /// # Errors
-    /// It is larger than a request may be, or too many bytes wait already.
+    /// The write is larger than a request may be, or too many bytes wait already.
     pub fn hold(&mut self, command: Command, limits: &Limits) -> Result<(), Rejection> {
         let bytes = codec::encoded_len(&command);
         if bytes > limits.command_bytes_max() {

@@ -1,4 +1,4 @@
-//! Fills each bounded part of the node to its limit, and empties it in each way that it has.
+//! Fills each bounded part of the node to its limit, and empties it in every possible way.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ fn a_small_delete_of_large_values_causes_one_checkpoint_after_a_while() {
 }
 
 #[test]
-fn four_batches_of_reads_wait_until_this_run_gets_an_answer() {
+fn at_most_four_read_batches_are_in_flight_until_an_answer_for_this_run_arrives() {
     let run = |member, run| Reads::new(member, Incarnation(run), Duration::from_secs(1));
     let ask = |reads: &mut Reads<()>| {
         reads.join(());

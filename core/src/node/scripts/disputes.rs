@@ -1,4 +1,4 @@
-//! Tables for the only voter that may be an old copy (`fencing/disputes.rs`, law 5).
+//! Table-driven tests: a sole voter halts if its disk is an old copy (`fencing/disputes.rs`, law 5).
 
 use super::{boot, config, leader, store};
 use crate::api::response::Member;
@@ -12,7 +12,8 @@ use crate::node::NodeContext;
 use crate::store::View;
 use crate::time::Instant;
 
-/// n1 has the only vote, n2 learns, and n9 was removed. n2 names a history and these members.
+/// n1's state after a handshake in which n2 reports `history` and `members`. n1 is the only voter,
+/// n2 is a learner, and n9 was removed.
 fn after_meeting(history: Option<History>, members: &[ListedMember]) -> Disputes {
     let (store, peer) = (store(1), MemberId(2));
     let mut known = machine::membership(&store);

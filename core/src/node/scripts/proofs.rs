@@ -1,4 +1,4 @@
-//! Tables for the laws of `fencing/proofs.rs`.
+//! Table-driven tests for the comparison of logs by their fingerprints (`fencing/proofs.rs`).
 //!
 //! n1 has the log 1@1 2@2 3@2. As the leader it has committed all of it, and as a follower 2@2.
 
@@ -41,7 +41,7 @@ fn leader_and_follower() -> [Raft; 2] {
 }
 
 #[test]
-fn an_uncommitted_entry_contradicts_if_it_forks_or_the_leader_of_its_term_lacks_it() {
+fn logs_contradict_if_an_uncommitted_entry_forks_or_the_leader_of_its_term_lacks_it() {
     let members = leader_and_follower();
     for (entry, expected) in [
         (point(3, 2, SAME), [Agrees; 2]),
@@ -65,7 +65,7 @@ fn an_uncommitted_entry_contradicts_if_it_forks_or_the_leader_of_its_term_lacks_
 }
 
 #[test]
-fn a_peer_with_another_committed_entry_is_not_counted() {
+fn a_peer_with_a_different_committed_entry_does_not_count_for_a_quorum() {
     let members = leader_and_follower();
     let answer = |term| message(RaftKind::HeartbeatResponse, term);
     let vote = |reject| RaftMessage { reject, ..message(RaftKind::RequestVoteResponse, 2) };
@@ -92,7 +92,7 @@ fn a_peer_with_another_committed_entry_is_not_counted() {
 }
 
 #[test]
-fn an_acknowledgement_beyond_the_log_of_its_leader_contradicts_without_a_proof() {
+fn an_acknowledgement_beyond_the_leaders_log_contradicts_it_even_without_fingerprints() {
     let members = leader_and_follower();
     for (index, term, reject, for_leader) in [
         (3, 2, false, Agrees),

@@ -1,4 +1,5 @@
-//! Tables for the repair of a log (`node/repair/log.rs`). The node is n1 of three voters, in term 3.
+//! Table-driven tests for the repair of a log (`node/repair/log.rs`). The node is n1 of three
+//! voters, in term 3.
 
 use super::{boot, config};
 use crate::entry::{Entry, EntryKind};
@@ -54,7 +55,7 @@ fn ask(node: &mut Node, from: u64) -> (Vec<u64>, Option<u64>) {
 }
 
 #[test]
-fn an_answer_ends_with_the_index_that_fills_it() {
+fn an_answer_with_entries_ends_at_the_index_that_reaches_the_size_limit() {
     let mut node = node();
     send(&mut node, vec![fragment(5, 1, 100), fragment(5, 2, 100), fragment(6, 1, 100)]);
     for (from, bytes_max, indexes, next) in [
@@ -89,7 +90,7 @@ fn an_entry_of_a_peer_is_kept_if_it_lies_in_the_gap_and_its_terms_are_possible()
 }
 
 #[test]
-fn one_step_appends_entries_until_it_has_16_mib() {
+fn one_refill_step_appends_entries_until_they_reach_16_mib() {
     for (bytes, last) in [((16 << 20) - 1, 6), (16 << 20, 5)] {
         let mut node = node();
         send(&mut node, vec![fragment(4, 1, 50), fragment(5, 1, bytes - 50), fragment(6, 1, 50)]);
@@ -98,7 +99,7 @@ fn one_step_appends_entries_until_it_has_16_mib() {
 }
 
 #[test]
-fn the_tail_is_given_up_if_a_present_leader_or_all_voters_tell_this_run_so() {
+fn the_virtual_tail_is_given_up_if_a_current_leader_or_all_voters_have_no_more_entries() {
     for (peers, run, leads_in, tail, is_given_up) in [
         (2..=2, 1, Some(Term(3)), 3, true),
         (2..=2, 1, Some(Term(2)), 3, false),
@@ -161,7 +162,8 @@ fn the_report_names_the_longest_log_only_when_all_voters_have_answered() {
 fn a_peer_is_asked_for_entries_again_only_if_it_answers_a_later_question_first() {
     let (mut node, peer, mut now) = (node(), MemberId(2), Instant(0));
     node.members.connect(peer, Instant(0), &Default::default(), Term(3));
-    // A step is a round of questions, or an answer with its first and its next index.
+    // Each row: a timer round (`None`) or a peer's answer (first and next index), and the questions
+    // that follow.
     for (answer, expected) in [
         (None, vec![Some(4)]),
         (None, vec![None]),

@@ -1,4 +1,5 @@
-//! Tables for rules that need a whole node, but no cluster. The node is n1, one of three voters.
+//! Table-driven tests for rules that need a whole node, but no cluster. The node is n1, one of
+//! three voters.
 
 use std::time::Duration;
 
@@ -99,7 +100,7 @@ impl World {
 }
 
 #[test]
-fn a_blocked_member_asks_for_a_state_after_two_timeouts_if_it_can_take_one() {
+fn a_member_blocked_by_damage_asks_for_a_snapshot_after_two_timeouts_if_it_can_use_one() {
     let patience = config().limits.election_timeout * 2;
     for (member, waited, asks) in [
         ("follows", patience - Duration::from_nanos(1), false),
@@ -212,7 +213,7 @@ fn a_follower_that_catches_up_for_long_reports_no_lack_of_a_leader() {
 }
 
 #[test]
-fn the_remedy_for_empty_peers_gives_data_up_only_when_the_majority_is_known() {
+fn the_advice_about_empty_peers_discards_data_only_when_the_majority_is_known() {
     let empty = |peer| {
         let standing = Some(Standing { contents: Some(Contents::Nothing), ..Standing::default() });
         let why = PeerRefusal::OtherHistory;
@@ -251,7 +252,7 @@ fn a_voter_counts_as_connected_only_if_messages_travel_both_ways() {
 }
 
 #[test]
-fn only_a_message_over_a_connection_of_the_peer_ends_the_doubt_of_a_clone() {
+fn only_a_message_on_a_connection_that_the_peer_dialed_ends_the_suspicion_of_a_clone() {
     for (route, stays) in [(Route::Shared, true), (Route::Usual, false), (Route::OnlyIn, false)] {
         let mut world = World::new(Revision(5));
         world.give(Input::Routed { peer: PEER, route });

@@ -1,20 +1,20 @@
 //! Decides whether a full disk stops the writers of all members, or only leaves its member behind.
 //!
-//! A member with a full disk tells its leader once per heartbeat. While the voters that work
-//! (`raft/fitness.rs`) are a majority, the full member is *spared*. Leaves out its clients
-//! (`node/members/health.rs`).
+//! A member with a full disk tells its leader once per heartbeat. While the working voters
+//! (`raft/fitness.rs`) are a majority, the full member is *spared*: the cluster goes on without it,
+//! and without an alarm. Leaves out that member's clients (`node/members/health.rs`).
 //!
 //! Laws:
-//!  1. A spared member takes no entry that needs space. The rest of its log stays free for votes, and
-//!     for the alarm and the deletes that it must acknowledge if another member fails.
+//!  1. A spared member accepts no entry that needs space. Its remaining log space stays free for
+//!     votes, and for the alarm and the deletes that it must acknowledge if another member fails.
 //!  2. Without such a majority, the leader raises NOSPACE for each full voter, and full members take
 //!     all entries. With the majority back, any leader clears the alarm of each member that does
 //!     not work. Such a member may be down, or too far behind to see its alarm.
 //!  3. A spared leader hands over to a voter with room. If nobody takes over, it raises its alarm.
-//!  4. A leader before peer protocol 8 does not answer. A full voter then takes all entries, and raises
-//!     its own alarm. A learner's disk never causes an alarm.
-//!  5. Beside an etcd, a full member is always spared (`node/takeover/yielding.rs`). An etcd with a full
-//!     disk ends, and raises no alarm either.
+//!  4. A leader with a peer protocol below 8 does not answer reports. A full voter then accepts all
+//!     entries, and raises its own alarm. A learner's disk never causes an alarm.
+//!  5. In a cluster with an etcd, a full member is always spared (`node/takeover/yielding.rs`). An
+//!     etcd with a full disk exits, and raises no alarm either.
 //!
 //! Price: a spared member falls behind. If another member fails later, even deletes must wait until
 //! the full member has room for the entries that it has missed.
@@ -40,8 +40,8 @@ use crate::node::proposer::Proposer;
 use crate::raft::Raft;
 use crate::time::Instant;
 
-/// Election timeouts until a leader counts as one that never answers (law 4). A follower notices a
-/// dead leader sooner.
+/// Election timeouts after which a member assumes that its leader does not answer full-disk reports
+/// (law 4). A follower notices a dead leader sooner.
 const ANSWER_TIMEOUTS: usize = 2;
 
 /// Election timeouts between two attempts to hand over, and the attempts before the alarm (law 3).
@@ -53,10 +53,10 @@ const HAND_OVER_ATTEMPTS: usize = 2;
 enum Standing {
     #[default]
     HasRoom,
-    /// The disk is full, and no leader has answered yet. Law 1 holds meanwhile.
+    /// The disk is full, and no leader has answered yet. The member drops entries that need space (law 1).
     Undecided,
     Spared,
-    /// The leader raises the alarm.
+    /// The majority needs this member, so the leader raises the alarm.
     Needed,
     /// This member raises the alarm itself.
     Raising,
@@ -69,13 +69,13 @@ struct Report {
     clear_below_bytes: u64,
 }
 
-/// What a member knows of its own full disk, and as a leader of those of its peers.
+/// What a member knows about its own full disk and, as the leader, about its peers' full disks.
 #[derive(Debug, Default)]
 pub(in crate::node) struct FullDisks {
     standing: Standing,
     /// The value of the last [`Fact::Spared`].
     is_shown_as_spared: bool,
-    /// The leader that has got the last report, and the reports since its last answer.
+    /// The leader that got the last report, and the number of reports since its last answer.
     reported_to: Option<MemberId>,
     unanswered: usize,
     /// When a full leader has last tried to hand over, and how often.
@@ -86,18 +86,17 @@ pub(in crate::node) struct FullDisks {
 }
 
 impl FullDisks {
-    /// Whether this member raises the alarm for its own full disk.
     pub(super) fn is_raising(&self) -> bool {
         self.standing == Standing::Raising
     }
 
-    /// Law 1.
+    /// Whether this member drops the entries that need space (law 1).
     pub(super) fn refuses_growth(&self) -> bool {
         matches!(self.standing, Standing::Undecided | Standing::Spared)
     }
 
-    /// Whether a leader may clear the alarm of a peer, if `stored` bytes are stored (law 2). The
-    /// leader's own bound, `below`, stands for that of a peer that has reported none.
+    /// Whether a leader may clear the alarm of a peer while `stored` bytes are stored (law 2). If
+    /// the peer has reported no threshold, the leader's own threshold `below` applies.
     pub(super) fn may_clear(&self, peer: MemberId, stored: u64, below: u64) -> bool {
         let below = self.reports.get(&peer).map_or(below, |report| report.clear_below_bytes);
         self.left_out.contains(&peer) && stored < below
@@ -105,8 +104,8 @@ impl FullDisks {
 }
 
 impl Space {
-    /// The place of the first entry in an append that this member must drop (law 1). The leader pauses, and
-    /// sends the rest again later.
+    /// The offset of the first entry in an append that this member must drop for lack of space (law
+    /// 1). The leader pauses, and resends the rest later.
     pub fn first_refused(&self, message: &RaftMessage, raft: &Raft) -> Option<usize> {
         let is_refused = |entry: &Entry| !raft.has_entry(entry.at) && needs_space(entry);
         let refuses = message.kind == RaftKind::Append && self.refuses_growth();
@@ -114,7 +113,7 @@ impl Space {
     }
 }
 
-/// What a member knows of full disks, with the parts of the node that this reads or changes.
+/// The full-disk state, with the parts of the node that its handling reads or changes.
 pub(in crate::node) struct FullDiskHandler<'a> {
     pub config: &'a NodeConfig,
     pub machine: &'a Machine,
@@ -127,7 +126,7 @@ pub(in crate::node) struct FullDiskHandler<'a> {
 }
 
 impl FullDiskHandler<'_> {
-    /// Once per heartbeat: a leader notes which peers it goes on without, and a full follower reports.
+    /// Once per heartbeat: a leader records which peers do not work, and a follower reports its full disk.
     pub fn tick(&mut self, out: &mut Output) {
         let (disks, raft) = (&mut self.space.full_disks, &self.raft);
         disks.left_out.clear();
@@ -181,7 +180,7 @@ impl FullDiskHandler<'_> {
             }
             SpaceNote::Full { clear_below_bytes } if self.raft.matched(from).is_some() => {
                 disks.reports.insert(from, Report { at: now, clear_below_bytes });
-                // A member before peer protocol 10 has no other report.
+                // A member with a peer protocol below 10 reports its trouble only by this message.
                 self.raft.set_trouble(from, trouble.or(Some(Trouble::DiskFull)));
                 let is_spared = self.is_beside_etcd || self.is_majority(&self.voters_with_room());
                 out.send(
@@ -287,7 +286,8 @@ impl FullDiskHandler<'_> {
     fn set_standing(&mut self, standing: Standing, out: &mut Output) {
         let disks = &mut self.space.full_disks;
         disks.standing = standing;
-        // The disk of a member that only keeps room for a snapshot need not be full.
+        // A member that only reserves space for a snapshot may not have a full disk, so this is not
+        // reported.
         let is_told = disks.is_shown_as_spared || !self.space.awaits_snapshot;
         let is_spared = standing == Standing::Spared && is_told;
         if std::mem::replace(&mut disks.is_shown_as_spared, is_spared) != is_spared {

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// etcd's own limit for concurrent revocations.
 const WINDOW: usize = 16;
 
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ pub(in crate::node) struct Pace {
 }
 
 impl Pace {
-    /// The revocations that may be proposed now.
+    /// The number of revocations that may be proposed now.
     pub fn room(&self, is_beside_etcd: bool) -> usize {
         if is_beside_etcd { WINDOW - self.used } else { usize::MAX }
     }

@@ -57,7 +57,7 @@ impl Takeover {
         raft.applied(entry.at.index);
     }
 
-    /// A snapshot has replaced the state.
+    /// Ends the stall, because a snapshot has replaced the state.
     pub fn state_replaced(&mut self) {
         self.stall = None;
     }
@@ -73,7 +73,8 @@ fn may_change_voters(entry: &Entry, raft: &Raft) -> bool {
     }
 }
 
-/// Refuses `--force-new-cluster` on a member that may stall before the entries of that flag.
+/// Refuses `--force-new-cluster` if the log has an entry of etcd that Holdfast cannot read. The
+/// member might stall there, and never apply the entries that the flag appends.
 pub(in crate::node) fn check_forced_start(boot: &Boot) -> Result<(), Fault> {
     let is_unreadable = |entry: &&Entry| {
         codec::translated_command(&entry.data).is_some_and(|it| it.op.is_unreadable())

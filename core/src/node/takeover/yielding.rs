@@ -1,4 +1,4 @@
-//! Keeps a member of a mixed cluster from passing its trouble on to the etcds.
+//! Keeps a member from passing its trouble on to the etcds in its cluster.
 //!
 //! | trouble | votes | stores entries | serves clients | sends snapshots |
 //! |---|---|---|---|---|
@@ -7,11 +7,12 @@
 //! | Its disk is full. | yes | no | no | yes |
 //!
 //! Laws:
-//!  1. Such a member *yields*: it has the longest election timeout, and hands over when it leads. It may
-//!     still win an election, because its log may have entries that no etcd has.
+//!  1. Such a member *yields*: it has the longest election timeout, and offers the leadership to a peer
+//!     when it leads. It may still win an election, because its log may have entries that no etcd has.
 //!  2. Only a voter that keeps up gets the offer, because an offer stops all writes until it is taken.
-//!  3. Etcds come first. A member of Holdfast gets one offer, because it may yield, too. A leader that serves
-//!     no clients repeats the offer, because it takes no writes that an offer could delay.
+//!  3. Etcds get the offer first. A member of Holdfast gets only one offer, because it may yield,
+//!     too. A leader that serves no clients repeats the offer, because it takes no writes that an
+//!     offer could delay.
 //!
 //! Worked example: n1 leads, and finds that its hash differs from that of the etcd n2. Within two
 //! heartbeats n2 leads, and n1 follows.
@@ -30,7 +31,7 @@ use crate::raft::Raft;
 use crate::raft::duties::Condition;
 use crate::time::Instant;
 
-/// Election timeouts between two offers of one leader.
+/// Election timeouts between two attempts of one leader to transfer the leadership.
 const OFFER_TIMEOUTS: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ pub(super) struct Yielding {
     /// A voter keeps up if it has what was committed at the last heartbeat.
     committed_at_tick: Index,
     next_offer: Instant,
-    /// When each peer that had an offer may get the next one (law 3).
+    /// When each peer may be offered the leadership again (law 3).
     offered_to: BTreeMap<MemberId, Instant>,
 }
 
@@ -54,7 +55,7 @@ impl Takeover {
         Some(Found::new(finding, seen))
     }
 
-    /// Whether this member's state must not reach a peer.
+    /// Whether this member's data differ from an etcd's, so that its state must not reach a peer.
     pub fn differs_from_etcd(&self) -> bool {
         self.yielding.differs && self.is_mixed()
     }
@@ -64,12 +65,13 @@ impl Takeover {
         self.guard_snapshots(raft);
     }
 
-    /// The crate `raft` asks the log for a snapshot, so the log must know when to give none.
+    /// Tells the log whether to withhold snapshots, because the crate `raft` asks the log for them.
     pub(super) fn guard_snapshots(&self, raft: &mut Raft) {
         raft.log_mut().withholds_snapshots = self.differs_from_etcd();
     }
 
-    /// Keeps the laws, and returns the peer to which this leader hands over. Called once per heartbeat.
+    /// Makes a member with trouble give up the leadership. Returns the peer to which it hands over.
+    /// Called once per heartbeat.
     pub fn yield_if_troubled(
         &mut self,
         node: &NodeContext<'_>,

@@ -5,7 +5,7 @@
 //! wakes for work that its turn would not do.
 //!
 //! Laws:
-//!  1. Within an entry nothing is compacted.
+//!  1. While an entry is partly applied, nothing is compacted.
 //!  2. Compaction and applying alternate while both have work.
 //!  3. A turn that writes to the log or sends messages leaves its committed entries to the next
 //!     turn, at most once in a row. Applying takes longer than all else in a turn, and the disk and
@@ -14,8 +14,8 @@
 //! Worked example: a follower gets an entry, and learns that the one before is committed. The turn
 //! gives the new entry to the log. The next turn applies the committed one.
 //!
-//! Leaves out which commands make up an entry (`node/proposer/queue.rs`), and how large a slice is
-//! (`node/applier/results.rs`).
+//! Leaves out which commands make up an entry (`node/proposer/queue.rs`), and how much one turn
+//! applies (`node/applier/results.rs`).
 
 use crate::api::status::Role;
 use crate::node::Node;
@@ -41,7 +41,6 @@ pub(in crate::node) struct TurnState {
     pub entries: Entries,
 }
 
-/// Commands that are not in the log yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct Proposals {
     /// There are commands, expired leases or an alarm to propose.
@@ -67,15 +66,15 @@ pub(in crate::node) struct Entries {
     pub are_committed: bool,
     /// So many bytes of committed entries wait that nothing more may be proposed.
     pub are_too_many: bool,
-    /// An entry is applied in part.
+    /// An entry is partly applied.
     pub is_one_begun: bool,
-    /// An uncommitted entry is on its way to the disk, and may be applied ahead.
+    /// An uncommitted entry is on its way to the disk, and may be applied before its commit.
     pub is_one_ahead: bool,
     /// A physical compaction has more to remove.
     pub is_compaction_pending: bool,
-    /// The turn before did a slice of the compaction.
+    /// The previous turn did a step of the compaction.
     pub was_compacted: bool,
-    /// The turn before has left its committed entries to this one.
+    /// The previous turn has left its committed entries to this turn.
     pub was_postponed: bool,
     /// This turn writes to the log or sends messages.
     pub has_orders: bool,
@@ -83,12 +82,12 @@ pub(in crate::node) struct Entries {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct Plan {
-    /// Does a slice of the physical compaction.
+    /// The turn does a step of the physical compaction.
     pub compacts: bool,
     /// The earliest time for the next proposal; [`Instant::NEVER`] while an event must come first.
     pub proposes_from: Instant,
     pub applies: Applies,
-    /// May apply an uncommitted entry before the next turn.
+    /// The node may apply an uncommitted entry before the next turn.
     pub works_ahead: bool,
     /// The latest time for the next turn.
     pub next_turn: Instant,
@@ -98,8 +97,8 @@ pub(in crate::node) struct Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum Applies {
     Slice,
-    /// A slice, but no further than to the end of the entry that is applied in part, because
-    /// compaction waits for that.
+    /// One turn's share, but at most the rest of the partly applied entry, because compaction waits
+    /// for its end.
     EntryInPart,
     Nothing,
 }
@@ -151,7 +150,7 @@ fn proposes_from(state: &TurnState) -> Instant {
 }
 
 impl Node {
-    /// The plan for the turn as it is now. Only [`Plan::applies`] depends on the effects so far.
+    /// The plan for the current turn. Only [`Plan::applies`] depends on the effects that `out` has so far.
     pub(in crate::node) fn plan(&self, out: Option<&Output>) -> Plan {
         plan(&self.turn_state(out))
     }
@@ -232,9 +231,8 @@ mod tests {
         state
     }
 
-    /// When the next turn comes, and when it may propose.
     #[test]
-    fn proposals_wait_for_their_time() {
+    fn the_plan_delays_proposals_until_a_batch_may_leave() {
         let waiting = |change: &dyn Fn(&mut TurnState)| {
             let plan = plan(&with(|state| {
                 state.proposals.are_waiting = true;
@@ -266,10 +264,10 @@ mod tests {
         assert_eq!(waiting(&full).0, Instant::NEVER);
     }
 
-    /// Each row: the entries, whether the member leads alone; whether the turn compacts, and how
-    /// much it applies.
+    /// Each row: flags of the entries, whether the member is the only voter, whether the turn
+    /// compacts, and how much it applies.
     #[test]
-    fn compaction_and_applying_take_turns() {
+    fn compaction_and_applying_alternate() {
         use Applies::{EntryInPart, Nothing, Slice};
         let rows: [(&str, bool, bool, Applies); 14] = [
             ("", false, false, Slice),
@@ -309,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_idle_lone_leader_works_ahead() {
+    fn only_an_idle_lone_leader_applies_an_entry_before_its_commit() {
         let ahead = |change: &dyn Fn(&mut TurnState)| {
             plan(&with(|state| {
                 (state.leads_alone, state.entries.is_one_ahead) = (true, true);

@@ -20,10 +20,11 @@ use raft::{ProgressState, StateRole};
 use super::Raw;
 
 impl Raw {
-    /// Law 1.
+    /// Handles an answer to a heartbeat. While sending is stopped, it causes only an empty append (law 1).
     pub(super) fn step_heartbeat_response(&mut self, message: Message) -> raft::Result<()> {
         let peer = message.from;
-        // Only entries can help a follower that has refused what it had acknowledged before.
+        // A follower that has refused entries which it had acknowledged needs entries, not an empty
+        // append.
         let is_stopped = |it: &&raft::Progress| it.is_paused() && it.next_idx > it.matched;
         let Some(before) = self.0.raft.prs().get(peer).filter(is_stopped).cloned() else {
             return self.0.step(message);
@@ -41,7 +42,7 @@ impl Raw {
         stepped
     }
 
-    /// Law 2.
+    /// Handles an answer to an append. Ends a probe whose first append is lost (law 2).
     pub(super) fn step_append_response(&mut self, message: Message) -> raft::Result<()> {
         let (raft, peer) = (&mut self.0.raft, message.from);
         let is_accepted =

@@ -1,21 +1,23 @@
 //! Chooses how the watchers of a stream that are behind find their events.
 //!
-//! They first search the key index for their own changes ([`own_changes`](crate::watch::own_changes)).
-//! If that search gives up, they read all history. Leaves out the reading itself (`unsynced.rs`).
+//! The watchers first search the key index for the changes of their keys
+//! ([`own_changes`](crate::watch::own_changes)). If that search gives up, they read all past
+//! events. Leaves out the reading itself (`unsynced.rs`).
 //!
 //! Laws:
-//!  1. Further watchers join the reading ones only before a search. The found changes would lack those of
-//!     their keys, and a quiet watcher must not read all history because a busy one does.
+//!  1. Further watchers join the reading watchers only before a search. A running search would miss the
+//!     changes of their keys, and a quiet watcher must not read all past events because a busy one does.
 //!  2. After a search has given up, the same watchers search again only for later revisions.
-//!  3. The revisions that arrive during a search are read without another one. Otherwise steady writes
-//!     would keep the watchers behind for ever.
-//!  4. The first step of a search is part of a poll. A hub whose polls must not wait for the disk does
-//!     the other steps on another thread ([`load`](crate::watch::load)).
-//!  5. In such a hub, the watchers read all history if a found change has left the cache. A client may
-//!     have stalled since the search, and each change would then be a random read of the disk.
+//!  3. The revisions that arrive during a search are read without a new search. Otherwise steady
+//!     writes would keep the watchers behind forever.
+//!  4. The first step of a search is part of a poll. If polls must not wait for the disk, the other
+//!     steps run on another thread ([`load`](crate::watch::load)).
+//!  5. If polls must not wait for the disk, and a found change has left the cache, the watchers
+//!     read all past events. A client may have stalled since the search, and each change would then
+//!     be a random read of the disk.
 //!
-//! Worked example: at r90 a watcher of all keys needs r10. The search gives up, and the stream reads all
-//! history up to r90. If the watcher is behind then, it searches again.
+//! Worked example: at r90 a watcher of all keys needs r10. The search gives up, and the stream
+//! reads all past events up to r90. If the watcher is behind then, it searches again.
 
 use super::PollContext;
 use crate::id::Revision;
@@ -33,7 +35,7 @@ pub(super) enum Approach {
     Loading,
     /// The watchers read only these changes.
     Own(Box<OwnChanges>),
-    /// The watchers read all history up to this revision (laws 2, 3 and 5).
+    /// The watchers read all past events up to this revision (laws 2, 3 and 5).
     All(Revision),
 }
 
@@ -54,7 +56,7 @@ impl Approach {
         };
     }
 
-    /// Law 1.
+    /// Whether further watchers may join the reading ones. They may only before a search (law 1).
     pub fn admits_watchers(&self) -> bool {
         matches!(self, Approach::Undecided)
     }
@@ -80,7 +82,6 @@ impl Approach {
         None
     }
 
-    /// The approach after a search has ended.
     pub fn after(search: ChangeSearch) -> Approach {
         search.into_changes().map_or_else(Approach::All, |own| Approach::Own(Box::new(own)))
     }

@@ -1,7 +1,8 @@
 //! Gathers the events of one response for a watcher, with their previous pairs.
 //!
-//! Law: on a stream that sends in pieces, the previous pairs of a revision exceed the limit by one pair
-//! at most. A revision with more is *long*. Its events are dropped, and it is the response's last one.
+//! Law: on a stream that sends in pieces, the previous pairs of a revision exceed the size limit by
+//! one pair at most. A revision with more is *long*: the response drops its events, and takes no
+//! further revision.
 //!
 //! Worked example: r7 puts a key, and r8 deletes 400 values of 1 MB. The watcher gets a response with
 //! r7, and one that only names r8.0 to r8.399.
@@ -16,9 +17,9 @@ use crate::watch::{WatchEvent, WatchResponse, send};
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     events: Vec<WatchEvent>,
-    /// The first and the last change that were added of the newest revision.
+    /// The first and the last added change of the newest revision.
     newest: Option<(RevSub, RevSub)>,
-    /// The number of events before that revision, and the bytes of its previous pairs.
+    /// The number of events before the newest revision, and the bytes of that revision's previous pairs.
     before: usize,
     previous_bytes: usize,
     is_long: bool,
@@ -30,12 +31,12 @@ impl Gathered {
         self.newest.is_some_and(|(first, _)| first.main != event.at.main)
     }
 
-    /// Whether the newest revision is long, so that no other one may follow.
+    /// Whether the newest revision exceeds the size limit, so that no other revision may follow.
     pub fn is_long(&self) -> bool {
         self.is_long
     }
 
-    /// Adds the watcher's next event. `logged` is its place in the log, if it has one.
+    /// Adds the watcher's next event. `logged` is its sequence number in the event log, if it has one.
     pub fn add(
         &mut self,
         watcher: &Watcher,

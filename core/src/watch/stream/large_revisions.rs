@@ -4,10 +4,11 @@
 //!  1. No watcher gets an event of a revision before the whole revision was read.
 //!  2. The stream sends nothing else between the fragments of one response, because clients join
 //!     fragments that follow each other.
-//!  3. A stream that sends in pieces collects only few bytes. Of a watcher with more events, it notes the
-//!     first and the last change. Its owner reads these events again ([`crate::pieces`]).
+//!  3. A stream that sends in pieces collects only a few bytes. For a watcher with more events, it
+//!     records only the first and the last change. The stream's owner reads these events again
+//!     ([`crate::pieces`]).
 //!
-//! Worked example: r8 deletes a million keys. Some hundred polls read it page by page. A watcher of one
+//! Worked example: r8 deletes a million keys. Some hundred polls read it batch by batch. A watcher of one
 //! key gets its collected event. A watcher of all keys gets a response that names r8.0 to r8.999999.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +23,6 @@ use crate::watch::catchup::EventBatch;
 use crate::watch::watchers::Watchers;
 use crate::watch::{WatchEvent, WatchResponse, send};
 
-/// The large revisions that a stream is reading or sending.
 #[derive(Debug, Default)]
 pub(super) struct LargeRevisions {
     partial: Option<PartialRevision>,
@@ -44,12 +44,13 @@ struct PartialRevision {
 struct Collected {
     /// The first and the last of its changes.
     changes: (RevSub, RevSub),
-    /// One list for each page, or `None` by law 3. A single list of a million events would be copied
-    /// whenever it grew, and be freed all at once.
-    pages: Option<Vec<Vec<WatchEvent>>>,
+    /// One list for each batch, or `None` if the events were too large and were dropped (law 3). A
+    /// single list of a million events would be copied whenever it grew, and be freed all at once.
+    batches: Option<Vec<Vec<WatchEvent>>>,
 }
 
-/// A stream collects this part of the bytes that a response may keep. It holds them for many polls.
+/// A stream collects at most 1/16 of the bytes that a response may keep, because it holds them for
+/// many polls.
 const COLLECTED_PART: usize = 16;
 
 /// The events of a completely read revision that one watcher must still get.
@@ -86,32 +87,32 @@ impl LargeRevisions {
         self.unsent.retain(|unsent| unsent.watcher != id);
     }
 
-    /// Adds the events of the next page of a large revision. The last page queues all events of
+    /// Adds the events of the next batch of a large revision. The last batch queues all events of
     /// the revision for sending (law 1).
     pub fn collect(
         &mut self,
-        page: &EventBatch,
+        batch: &EventBatch,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
         let partial = self.partial.take().map(|partial| (partial.events, partial.bytes));
         let (mut events, mut bytes) = partial.unwrap_or_default();
-        for (id, found) in &page.found {
+        for (id, found) in &batch.found {
             let (Some(first), Some(last)) = (found.first(), found.last()) else { continue };
-            let new = Collected { changes: (first.at, first.at), pages: Some(Vec::new()) };
+            let new = Collected { changes: (first.at, first.at), batches: Some(Vec::new()) };
             let own = events.entry(*id).or_insert(new);
             own.changes.1 = last.at;
             own.add(found, watchers[*id].prev_kv, &mut bytes, turn)?;
         }
-        if let Some(next) = page.resume_at {
+        if let Some(next) = batch.resume_at {
             self.partial = Some(PartialRevision { next, events, bytes });
             return Ok(());
         }
         let header = turn.mark.revision;
-        for (watcher, Collected { changes, pages }) in events {
-            match pages.map(|pages| pages.into_iter().flatten().peekable()) {
+        for (watcher, Collected { changes, batches }) in events {
+            match batches.map(|batches| batches.into_iter().flatten().peekable()) {
                 Some(events) => self.unsent.push_back(UnsentEvents { watcher, header, events }),
-                // A later poll might not have the state that this one has read.
+                // Sends at once, because a later poll might not have the state that this poll has read.
                 None => turn.send_long(watcher, &mut watchers[watcher], header, changes),
             }
         }
@@ -140,7 +141,8 @@ impl LargeRevisions {
 }
 
 impl Collected {
-    /// Adds the events of a page, or drops all events (law 3). `bytes` counts those of the stream.
+    /// Adds the events of a batch, or drops all events if they are too large (law 3). `bytes`
+    /// counts the stream's collected bytes.
     fn add(
         &mut self,
         found: &[Event],
@@ -148,18 +150,18 @@ impl Collected {
         bytes: &mut usize,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
-        let Some(pages) = &mut self.pages else { return Ok(()) };
-        let mut page = Vec::new();
+        let Some(batches) = &mut self.batches else { return Ok(()) };
+        let mut batch = Vec::new();
         for event in found {
             if *bytes > turn.whole_bytes_max / COLLECTED_PART {
-                self.pages = None;
+                self.batches = None;
                 return Ok(());
             }
             let event = send::event(wants_previous, event, None, turn.view, turn.budget)?;
             *bytes += size_of::<WatchEvent>() + send::event_len(&event);
-            page.push(event);
+            batch.push(event);
         }
-        pages.push(page);
+        batches.push(batch);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Reports the progress of a stream: periodically to single watchers, and on request for all.
 //!
-//! Law: progress up to a revision is reported only when every watcher that the report speaks for
-//! has got all its events up to that revision.
+//! Law: progress up to a revision is reported only when every watcher that the report covers has
+//! got all its events up to that revision.
 
 use std::collections::VecDeque;
 

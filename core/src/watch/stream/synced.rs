@@ -21,7 +21,7 @@ pub(super) struct Synced {
 }
 
 impl Synced {
-    /// Lists a watcher that has got an event, unless it is listed or held already.
+    /// Adds a watcher that has got an event to the list, unless it is there already or waits for a load.
     pub fn list(&mut self, id: i64, watcher: &mut Watcher) {
         if !watcher.listed {
             watcher.listed = true;
@@ -29,7 +29,7 @@ impl Synced {
         }
     }
 
-    /// Lists the held watchers again.
+    /// Puts the watchers that waited for a load back on the list.
     pub fn release(&mut self) {
         self.held.drain(..).for_each(|id| self.listed.push(id));
     }
@@ -42,7 +42,6 @@ impl Synced {
         !self.held.is_empty()
     }
 
-    /// The watcher that has waited longest.
     pub fn first(&self) -> Option<i64> {
         self.held.first().or(self.listed.front()).copied()
     }
@@ -100,7 +99,7 @@ impl Synced {
             self.held.push(id);
             return Ok(0);
         }
-        // After a fault the queue has lost events, so the watcher reads them from the history.
+        // After a fault the queue has lost events, so the watcher reads them again as past events.
         let (events, newest, taken) = take_front(&mut queue, watcher, bytes, turn)
             .inspect_err(|_| unsynced.add(id, watcher, main, turn.routes))?;
         if !queue.is_empty() {
@@ -117,9 +116,9 @@ fn must_hold(watcher: &Watcher, main: Revision, turn: &PollContext<'_>) -> bool 
     watcher.prev_kv && turn.loading.is_some_and(|loading| loading <= main)
 }
 
-/// Takes whole revisions off a queue whose front the log has: at least one, at most as many as the
-/// options say, and no more once `bytes` are reached or the budget is spent. Returns the events for
-/// the watcher, their newest revision, and their bytes.
+/// Takes whole revisions from the front of a queue, whose first event must be in the event log. Takes at
+/// least one revision and at most the configured number, and stops once `bytes` are reached or the budget
+/// is spent. Returns the events for the watcher, their newest revision, and their bytes.
 fn take_front(
     queue: &mut Queue,
     watcher: &Watcher,

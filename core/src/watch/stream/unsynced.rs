@@ -1,15 +1,15 @@
-//! Sends history to the watchers of a stream that are behind, until they are synced.
+//! Sends past events to the watchers of a stream that are behind, until they are synced.
 //!
 //! Laws:
-//!  1. A bounded number of watchers read history together. The others wait until there is room. So
-//!     history is read once for each such group, and not for each watcher.
-//!  2. A poll reads one page of history. It may use half of the remaining room and budget, so that
-//!     it does not delay the synced watchers.
+//!  1. A bounded number of watchers read past events together. The other watchers wait until there
+//!     is room. So the events are read once for each such group, and not for each watcher.
+//!  2. A poll reads one batch of past events. It may use half of the remaining room and budget, so
+//!     that it does not delay the synced watchers.
 //!  3. A watcher that needs a compacted revision is cancelled, unless it is *spared* and a kept
 //!     state has that revision ([`crate::watch::kept_states`]). A watcher is spared from the time when
 //!     it falls behind because events were left out of a publication, until it is synced again.
 //!
-//! Leaves out how a page is read ([`catchup`]), and from which changes ([`Approach`]).
+//! Leaves out how a batch is read ([`catchup`]), and from which changes ([`Approach`]).
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ use crate::watch::watcher::{Phase, Queue, Watcher};
 use crate::watch::watchers::Watchers;
 use crate::watch::{WatchStreamId, send};
 
-/// The watchers of a stream that read history.
+/// The watchers of a stream that are behind, and read past events.
 #[derive(Debug)]
 pub(super) struct Unsynced {
     stream: WatchStreamId,
@@ -72,7 +72,7 @@ impl Unsynced {
         self.reading.first().into_iter().chain(self.waiting.first()).map(|(next, _)| *next).min()
     }
 
-    /// The watcher that the next page is read for.
+    /// The watcher that the next batch is read for.
     pub fn first_reading(&self) -> Option<i64> {
         self.reading.first().map(|(_, id)| *id)
     }
@@ -82,7 +82,7 @@ impl Unsynced {
         self.waiting.insert((next, id));
     }
 
-    /// Takes a synced watcher out of the routes, and lets it read history from `next` on.
+    /// Takes a synced watcher out of the routes, and lets it read past events from `next` on.
     pub fn add(
         &mut self,
         id: i64,
@@ -97,7 +97,7 @@ impl Unsynced {
 
     /// Adds a synced watcher whose queue is too long, or whose first event the log has dropped.
     pub fn add_slow(&mut self, id: i64, watcher: &mut Watcher, routes: &mut KeyIndex<Target>) {
-        // The queue is never empty here, so the hub's revision does not matter.
+        // The queue is never empty here, so the revision argument does not matter.
         let next = watcher.next(Revision::EMPTY);
         self.add(id, watcher, next, routes);
     }
@@ -129,28 +129,28 @@ impl Unsynced {
         }
     }
 
-    /// Cancels the watchers whose history was compacted, and sends a page to the others.
+    /// Cancels the watchers whose revisions were compacted, and sends a batch of past events to the rest.
     pub fn poll(
         &mut self,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
         let are_all_cancelled = self.cancel_compacted(watchers, turn);
-        turn.halve(|turn| match self.read_page(watchers, are_all_cancelled, turn)? {
+        turn.halve(|turn| match self.read_batch(watchers, are_all_cancelled, turn)? {
             None => Ok(()),
-            Some(page) if self.large.resume_at().or(page.resume_at).is_some() => {
-                self.collect_large(&page, watchers, turn)
+            Some(batch) if self.large.resume_at().or(batch.resume_at).is_some() => {
+                self.collect_large(&batch, watchers, turn)
             }
-            Some(page) => self.send_page(page, watchers, turn),
+            Some(batch) => self.send_batch(batch, watchers, turn),
         })?;
-        // A quiet stream may not be polled again, and must not keep its changes.
+        // Frees the changes that a search has found, because a quiet stream may not be polled again.
         if self.reading.is_empty() {
             self.approach.review(None, turn.mark);
         }
         Ok(())
     }
 
-    /// Cancels watchers whose history was compacted, oldest first (law 3). Returns whether the
+    /// Cancels watchers whose revisions were compacted, oldest first (law 3). Returns whether the
     /// turn's bounds have sufficed for all of them.
     fn cancel_compacted(&mut self, watchers: &mut Watchers, turn: &mut PollContext<'_>) -> bool {
         let (compacted, room) = (turn.mark.compacted, turn.room());
@@ -174,9 +174,9 @@ impl Unsynced {
         true
     }
 
-    /// Reads the next page for the reading watchers, if one is due. Compacted history is read only
-    /// after all watchers that may not read it were cancelled.
-    fn read_page(
+    /// Reads the next batch for the reading watchers, if one is due. Compacted revisions are read
+    /// only after all watchers that may not read them were cancelled.
+    fn read_batch(
         &mut self,
         watchers: &Watchers,
         are_all_cancelled: bool,
@@ -225,7 +225,7 @@ impl Unsynced {
             });
             asked
         };
-        let page = match &self.approach {
+        let batch = match &self.approach {
             Approach::Own(own) => {
                 let wants_previous = &|id| watchers[id].prev_kv;
                 let source = OwnSource { own, view, may_wait, wants_previous };
@@ -233,12 +233,12 @@ impl Unsynced {
             }
             _ => Some(catchup::read(from, to, (log, view), bounds, wanted)?),
         };
-        let Some(page) = page else {
+        let Some(batch) = batch else {
             self.approach = Approach::All(last);
             return Ok(None);
         };
-        turn.budget.spend(page.changes, page.bytes);
-        Ok(Some(page))
+        turn.budget.spend(batch.changes, batch.bytes);
+        Ok(Some(batch))
     }
 
     /// Begins or continues the search for the reading watchers' own changes from `from` on.
@@ -259,8 +259,8 @@ impl Unsynced {
         }
     }
 
-    /// The last revision that a page from `from` on can have without waiting for the disk. Asks for
-    /// a load if there is none.
+    /// The last revision that a batch from `from` on can have without waiting for the disk. Asks
+    /// for a load if there is no such revision.
     fn last_readable(
         &mut self,
         from: Revision,
@@ -268,7 +268,7 @@ impl Unsynced {
         turn: &PollContext<'_>,
     ) -> Option<Revision> {
         let (first, newest) = (RevSub { main: from, sub: 0 }, turn.mark.revision);
-        // Loads read the newest state, which may lack compacted history.
+        // Loads read the newest state, which may lack compacted revisions.
         if !turn.loads_events || from < turn.mark.compacted {
             return Some(newest);
         }
@@ -304,38 +304,38 @@ impl Unsynced {
         }
     }
 
-    /// Takes a page of a large revision. After the last page its watchers move past the revision.
+    /// Takes a batch of a large revision. After the last batch its watchers move past the revision.
     fn collect_large(
         &mut self,
-        page: &EventBatch,
+        batch: &EventBatch,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
-        self.large.collect(page, watchers, turn)?;
-        if page.resume_at.is_none() {
-            let served = self.reading.range(..(page.upto.next(), i64::MIN));
+        self.large.collect(batch, watchers, turn)?;
+        if batch.resume_at.is_none() {
+            let served = self.reading.range(..(batch.upto.next(), i64::MIN));
             for (before, id) in served.copied().collect::<Vec<_>>() {
-                self.advance(before, id, &mut watchers[id], next_after(page, turn), turn.routes);
+                self.advance(before, id, &mut watchers[id], next_after(batch, turn), turn.routes);
             }
         }
         Ok(())
     }
 
-    /// Sends each reading watcher its events of a page. A watcher that does not get all of them
+    /// Sends each reading watcher its events of a batch. A watcher that does not get all of them
     /// reads the rest again.
-    fn send_page(
+    fn send_batch(
         &mut self,
-        mut page: EventBatch,
+        mut batch: EventBatch,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,
     ) -> Result<(), Fault> {
-        while let Some(&(before, id)) = self.reading.first().filter(|(next, _)| *next <= page.upto)
+        while let Some(&(before, id)) = self.reading.first().filter(|(next, _)| *next <= batch.upto)
         {
-            let (watcher, found) = (&mut watchers[id], page.found.remove(&id).unwrap_or_default());
+            let (watcher, found) = (&mut watchers[id], batch.found.remove(&id).unwrap_or_default());
             let unsent = send_past_events(id, watcher, &found, turn)?;
-            self.advance(before, id, watcher, unsent.or(next_after(&page, turn)), turn.routes);
+            self.advance(before, id, watcher, unsent.or(next_after(&batch, turn)), turn.routes);
             turn.budget.spend(1, 0);
-            // The page no longer has this watcher's unsent events.
+            // The batch no longer has this watcher's unsent events, so the next poll reads a new one.
             if unsent.is_some() || turn.budget.is_spent() {
                 return Ok(());
             }
@@ -365,13 +365,13 @@ impl Unsynced {
     }
 }
 
-/// The revision that a watcher needs after a whole page. `None` if it is up to date then.
-fn next_after(page: &EventBatch, turn: &PollContext<'_>) -> Option<Revision> {
-    (page.upto != turn.mark.revision || turn.announcing).then(|| page.upto.next())
+/// The revision that a watcher needs after a whole batch. `None` if it is up to date then.
+fn next_after(batch: &EventBatch, turn: &PollContext<'_>) -> Option<Revision> {
+    (batch.upto != turn.mark.revision || turn.announcing).then(|| batch.upto.next())
 }
 
 /// The state from which to read the changes from `from` to `to`, and the last revision that can be
-/// read in this page.
+/// read in this batch.
 fn source<'a>(
     from: RevSub,
     to: Revision,
@@ -385,8 +385,8 @@ fn source<'a>(
     Some((kept, if turn.log.has_all_from(from) { to } else { to.min(kept.mark().revision) }))
 }
 
-/// Sends a watcher its events of a page. After a long revision, or if reading previous pairs has spent
-/// the budget, returns the first revision that was not sent.
+/// Sends a watcher its events of a batch. After a long revision, or if reading previous pairs has
+/// spent the budget, returns the first revision that was not sent.
 fn send_past_events(
     id: i64,
     watcher: &mut Watcher,

@@ -25,9 +25,9 @@ pub enum Rules {
     Proposals,
     /// Clients use the leaders.
     LostEntries,
-    /// Members record their births, and an operator replaces them.
+    /// Members record their births (data directory ids), and an operator replaces members.
     ManualReplacement,
-    /// Members record their births, and run with `--auto-replace`.
+    /// Members record their births (data directory ids), and run with `--auto-replace`.
     AutomaticReplacement,
 }
 
@@ -41,7 +41,7 @@ impl Rules {
 #[derive(Clone, Copy, Debug, Hash)]
 pub struct Budget {
     pub puts: u8,
-    /// Also those that fail.
+    /// Elections, including failed ones.
     pub campaigns: u8,
     /// Steps in which messages are lost.
     pub cuts: u8,
@@ -51,7 +51,8 @@ pub struct Budget {
     pub repairs: u8,
     pub copies: u8,
     pub wipes: u8,
-    /// The greatest length of a log. A member without a majority can propose its birth for ever.
+    /// The greatest length of a log. A member without a majority can propose its birth (data
+    /// directory id) forever.
     pub entries: u64,
 }
 
@@ -93,7 +94,7 @@ impl Budget {
 #[derive(Clone, Hash)]
 pub enum Machine {
     Running(Arc<Process>),
-    /// It has no data directory, and may claim the place of a member.
+    /// The machine has no data directory, and may ask to replace a member.
     Empty {
         claim: Option<MemberId>,
     },
@@ -111,7 +112,7 @@ impl Hash for Delayed {
     }
 }
 
-/// A member that runs from an older copy of its disk, while no promise covers it.
+/// A member that runs from an older copy of its disk, in a case that Holdfast's guarantees do not cover.
 #[derive(Clone, Copy, Debug, Hash)]
 pub struct OlderCopy {
     pub machine: u8,
@@ -191,7 +192,8 @@ impl Cluster {
         self.running().map(|(_, process)| process.disk.last().index.0).max().unwrap_or(0)
     }
 
-    /// The possible steps. After an exception only elections follow, to show its consequence.
+    /// The possible steps. After a case outside the guarantees, only elections follow, to show its
+    /// consequence.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = (0..self.delayed.len()).map(Step::Deliver).collect();
         steps.extend(self.copy.as_ref().map(|_| Step::Restore));
@@ -412,7 +414,8 @@ impl Cluster {
     }
 }
 
-/// Whether a process has committed the birth of a member, or has met that member in this run.
+/// Whether a process has committed a member's birth (data directory id), or has met that member in
+/// this run.
 pub fn remembers(process: &Summary, member: MemberId) -> bool {
     process.memory.met.contains(&member)
         || process.disk.records_birth(member, process.status.commit)

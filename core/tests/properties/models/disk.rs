@@ -20,7 +20,6 @@ pub fn url(machine: u8) -> String {
     format!("http://machine-{machine}")
 }
 
-/// The members that the cluster begins with.
 pub fn founders() -> Vec<Member> {
     let founder = |machine: u8| Member {
         id: MemberId(machine.into()),
@@ -113,7 +112,7 @@ impl Disk {
         at.index <= self.checkpoint.meta.at.index || self.entries.iter().any(|entry| entry.at == at)
     }
 
-    /// Whether an entry up to `upto` records a birth for the member.
+    /// Whether an entry up to `upto` records a birth (data directory id) for the member.
     pub fn records_birth(&self, of: MemberId, upto: Index) -> bool {
         let entries = self.entries.iter().filter(|entry| entry.at.index <= upto);
         let entries = entries.filter(|entry| entry.kind == EntryKind::Normal);

@@ -15,7 +15,7 @@ use super::member::{ELECTION_TICKS, Event, Parcel, Summary};
 use super::process::Turns;
 use super::step::Lost;
 
-/// Longer than any election timeout, and than the wait before a claimed member is replaced.
+/// Longer than any election timeout, and than the wait before a member is replaced automatically.
 const TICKS_MAX: u32 = 2 * ELECTION_TICKS + 2;
 const PARCELS_MAX: usize = 1000;
 
@@ -54,7 +54,7 @@ struct Exchange<'a> {
     turns: &'a mut Turns,
     topic: Topic,
     ends: [(u8, MemberId); 2],
-    /// With the end that receives each parcel.
+    /// The parcels in transit, each with the end of the connection that receives it.
     in_transit: VecDeque<(usize, Parcel)>,
 }
 
@@ -80,7 +80,7 @@ impl Exchange<'_> {
         panic!("two members do not fall silent");
     }
 
-    /// Time passes at the first end until it speaks.
+    /// Advances the clock at the first end of the connection until that end sends something.
     fn await_question(&mut self) {
         (0..TICKS_MAX).any(|_| self.give(0, Event::Tick));
         self.deliver_all();
@@ -123,8 +123,8 @@ impl Cluster {
         self.ledger.sights.insert(sight);
     }
 
-    /// One heartbeat passes. Births and replacements wait for timers, so with them heartbeats pass
-    /// until something changes.
+    /// Lets one heartbeat pass. Births (data directory ids) and replacements wait for timers, so in
+    /// models with them, heartbeats pass until something changes.
     pub fn replicate(&mut self, leader: u8, follower: u8, lost: Lost, turns: &mut Turns) {
         let knew_of_loss = self.summary(follower).is_some_and(Summary::knows_of_loss);
         let Some(mut exchange) = self.connect([leader, follower], Topic::Replication(lost), turns)
@@ -153,7 +153,8 @@ impl Cluster {
         if !knew_of_loss && self.summary(follower).is_some_and(Summary::knows_of_loss) {
             self.ledger.sights.insert(Sight::LossTold);
         }
-        // The first case of `raft/older_copy.rs`: the others have committed an entry since.
+        // The first safe case of `raft/older_copy.rs`: the other members have committed an entry
+        // since the copy's member stopped.
         let committed = self.ledger.committed.last_key_value();
         self.older_copy.take_if(|copy| {
             committed
@@ -217,7 +218,7 @@ impl Cluster {
         Some(exchange)
     }
 
-    /// Decides whether the promises cover this connection of a member to a peer.
+    /// Records whether Holdfast's guarantees cover this connection of a member to a peer.
     fn note_exceptions(&mut self, machine: u8, own: &Summary, peer: &Summary, topic: Topic) {
         let (id, birth) = (own.disk.id, own.disk.birth);
         let is_reborn =
@@ -225,7 +226,7 @@ impl Cluster {
         if is_reborn && self.rules == Rules::ManualReplacement && !remembers(peer, id) {
             self.ledger.exception = Some(Exception::BirthForgotten);
         }
-        // The second case of `raft/older_copy.rs`: the leader is the first to talk to the member.
+        // The second safe case of `raft/older_copy.rs`: the leader is the first to talk to the member.
         let Some(copy) = self.older_copy.take_if(|copy| copy.machine == machine) else { return };
         let is_leader = peer.leads() && peer.status.term == copy.term;
         if !is_leader || !matches!(topic, Topic::Replication(_)) {

@@ -25,13 +25,14 @@ pub enum Breach {
 pub enum Exception {
     /// An older copy of a disk has talked to a peer that cannot know what the copy lacks.
     CopyUnnoticed,
-    /// The same, and that peer leads the member's last term.
+    /// Like `CopyUnnoticed`, and that peer is the leader of the member's last term.
     CopyUnnoticedByLeader,
-    /// A used id has come back with an empty disk, and no peer that was asked remembers its birth.
+    /// A used id has come back with an empty disk, and no peer that was asked remembers its birth
+    /// (data directory id).
     BirthForgotten,
 }
 
-/// A situation in the last step that a model must reach.
+/// A situation that a model must reach at least once. It is noted for the last step only.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sight {
     /// A forwarded proposal has reached the leader of a later term.
@@ -53,7 +54,7 @@ pub struct Ledger {
     pub committed: BTreeMap<Index, Term>,
     /// The candidate that each machine has voted for in each term.
     pub votes: BTreeMap<(u8, Term), MemberId>,
-    /// The birth with which each id has first connected to a peer.
+    /// The birth (data directory id) with which each member id has first connected to a peer.
     pub births: BTreeMap<MemberId, u64>,
     pub breaches: BTreeSet<Breach>,
     pub exception: Option<Exception>,
@@ -73,7 +74,7 @@ impl Ledger {
         }
     }
 
-    /// Notes what an event has made of a process.
+    /// Records how an event has changed a process.
     pub fn observe(&mut self, before: &Summary, after: &Summary) {
         if after.memory.version_max > 1 {
             self.breaches.insert(Breach::AppliedTwice);

@@ -1,13 +1,13 @@
 //! A member that knows that it has lost entries never helps to elect a leader that lacks a committed
 //! entry (`raft/older_copy.rs`, `node/repair/log.rs`).
 //!
-//! A member knows it from its disk if its log is damaged. It knows it from the leader if its disk is
-//! an older copy. The model itself decides whether the leader could have noticed the copy, so a
-//! leader that fails to tell the member breaks the property, too.
+//! A member with a damaged log learns of the loss from its disk. A member whose disk is an older
+//! copy learns of it from the leader. The model itself decides whether the leader could have
+//! noticed the copy, so a leader that fails to tell the member breaks the property, too.
 //!
-//! The promise leaves out an older copy whose first peer has no acknowledgement from it in its last
-//! term, unless the other members have committed an entry since. The model shows that a committed
-//! entry can be lost then.
+//! The guarantee has one exception: an older copy first contacts a peer that has no acknowledgement
+//! from it in its last term, and the other members have committed no entry since. The model shows
+//! that a committed entry can be lost then.
 
 use stateright::Property;
 
@@ -86,7 +86,7 @@ fn loses_entry(cluster: &Cluster, exception: Exception) -> bool {
 }
 
 #[test]
-fn a_member_with_a_known_loss_elects_only_complete_leaders() {
+fn a_member_with_a_known_loss_elects_only_leaders_with_all_committed_entries() {
     chosen(&[DAMAGE, COPY], &LARGE).into_iter().for_each(|bounds| scenario(bounds).check());
 }
 

@@ -70,7 +70,7 @@ pub enum Event {
     Shipped(MemberId, bool),
 }
 
-/// What a process has done about one event.
+/// A process's reaction to one event.
 #[derive(Debug, Default)]
 pub struct Reaction {
     pub sent: Vec<(MemberId, Parcel)>,
@@ -81,13 +81,13 @@ pub struct Reaction {
 /// What the model has seen going into and out of a process. The process keeps it only in memory.
 #[derive(Clone, Debug, Default, Hash, PartialEq)]
 pub struct Memory {
-    /// The peers that it has connected to, if births are recorded.
+    /// The peers that the process has connected to, if births (data directory ids) are recorded.
     pub met: BTreeSet<MemberId>,
     /// While it leads: the highest acknowledgement of each follower in this term.
     pub acknowledged: BTreeMap<MemberId, Index>,
     /// While it leads: the run of each such follower at its last connection.
     runs: BTreeMap<MemberId, Incarnation>,
-    /// While its log is short: the fingerprint of each peer's last answer about its log.
+    /// While the log lacks entries: the fingerprint of each peer's last answer about its log.
     answers: BTreeMap<MemberId, u64>,
     /// The keys of unanswered puts, and the terms in which this member has proposed those puts.
     pub waiting: BTreeMap<u8, BTreeSet<Term>>,
@@ -104,7 +104,7 @@ pub struct Summary {
     pub run: Incarnation,
     pub status: Status,
     pub memory: Arc<Memory>,
-    /// These three follow from the log and the applied index.
+    /// This field and the next two are derived from the log and the applied index.
     pub known: Arc<Membership>,
     pub introduction: Arc<Introduction>,
     pub listing: Arc<Listing>,
@@ -402,7 +402,7 @@ impl Member {
     }
 }
 
-/// No budget has more puts.
+/// The most puts that any model's budget allows.
 const KEYS_MAX: usize = 4;
 
 fn put(key: u8) -> Op {

@@ -20,7 +20,7 @@ pub struct Process {
     number: u64,
     origin: Origin,
     pub summary: Summary,
-    /// What it did about its last event.
+    /// The process's reaction to its last event.
     pub reaction: Reaction,
     pub fingerprint: u64,
 }
@@ -58,9 +58,9 @@ impl Process {
 #[derive(Default)]
 pub struct Turns {
     count: u64,
-    /// By the fingerprint of the start.
+    /// The new processes, by the hash of their start parameters.
     started: BTreeMap<u64, Arc<Process>>,
-    /// By the number of the process before the event.
+    /// The processes after one more event, by the number of the process before that event.
     successors: BTreeMap<u64, Vec<Arc<Process>>>,
     /// The node of each member that ran last, and the number of its process.
     running: BTreeMap<MemberId, (u64, Member)>,

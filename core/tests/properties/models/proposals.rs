@@ -3,7 +3,8 @@
 //! Clients put keys through any member. A forwarded proposal arrives at any later time, or never.
 //! Each key is put by one request, so a key with version 2 shows a command that was applied twice.
 //!
-//! Leaves out a network that delivers one proposal twice. Connections between members do not.
+//! Leaves out a network that delivers one proposal twice, because connections between members never
+//! do that.
 
 use stateright::Property;
 

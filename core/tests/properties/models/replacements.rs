@@ -4,10 +4,10 @@
 //! its member. Or the process and the leader replace the member by themselves. Votes are counted by
 //! machine, so a member and its successor count as one.
 //!
-//! The promise needs a peer that remembers the member's birth. If an operator starts an empty disk
-//! under a used id, each peer that the process reaches must remember it. With automatic
-//! replacement one such peer is enough. The model shows a second vote without such a peer. It also
-//! shows that an operator can promote a learner whose birth is not recorded yet.
+//! The guarantee needs a peer that remembers the member's birth (random id of its data directory). If an
+//! operator starts an empty disk under a used id, each peer that the process reaches must remember the
+//! birth. With automatic replacement one such peer is enough. The model shows a second vote without such a
+//! peer. It also shows that an operator can promote a learner whose birth is not recorded yet.
 
 use stateright::Property;
 
@@ -23,7 +23,7 @@ const ONE_VOTE: &str = "a machine votes once in a term";
 const MEETING: [Step; 2] =
     [Step::Repair { machine: 1, peer: 3 }, Step::Repair { machine: 2, peer: 3 }];
 
-/// The log is too short for a replacement.
+/// An empty disk returns under its old id. The limit on entries is too low for a replacement.
 const REBIRTH: Bounds = Bounds {
     openings: &[&[Step::elect(1, 3)]],
     budget: Budget { wipes: 1, campaigns: 1, entries: 6, ..Budget::NONE },
@@ -52,13 +52,13 @@ fn scenario(rules: Rules, bounds: Bounds, mut properties: Vec<Property<Search>>)
         }),
     ]);
     let (second, third) = ([Step::replicate(1, 2); 5], [Step::replicate(1, 3); 5]);
-    // With automatic replacement, founders hold their first election only when all have met.
+    // With automatic replacement, the initial members hold their first election only when all have met.
     let (meeting, forgetting): (&[Step], &[Step]) = match rules {
         Rules::AutomaticReplacement => (&MEETING, &[Step::Restart(2)]),
         _ => (&[], &[]),
     };
     let all_births = [meeting, &[Step::elect(1, 2)], &second[..], &third, &second].concat();
-    // n2 does not know the birth of n3.
+    // n2 does not know the birth (data directory id) of n3.
     let one_is_behind = [meeting, &[Step::elect(1, 2)], &second[..], forgetting, &third].concat();
     Scenario { rules, foundings: vec![all_births, one_is_behind], bounds, properties }
 }
@@ -99,7 +99,8 @@ fn replacement(rules: Rules, bounds: Bounds) -> Scenario {
     scenario(rules, bounds, properties)
 }
 
-/// For each successor that a member lists as a voter: whether that member's log has its birth.
+/// For each successor that a member lists as a voter: whether that member's log has the successor's
+/// birth (data directory id).
 fn successors_with_vote(cluster: &Cluster) -> impl Iterator<Item = bool> {
     cluster.running().flat_map(|(_, process)| {
         let successors = process.known.voters().filter(|voter| voter.id.0 > SUCCESSOR_STEP);

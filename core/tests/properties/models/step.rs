@@ -16,7 +16,7 @@ pub enum Step {
         follower: u8,
         lost: Lost,
     },
-    /// The forwarded proposal at this place in the network arrives.
+    /// The forwarded proposal with this index in the network arrives.
     Deliver(usize),
     /// The leader saves its state, and drops its log up to there.
     Checkpoint(u8),
@@ -56,9 +56,9 @@ pub const FOUNDING: [Step; 3] = [Step::elect(1, 2), Step::replicate(1, 2), Step:
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Lost {
     Nothing,
-    /// The requests for a vote, or the entries. PreVote and heartbeats arrive.
+    /// The requests for a vote, or the entries, are lost. PreVote and heartbeats arrive.
     Requests,
-    /// The votes, or the acknowledgements of entries.
+    /// The votes, or the acknowledgements of entries, are lost.
     Answers,
 }
 

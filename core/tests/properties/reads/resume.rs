@@ -18,7 +18,7 @@ fn watch(keys: KeyRange, start: i64) -> WatchRequest {
 
 const STREAM: WatchStreamId = WatchStreamId(1);
 
-/// A hub with one watcher of `keys`.
+/// The watch state of an edge with one watcher of `keys`.
 fn resuming(world: &World, keys: KeyRange, start: i64, has_loads: bool) -> Hub {
     let hub = Hub::new(HubOptions::default(), world.store.mark());
     let mut hub = if has_loads { hub.with_event_loads() } else { hub };
@@ -59,7 +59,7 @@ fn resume(world: &World, keys: KeyRange, has_loads: bool) -> (usize, usize) {
 }
 
 #[test]
-fn a_watcher_of_quiet_keys_resumes_at_the_same_cost_behind_ten_times_the_history() {
+fn a_watcher_of_quiet_keys_resumes_at_the_same_cost_when_ten_times_as_far_behind() {
     let costs = [1000, 10_000].map(|keys| {
         let mut world = World::with_keys(keys);
         [60, 61, 60].into_iter().for_each(|key| world.put(key));
@@ -72,7 +72,8 @@ fn a_watcher_of_quiet_keys_resumes_at_the_same_cost_behind_ten_times_the_history
     assert!(costs[0].iter().all(|(cost, events)| *cost < 80 && *events == 14), "{costs:?}");
 }
 
-/// Each search for the watcher's changes needs a load, and would be worth it again after that load.
+/// Each search for the watcher's changes needs a load, and the writes during that load would
+/// justify another search.
 #[test]
 fn a_watcher_gets_synced_although_writes_arrive_during_each_load() {
     let mut world = World::with_keys(200);
@@ -97,7 +98,7 @@ fn a_watcher_gets_synced_although_writes_arrive_during_each_load() {
 }
 
 #[test]
-fn a_search_reads_only_a_few_pages_of_large_values_before_the_first_event() {
+fn a_search_reads_only_a_few_batches_of_large_values_before_the_first_event() {
     let mut world = World::with_keys(0);
     for _ in 0..40 {
         let value = vec![0; 1 << 20].into();
@@ -110,7 +111,7 @@ fn a_search_reads_only_a_few_pages_of_large_values_before_the_first_event() {
 }
 
 #[test]
-fn a_search_reads_only_a_few_pages_of_large_previous_values_before_the_first_event() {
+fn a_search_reads_only_a_few_batches_of_large_previous_values_before_the_first_event() {
     let mut world = World::with_keys(0);
     for key in 0..40 {
         let value = vec![0; 1 << 20].into();
@@ -126,8 +127,8 @@ fn a_search_reads_only_a_few_pages_of_large_previous_values_before_the_first_eve
     assert!(cost < 40 + 30, "{cost} rows and records");
 }
 
-/// The key 61 was created at r63, which is on the disk. It is the watcher's first change, or its
-/// previous pair.
+/// The key 61 was created at r63, which is on the disk. That record is the watcher's first change,
+/// or the previous pair of that change.
 #[test]
 fn a_poll_reads_no_change_from_the_disk_that_has_left_the_cache_since_the_search() {
     for (start, expected) in [(2, 2), (100, 1)] {
@@ -151,7 +152,7 @@ fn a_poll_reads_no_change_from_the_disk_that_has_left_the_cache_since_the_search
 
 /// etcd's client resumes the watchers of a stream one after the other.
 #[test]
-fn a_quiet_watcher_that_joins_a_busy_one_costs_the_same_behind_ten_times_the_history() {
+fn a_quiet_watcher_that_joins_a_busy_one_costs_the_same_when_ten_times_as_far_behind() {
     let costs = [2000, 20_000].map(|puts| {
         let mut world = World::with_keys(10);
         (0..puts).for_each(|_| world.put(9));

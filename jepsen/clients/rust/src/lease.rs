@@ -1,4 +1,4 @@
-//! Leases: grant, keepalive, what is left of one, all of them, revoke.
+//! Leases: grant, keepalive, time to live, list, revoke.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The services Lock and Election: whoever comes second waits, and follows.
+//! The services Lock and Election: the second client waits, and succeeds the first.
 
 use std::pin::pin;
 use std::time::Duration;

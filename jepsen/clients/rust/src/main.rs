@@ -1,7 +1,7 @@
 //! The stock Rust client against one endpoint: one line per check, exit code 1 at the first failure.
 //!
-//! A check fails with what is not as it should be, or with [`Skipped`]. It has the same name as with the other
-//! clients.
+//! A check fails with a description of the mismatch, or with [`Skipped`]. Each check has the same
+//! name as in the other clients.
 
 use std::error::Error;
 use std::fmt::{self, Debug, Display, Formatter};
@@ -79,7 +79,7 @@ fn file(variable: &str) -> Result<Vec<u8>, Box<dyn Error>> {
     Ok(std::fs::read(&path).map_err(|error| format!("{path}: {error}"))?)
 }
 
-/// Says how a check ended, after a minute at the latest.
+/// Runs a check with a timeout of one minute, and prints its result.
 async fn check(name: &str, run: impl Future<Output = Outcome>) -> Outcome {
     match tokio::time::timeout(Duration::from_secs(60), run).await {
         Ok(Ok(())) => println!("ok {name}"),

@@ -21,13 +21,13 @@ pub async fn hash(client: &mut Client) -> Outcome {
     let mut hashes = BTreeSet::new();
     for member in client.member_list().await?.members() {
         let mut there = connect(member.client_urls(), ConnectOptions::new()).await?;
-        there.get(A, None).await?; // what can be read has arrived
+        there.get(A, None).await?; // a linearizable read waits until the member has caught up
         hashes.insert(there.hash_kv(revision).await?.hash());
     }
     expect(hashes.len() == 1, "one hash", hashes)
 }
 
-/// A snapshot is blocks of 512 bytes with the SHA-256 of them behind.
+/// A snapshot consists of blocks of 512 bytes, followed by their SHA-256.
 pub async fn snapshot(client: &mut Client) -> Outcome {
     let mut pieces = client.snapshot().await?;
     let (mut length, mut left) = (0, 0);
@@ -43,7 +43,6 @@ pub async fn defragment(client: &mut Client) -> Outcome {
     Ok(())
 }
 
-/// The leader is asked to hand over to another member.
 pub async fn move_leader(client: &mut Client) -> Outcome {
     let list = client.member_list().await?;
     let before = client.status().await?.leader();
@@ -57,7 +56,7 @@ pub async fn move_leader(client: &mut Client) -> Outcome {
     expect(after == next, "the other member leads", after)
 }
 
-/// While there is no space, nothing is written.
+/// Writes fail while the NOSPACE alarm is raised.
 pub async fn alarms(client: &mut Client) -> Outcome {
     let status = client.status().await?;
     let mut here = AlarmOptions::new();

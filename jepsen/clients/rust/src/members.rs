@@ -1,7 +1,7 @@
 //! Members: a learner is added, promoted and removed.
 //!
-//! With `SPARE_MEMBER`, the peer URL of a process that joins as soon as it is added, the promotion takes place.
-//! Without it nobody comes, and the promotion must be refused.
+//! `SPARE_MEMBER` is the peer URL of a process that joins as soon as it is added. If it is set, the
+//! promotion must succeed. Otherwise the learner never starts, and the promotion must be refused.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ fn is_not_in_sync(error: &Error) -> bool {
     matches!(error, Error::GRpcStatus(status) if status.message().contains(NOT_IN_SYNC))
 }
 
-/// Compares what the list says of a member; it says nothing of one that is gone. The library asks for the list
-/// as this server knows it, so a read goes first: what can be read has arrived.
+/// Checks a member's role in the member list; `None` means that it is not listed. The library gets
+/// the server's local list, so a linearizable read first lets the server catch up.
 async fn expect_member(client: &mut Client, id: u64, role: Option<&str>) -> Outcome {
     client.get(PREFIX, None).await?;
     let list = client.member_list().await?;

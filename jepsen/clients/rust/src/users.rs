@@ -1,4 +1,4 @@
-//! Users and roles: with them on, a user reaches the range of its role and nothing else.
+//! Users and roles: with authentication on, a user can access only the range of its role.
 
 use etcd_client::{Client, ConnectOptions, Error, Permission};
 
@@ -43,7 +43,7 @@ async fn login(
     connect(&[endpoint], ConnectOptions::new().with_user(name, password)).await
 }
 
-/// Deletes the users and roles of this check that are there.
+/// Deletes the users and roles of this check, if they exist.
 async fn forget(client: &mut Client) -> Outcome {
     let is_ours = |name: &&String| [ROOT.0, USER.0].contains(&name.as_str());
     for user in client.user_list().await?.users().iter().filter(is_ours) {

@@ -1,4 +1,4 @@
-//! Watches: history from a revision on, then what happens live, each with what was there before.
+//! Watches: past events from a revision on, then live events, each with its previous pair.
 
 use etcd_client::{Client, WatchOptions};
 

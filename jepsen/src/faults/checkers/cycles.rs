@@ -32,7 +32,7 @@ pub(super) const CHECKER: Checker = Checker {
     check,
 };
 
-/// The number of a component's edges through which a short cycle is searched.
+/// The most edges of a component from which the search for a short cycle starts.
 const SEARCHES_MAX: usize = 200;
 
 /// The value of a variant is its cost, so that the search prefers short and simple cycles.
@@ -47,7 +47,7 @@ enum Edge {
     RealTime = 13,
 }
 
-/// The first nodes are the operations of the history. The others are moments.
+/// The first nodes are the operations of the operation history. The other nodes are points in time.
 type Graph = DiGraph<(), Edge>;
 
 fn check(history: &[Operation]) -> Verdict {
@@ -82,7 +82,7 @@ fn check(history: &[Operation]) -> Verdict {
     verdict
 }
 
-/// What the history says about one list. Each entry begins with the position of an operation.
+/// What the operation history says about one list. Each entry begins with the position of an operation.
 struct List<'a> {
     key: &'a str,
     reads: Vec<(usize, Vec<&'a str>)>,
@@ -136,7 +136,8 @@ impl<'a> List<'a> {
     }
 }
 
-/// Connects the transactions through a chain of moments, which needs only a few edges for each.
+/// Adds the real-time order through a chain of points in time, which needs only a few edges per
+/// transaction.
 fn add_real_time(graph: &mut Graph, history: &[Operation], committed: &BTreeSet<usize>) {
     let answered = committed.iter().filter(|at| history[**at].answer().is_some());
     let ends: BTreeSet<_> = answered.map(|at| (history[*at].ended, *at)).collect();
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_serial_history_is_legal() {
+    fn a_serial_operation_history_is_legal() {
         let first = lists(&[("x", "")], &[("x", "a"), ("y", "b")]);
         let late = unknown(lists(&[], &[("x", "a c")]));
         let reads = [lists(&[("x", "a"), ("y", "b")], &[]), lists(&[("x", "a c")], &[])];

@@ -1,4 +1,4 @@
-//! Builds small histories for the tests of the checkers.
+//! Builds small operation histories for the tests of the checkers.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub fn during(operation: Operation, began: u64, ended: u64) -> Operation {
     Operation { began, ended, ..operation }
 }
 
-/// Lets the operations without times follow each other.
+/// Gives consecutive times to the operations that have none.
 pub fn in_order(operations: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
     let timed = |(at, operation): (u64, Operation)| match operation.ended.is_zero() {
         true => during(operation, 10 * at, 10 * at + 5),

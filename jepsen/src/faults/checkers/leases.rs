@@ -6,7 +6,7 @@
 //! 2. After a revocation is acknowledged, no linearizable read finds the keys.
 //! 3. All keys of a lease are deleted at one revision.
 //!
-//! The clients check at the end of a history that every abandoned lease has expired.
+//! At the end of an operation history, the clients check that every abandoned lease has expired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,7 +87,8 @@ impl Lease<'_> {
         }
     }
 
-    /// Checks law 1 for an operation that shows that the keys are gone.
+    /// Checks that the lease has lasted for its TTL (law 1). The operation at `proof` shows that
+    /// its keys are gone.
     fn check_end(&self, proof: usize, verdict: &mut Verdict) {
         let gone = self.history[proof].ended;
         if self.revocations().any(|(_, revoke)| revoke.began <= gone) {
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_takes_all_keys_at_once() {
+    fn a_revocation_deletes_all_keys_of_its_lease_at_once() {
         let revoke = || call(Call::Revoke { lease: 7 }, 3, &[]);
         let keys = [pair("l/a", "1", 2), pair("l/b", "1", 2)];
         legal(&CHECKER, leased([unknown(revoke()), list("l/", 2, &keys), list("l/", 3, &[])]));

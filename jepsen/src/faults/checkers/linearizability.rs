@@ -35,9 +35,9 @@ struct Register;
 #[derive(Clone, Debug)]
 struct Access {
     position: usize,
-    /// The values that the register had, according to the answer and to a guard that held.
+    /// The values that the register had, according to the answer and to a compare that succeeded.
     found: Vec<Option<String>>,
-    /// The value of a guard that failed.
+    /// The expected value of a compare that failed.
     not_found: Option<String>,
     written: Option<Option<String>>,
 }
@@ -118,8 +118,8 @@ fn step(position: usize, operation: &Operation, key: &str) -> Option<Step> {
     })
 }
 
-/// Drops operations while the rest stays illegal. A write stays while another operation has seen
-/// its value. Otherwise the rest would be illegal for a reason that the history does not have.
+/// Drops operations while the rest stays illegal. A write stays while another operation has seen its
+/// value. Otherwise the rest would be illegal for a reason that is not in the operation history.
 fn shrink(mut steps: Vec<Step>) -> Vec<Step> {
     let began = Instant::now();
     loop {

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_and_tokens_must_rise() {
+    fn the_counter_and_the_fencing_tokens_under_a_lock_must_rise() {
         let after_first = |value| [put(area::COUNTER, "1 5", 6), put(area::COUNTER, value, 9)];
         legal(&CHECKER, after_first("2 8"));
         only(&CHECKER, after_first("1 8"), "is lost");

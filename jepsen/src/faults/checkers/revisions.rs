@@ -5,8 +5,8 @@
 //! 1. A linearizable call is answered at a revision that is at least that of every earlier answer.
 //!    A write gets a higher one.
 //! 2. No two requests write at the same revision.
-//! 3. A key has one value at a revision. A client has written that value, and all its writes of that
-//!    request have this revision.
+//! 3. A key has one value at a revision. A client has written that value, and all writes of the
+//!    same request have this revision.
 //! 4. A read at a revision returns the last change of each key up to that revision. This holds for
 //!    serializable reads and on every member, so members that differ break it.
 
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_goes_only_if_a_client_may_have_deleted_it() {
+    fn a_key_may_vanish_only_if_a_client_may_have_deleted_it() {
         only(&CHECKER, [put("a", "1", 2), get("a", 3, &[])], "lacks");
         legal(&CHECKER, [put("a", "1", 2), unknown(delete("a", 0)), get("a", 3, &[])]);
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_needs_a_writer() {
+    fn a_value_that_no_client_has_written_is_an_anomaly() {
         only(&CHECKER, [serializable(2, "1", 2)], "nobody wrote");
         only(&CHECKER, [missed(put("a", "1", 1)), serializable(2, "1", 2)], "failed");
     }

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_element_may_come_late_but_never_goes() {
+    fn an_element_of_a_set_may_appear_late_but_must_never_vanish() {
         let (with, without) = (list("set/", 2, &[pair("set/a", "1", 2)]), list("set/", 2, &[]));
         let (add, unsure) = (put("set/a", "1", 2), unknown(put("set/a", "1", 2)));
         legal(&CHECKER, [unsure.clone(), without.clone(), with.clone()]);

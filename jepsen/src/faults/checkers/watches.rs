@@ -1,8 +1,8 @@
 //! Checks the responses of watches, also across their moves to other members.
 //!
-//! Each response covers the revisions from the first that its watcher lacked to that of its last
-//! event. A progress report covers them up to its own revision. The checker `revisions` compares
-//! the values of the events with the writes.
+//! Each response covers the revisions from the first one that its watcher lacked up to its last
+//! event. A progress report covers the revisions up to its header's. The checker `revisions`
+//! compares the values of the events with the writes.
 
 use std::collections::BTreeSet;
 

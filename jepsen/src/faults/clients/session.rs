@@ -1,4 +1,4 @@
-//! One client. It makes one call at a time, and records each in the history.
+//! One client. It makes one call at a time, and records each in the operation history.
 //!
 //! The client never repeats a request. After an error, and sometimes without one, it moves to a
 //! random member. A call is not recorded if no connection could be made, because nothing was sent.
@@ -15,7 +15,7 @@ use crate::dice::Dice;
 use crate::faults::history::{Answer, Call, Consistency, Operation, Outcome, Txn};
 use crate::faults::observer::Observer;
 
-/// The longest time of a call.
+/// The timeout for a call.
 pub(super) const CALL_MAX: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Session {
@@ -66,7 +66,7 @@ impl Session {
         self.move_to(member);
     }
 
-    /// The connection to the present member. If there is none, the client moves on.
+    /// The connection to the current member. If connecting fails, the client moves to a random member.
     pub async fn wire(&mut self) -> Option<Wire> {
         let setting = &self.shared.setting;
         if self.wire.is_none() {
@@ -123,13 +123,14 @@ impl Session {
     }
 }
 
-/// A member could hide lost events by claiming a compaction, because a watcher then lists again.
+/// Detects a "compacted" error that no compaction explains. A member could hide lost events with
+/// such an error, because the watcher then lists again.
 fn false_refusal(call: &Call, outcome: &Outcome, observer: &Observer) -> Option<String> {
     let Outcome::Refused(reason) = outcome else { return None };
     let needed = match call {
         Call::Watch { from: revision, .. }
         | Call::List { consistency: Consistency::AtRevision(revision), .. } => *revision,
-        // The later pages of a list ask for a revision that the history does not have.
+        // The later pages of a list ask for a revision that the operation history does not record.
         _ => 0,
     };
     let is_false = reason.contains("compacted") && !observer.may_be_compacted(needed);
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_compaction_that_was_sent_excuses_a_refusal() {
+    fn a_compacted_error_is_accepted_only_after_such_a_compaction_was_sent() {
         let (observer, refused) = (Observer::new(1), Outcome::Refused("compacted at r9".into()));
         let is_false = |from| {
             false_refusal(&Call::Watch { prefix: "w/".into(), from }, &refused, &observer).is_some()

@@ -67,7 +67,7 @@ impl Watcher {
                 Ok(response) => self.take(&wire, &response.ok()??)?,
                 Err(_) => {
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // If the channel is full, a request is under way already.
+                    // If the channel is full, a request is pending already.
                     drop(requests.try_send(WatchRequest { request_union: Some(progress) }));
                 }
             }

@@ -1,6 +1,6 @@
-//! Turns the calls of a history into requests of etcd's API, and the responses into answers.
+//! Turns the calls of an operation history into requests of etcd's API, and the responses into answers.
 //!
-//! Worked example: in history 2, the key `set/a` is `h2/set/a` in the store.
+//! Worked example: in operation history 2, the key `set/a` is `h2/set/a` in the store.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -90,7 +90,7 @@ impl Wire {
         if event.r#type() == EventType::Delete { Version { value: None, ..pair } } else { pair }
     }
 
-    /// Reads in pages. All pages after the first ask for the revision of the first.
+    /// Reads a list with pagination. All pages of the list ask for the revision of the first page.
     async fn list(&self, prefix: &str, consistency: Consistency) -> Result<Answer, Status> {
         let mut request = pb::RangeRequest {
             range_end: self.end(prefix),

@@ -27,10 +27,10 @@ struct Tool {
     code_for_changes: i32,
 }
 
-/// Writes into the files that are there.
+/// `cp` overwrites existing files in place.
 const CP: Tool = Tool { name: "cp", script: r#"cp -a "$@" "$0""#, code_for_changes: 1 };
 
-/// Replaces the files that are there by new ones.
+/// `tar` replaces existing files by new ones.
 const TAR: Tool = Tool {
     name: "tar",
     script: r#"tar -cf - "$@" | tar -xf - -C "$0""#,
@@ -38,7 +38,7 @@ const TAR: Tool = Tool {
     code_for_changes: 0,
 };
 
-/// Takes long enough for many writes between two files.
+/// `rsync` is throttled, so that many writes happen between the copies of two files.
 const RSYNC: Tool = Tool {
     name: "rsync",
     script: r#"rsync -a --ignore-times --bwlimit=30m "$@" "$0""#,

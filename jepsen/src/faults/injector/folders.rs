@@ -1,8 +1,8 @@
 //! An operator's mistakes with folders: `member` is swapped or moved away under a running process, or
 //! a volume is mounted after the start.
 //!
-//! Laws for Holdfast, beside those of the checkers:
-//! 1. A member whose folder has lost its path stops acknowledging writes, and does not end.
+//! Laws for Holdfast, in addition to those of the checkers:
+//! 1. A member whose folder is no longer at its path stops acknowledging writes, and does not exit.
 //! 2. It changes nothing at that path.
 //! 3. It serves again without a restart when its folder is back.
 //! 4. After a late mount, it needs a restart only if it has made a log below the mount point.
@@ -20,7 +20,7 @@ use crate::harness::Side;
 
 /// A mistake that lasts until the end of its episode.
 pub(super) enum Mistake {
-    /// The folder `member` is aside. `found` lists what has its path.
+    /// The folder `member` was moved aside. `found` lists what is at its original path.
     Aside { victim: usize, found: String, is_swapped: bool },
     /// The volume is mounted over the folder `hidden`.
     Mounted { victim: usize, hidden: File },
@@ -37,7 +37,7 @@ impl Mistake {
 }
 
 impl Injector<'_> {
-    /// Moves `member` of a running process aside. For a swap, a copy of it gets the path.
+    /// Moves the folder `member` of a running process aside. For a swap, a copy takes its place.
     pub(super) async fn move_folder(
         &mut self,
         fault: Fault,
@@ -81,7 +81,7 @@ impl Injector<'_> {
         Ok(format!("the volume of {} is mounted {delay:.1?} after its start", members(&[victim])))
     }
 
-    /// Does what an operator does who notices the mistake.
+    /// Corrects the mistake, as an operator would.
     pub(super) fn correct_mistake(&mut self) -> Result<(), String> {
         match self.mistake.take() {
             Some(Mistake::Aside { victim, found, is_swapped }) => {
@@ -91,7 +91,7 @@ impl Injector<'_> {
                     return Err(format!("{name} has written to {path}, which was not its folder"));
                 }
                 if is_swapped {
-                    // The restart shows that the folder that was aside is whole.
+                    // The restart shows that the folder that was moved aside is intact.
                     self.kill(&[victim])?;
                     fs::remove_dir_all(&folder).map_err(at(&folder))?;
                 }
@@ -108,8 +108,8 @@ impl Injector<'_> {
         Ok(())
     }
 
-    /// Puts a volume that was mounted late in the place of its mount point, so that later faults can
-    /// remove it. Returns whether there was one. Its member is down then.
+    /// Replaces the mount point of a late-mounted volume by the volume's folder, so that later faults can
+    /// remove it. Returns whether there was such a volume. Its member is down afterwards.
     pub(super) fn unmount(&mut self) -> Result<bool, String> {
         let Some(Mistake::Mounted { victim, .. }) = self.mistake.take() else { return Ok(false) };
         let data = self.testbed.cluster.layout.data_dir(victim);

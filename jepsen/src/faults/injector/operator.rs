@@ -18,13 +18,12 @@ use crate::faults::programs::{at, output};
 use crate::harness::MemberAccess;
 use crate::proto::etcdserverpb::{self as pb, ClusterClient, KvClient, MaintenanceClient};
 
-/// The longest time until a healed cluster must have done what is asked of it.
+/// The timeout for a healed cluster to complete a request, including retries.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The longest time of one attempt.
+/// The timeout for one attempt.
 const ATTEMPT: Duration = Duration::from_secs(2);
 
-/// A saved snapshot.
 pub(in crate::faults) struct Backup {
     file: PathBuf,
     pub revision: i64,
@@ -80,7 +79,8 @@ impl Injector<'_> {
             stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
             stream.flush().await?;
             let mut text = Vec::new();
-            // A connection under TLS may end without notice. A missing metric shows a short text.
+            // A TLS connection may end without notice. If the text is cut short, the metric is
+            // missing below.
             drop(stream.read_to_end(&mut text).await);
             let passes = metric(&text, "holdfast_scrub_passes_total")?;
             // The first pass that ends may have begun before the damage.
@@ -116,7 +116,7 @@ impl Injector<'_> {
             Ok(())
         };
         self.insist(other, "does not add a member", add).await?;
-        // The new member may ask any other one for the list.
+        // The new member may ask any other member for the member list.
         for at in (0..size).filter(|at| *at != victim) {
             let lists = async |to| require(find(to, &url).await?.is_some(), "it is missing");
             self.insist(at, "does not list the new member", lists).await?;
@@ -133,7 +133,7 @@ impl Injector<'_> {
         self.insist(other, "does not promote the new member", promote).await
     }
 
-    /// Compacts through the first of two members that does it. Other faults may prevent both.
+    /// Asks one member to compact, and a second one if that fails. Other faults may prevent both.
     pub(super) async fn compact(&mut self, order: &[usize]) -> Option<String> {
         let kept = if self.dice.once_in(2) { 0 } else { self.dice.below(100) as i64 };
         let observer = &self.testbed.observer;

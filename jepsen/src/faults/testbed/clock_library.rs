@@ -1,4 +1,4 @@
-//! A library for `LD_PRELOAD` that shifts the wall clock of a process. It is no module of this
+//! A library for `LD_PRELOAD` that shifts the wall clock of a process. It is not a module of this
 //! crate: `clock.rs` compiles it with `rustc` when a run begins.
 //!
 //! The variable `HOLDFAST_CLOCK_FILE` names a file with the shift in seconds, as a little-endian

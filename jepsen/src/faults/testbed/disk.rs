@@ -1,8 +1,8 @@
 //! Makes the disk of a member slow or full, without root.
 //!
-//! A seccomp filter hands the member's syncs and positioned writes to a thread of this program.
-//! The thread delays them, fails them, or lets them go on. Operations of io_uring pass no filter, so
-//! Holdfast runs with its pool of threads in these rounds.
+//! A seccomp filter hands the member's syncs and positioned writes to a thread of this program. The
+//! thread delays them, fails them, or lets them go on. Operations of io_uring bypass the filter, so
+//! Holdfast runs with its thread pool in these rounds.
 //!
 //! Worked example: while the disk is full, `pwrite` and `fallocate` fail with ENOSPC, as on a thin
 //! volume. `write` goes on, because sockets use it, too.
@@ -39,7 +39,8 @@ impl Disk {
         *self.condition() = condition;
     }
 
-    /// Answers the calls of a filter on a new thread, until the last process with it has ended.
+    /// Answers the system calls that a filter intercepts, on a new thread, until the last filtered
+    /// process has ended.
     pub(super) fn serve(&self, listener: OwnedFd) {
         let disk = self.clone();
         std::thread::spawn(move || disk.answer_calls(&listener));

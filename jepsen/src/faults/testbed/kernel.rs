@@ -10,13 +10,11 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 use libc::{c_long, sock_filter};
 
-/// Moves the thread into a new network namespace.
 pub(super) fn enter_new_network() -> io::Result<()> {
     // SAFETY: the call takes no pointer, and this flag leaves the descriptors as they are.
     checked(unsafe { libc::unshare(libc::CLONE_NEWNET) }).map(drop)
 }
 
-/// Moves the thread into a new mount namespace.
 pub(super) fn enter_new_mounts() -> io::Result<()> {
     // SAFETY: the call takes no pointer, and this flag leaves the descriptors as they are.
     checked(unsafe { libc::unshare(libc::CLONE_NEWNS) }).map(drop)

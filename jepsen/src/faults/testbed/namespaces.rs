@@ -22,7 +22,7 @@ pub(super) struct Namespaces {
 }
 
 impl Namespaces {
-    /// Makes the namespaces. The calling thread stays in that of the router for good.
+    /// Makes the namespaces. The calling thread stays in the router's namespace permanently.
     pub fn enter(members: usize) -> Result<Namespaces, String> {
         new_namespace()?;
         let forwarding = fs::write("/proc/sys/net/ipv4/ip_forward", "1");
@@ -36,7 +36,7 @@ impl Namespaces {
         kernel::enter_network(&self.members[at]).map_err(|cause| format!("setns: {cause}"))
     }
 
-    /// Makes these links the ones that drop all packets.
+    /// Drops all packets on these links, and on no other link.
     pub fn cut(&mut self, links: &BTreeSet<Link>) -> Result<(), String> {
         for link @ (from, to) in self.cut.symmetric_difference(links) {
             let verb = if links.contains(link) { "add" } else { "del" };

@@ -66,7 +66,7 @@ impl Proxy {
         Ok(Proxy { runtime, state, listeners: BTreeMap::new(), dice, _alive })
     }
 
-    /// Forwards the connections to the first port to the second one, for a member's new process.
+    /// Forwards connections from the first port to the second one, for a member's new process.
     pub fn open(&mut self, member: usize, pid: u32, ports: (u16, u16)) -> io::Result<()> {
         self.state.send_modify(|state| state.pids.extend([(member, pid)]));
         self.close(member);
@@ -89,7 +89,7 @@ impl Proxy {
     }
 }
 
-/// The proxy's thread may not have closed the earlier listener yet, so this tries for a while.
+/// Binds the port with retries, because the proxy's thread may not have closed the earlier listener yet.
 fn bind(port: u16) -> io::Result<std::net::TcpListener> {
     let attempt = || std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let pause = |_: &io::Error| std::thread::sleep(Duration::from_millis(10));
@@ -133,8 +133,8 @@ impl Route {
         Ok(owner.ok_or(io::ErrorKind::NotFound)?.0)
     }
 
-    /// Copies one direction of a connection. `link` is that direction, and `dialled` leads from the
-    /// member that has dialled.
+    /// Copies one direction of a connection. `link` is that direction, and `dialled` is the
+    /// direction in which the connection was dialled.
     async fn pump(
         mut self,
         mut from: OwnedReadHalf,
@@ -145,7 +145,8 @@ impl Route {
         let read = async {
             let mut buffer = vec![0; 16 << 10];
             loop {
-                // An empty chunk is the end. It waits in the queue like the bytes before it.
+                // An empty chunk marks the end of the stream. It waits in the queue like the bytes
+                // before it.
                 let length = from.read(&mut buffer).await.unwrap_or(0);
                 let sent = queue.send((Instant::now(), buffer[..length].to_vec())).await;
                 if length == 0 || sent.is_err() {
@@ -201,7 +202,7 @@ mod tests {
         let mut proxy = Proxy::start(Dice::new(1)).expect("it starts");
         let ports = (free_port().expect("a port"), free_port().expect("a port"));
         let member = TcpListener::bind(("127.0.0.1", ports.1)).expect("the port is free");
-        // This process plays both members. The proxy takes the first one for the dialler.
+        // This process plays both members. The proxy treats the first member as the dialler.
         proxy.state.send_modify(|state| state.pids.extend([(0, std::process::id())]));
         proxy.open(1, std::process::id(), ports).expect("the port is free");
         proxy.set(&Links { cut: [(0, 1)].into(), ..Links::default() });

@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, 
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
-/// The place of `idiag_inode` in an answer, after the head of the netlink message.
+/// The offset of `idiag_inode` in an answer, after the header of the netlink message.
 const INODE_OFFSET: usize = 16 + 68;
 
 /// The inode of the socket that leads from the first port of 127.0.0.1 to the second one.

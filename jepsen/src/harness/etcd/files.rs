@@ -14,7 +14,7 @@ pub const DATABASE: &str = "member/snap/db";
 /// Files are cut at a multiple of this, which is the size of a page in etcd's database.
 const BLOCK: usize = 4096;
 
-/// The files of these short histories have no content after so many bytes. etcd reserves 64 MB.
+/// The files of these short scenarios have no content beyond this offset. etcd preallocates 64 MB.
 const CONTENT_MAX: u64 = 8 << 20;
 
 /// The content of each file, by its path in the data directory.
@@ -55,9 +55,9 @@ impl Files {
         }
     }
 
-    /// Puts the files back to a time when etcd had an `older` database. If there is a snapshot, its
-    /// database waits beside that one to be installed. A kill seldom hits that moment by itself.
-    /// Without a snapshot, the log has everything that the database lacks.
+    /// Puts the files back to a time when etcd had an `older` database. If there is a snapshot, the
+    /// newer database becomes that snapshot's file, not yet installed. A kill seldom hits that
+    /// moment by itself. Without a snapshot, the log has everything that the database lacks.
     pub fn turn_back(&mut self, older: &[u8]) {
         let newer = self.0.insert(DATABASE.into(), older.to_vec()).expect("etcd has a database");
         let indexes = self.0.keys().filter_map(|name| name.strip_suffix(".snap")?.split_once('-'));

@@ -1,5 +1,5 @@
-//! A client of the JSON gateway, which every version of etcd has. Members may be down, so an error
-//! is a result.
+//! A client of the JSON gateway, which every version of etcd has. Members may be down, so errors
+//! are returned instead of causing a panic.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -68,12 +68,12 @@ impl Gateway {
     }
 }
 
-/// Makes any request, also of a peer port. `line` has the method and the path.
+/// Makes any HTTP request, also to a peer port. `line` has the method and the path.
 pub fn http(port: u16, line: &str, fields: &str, body: &[u8]) -> Result<Value, String> {
     receive(send(port, line, fields, body)?)
 }
 
-/// HTTP/1.0 keeps the response free of chunks.
+/// Sends a request with HTTP/1.0, so that the response has no chunked encoding.
 fn send(port: u16, line: &str, fields: &str, body: &[u8]) -> Result<TcpStream, String> {
     let length = body.len();
     let head =

@@ -1,4 +1,4 @@
-//! The histories that a developer has asked for, and the files in which they are recorded.
+//! The random scenarios on real etcds that a developer has asked for, and the files that record them.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 
-/// One history of one release of etcd.
+/// One random scenario on one release of etcd.
 pub struct Trial {
     /// The folder with etcd's programs.
     pub folder: PathBuf,
@@ -23,7 +23,7 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Each seed with each folder. The error is the reason to skip the test.
+    /// One trial for each combination of seed and folder. The error is the reason to skip the test.
     pub fn wanted() -> Result<Vec<Trial>, &'static str> {
         let folders = env::var_os("TEST_ETCD_FOLDERS");
         let folders = folders.ok_or("TEST_ETCD_FOLDERS names no folders with etcd")?;

@@ -1,4 +1,5 @@
-//! Fills the three etcds, and gives them a past.
+//! Fills the three etcds with data, and puts them through earlier events, such as a restore or a
+//! defragmentation.
 
 use std::fs;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! The steps and the faults of the control. Both newcomers get the same commands.
+//! The steps and the faults of the control experiment. The new member gets the same commands,
+//! whether it is etcd or Holdfast.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -22,7 +23,7 @@ pub(super) const PHASES: [(&str, Phase); 8] = [
     ("It is killed as the leader, and starts again.", restart),
 ];
 
-/// Each phase lasts so much longer, for its late effects.
+/// Extra time at the end of each phase, so that its late effects are measured.
 pub(super) const SETTLING: Duration = Duration::from_secs(2);
 
 const NEWCOMER: usize = 3;
@@ -62,7 +63,8 @@ fn hang(trial: &mut Trial<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// A new leader renews all leases, so these end together.
+/// Grants short leases, and makes the new member the leader. A new leader renews all leases, so
+/// they expire together.
 fn lead(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.grant(LASTING.end..LASTING.end + 3000, SHORT_TTL, 0)?;
     trial.let_lead(NEWCOMER)
@@ -111,7 +113,7 @@ impl Trial<'_> {
         }
     }
 
-    /// Waits until the newcomer serves. Holdfast must also have compared its data.
+    /// Waits until the new member serves. Holdfast must also have compared its data.
     fn await_newcomer(&mut self) -> Result<(), String> {
         self.ask(NEWCOMER, "get none --consistency=s")?;
         patiently(|| {

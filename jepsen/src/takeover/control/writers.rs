@@ -1,5 +1,5 @@
-//! The clients of the two etcds that stay. Each begins a put every 20 ms, and waits for no answer. So one
-//! lost put counts as an error, and not as a pause.
+//! The clients of the two etcds that stay in the cluster. Each sends a put every 20 ms, without
+//! waiting for earlier answers. So one lost put counts as an error, and not as a pause.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -17,7 +17,8 @@ const PERIOD: Duration = Duration::from_millis(20);
 /// The time limit of etcdctl.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Noise is a factor of two, and so much more: one election timeout, and the puts of one heartbeat.
+/// The tolerance on top of twice the control run's values: one election timeout, and the puts of
+/// one heartbeat interval.
 const NOISE: Service = Service { pause: Duration::from_secs(1), errors: 10 };
 
 /// What the clients have seen in one phase.
@@ -28,7 +29,8 @@ pub(super) struct Service {
     pub errors: usize,
 }
 
-/// The etcd of a put, and the time of its acknowledgement, or of its beginning if it has failed.
+/// The etcd that got a put, and a time: of the acknowledgement (`Ok`), or of the start of a failed
+/// put (`Err`).
 type Put = (usize, Result<Duration, Duration>);
 
 pub(super) struct Writers {
@@ -70,7 +72,7 @@ impl Writers {
         Ok(Writers { began: site.observer.now(), stop, thread })
     }
 
-    /// The service in each phase. `ends` has the times at which the phases have ended.
+    /// What the clients have seen in each phase. `ends` has the times at which the phases have ended.
     pub fn finish(self, ends: &[Duration]) -> Vec<Service> {
         drop(self.stop);
         services(&self.thread.join().expect("the writers do not panic"), self.began, ends)
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_etcd_that_stops_answering_is_a_pause() {
+    fn the_silence_of_one_etcd_counts_as_a_pause() {
         let at = Duration::from_secs;
         let mut puts = Vec::from_iter((1..10).map(|time| (0, Ok(at(time)))));
         puts.extend([(1, Ok(at(1))), (1, Ok(at(2))), (1, Err(at(3)))]);

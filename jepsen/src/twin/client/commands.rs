@@ -19,7 +19,7 @@ use crate::twin::differences::names::Names;
 use crate::twin::differences::output;
 use crate::twin::script::step::{CommandLine, Tool};
 
-/// A watch never ends. It is stopped when it has printed nothing more for this time.
+/// `watch` never exits, so it is stopped when it has printed nothing for this time.
 const QUIET: Duration = Duration::from_millis(500);
 
 /// The file of `snapshot save`.
@@ -28,7 +28,6 @@ pub const SNAPSHOT: &str = "saved.db";
 pub struct Tools {
     side: Side,
     server: PathBuf,
-    /// The folder in which the commands run.
     folder: PathBuf,
     port: String,
 }
@@ -77,7 +76,7 @@ impl Tools {
         }
     }
 
-    /// Each restore of etcd takes 64 MB.
+    /// Removes the folders of restores, because each one takes 64 MB with etcd.
     fn remove_folders(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
@@ -89,7 +88,8 @@ impl Tools {
     }
 }
 
-/// Waits for the end of a command. A command with a `watched` output is stopped when that is quiet.
+/// Waits until a command exits. With a `watched` output file, stops the command when the file no
+/// longer grows.
 async fn end_of(mut child: Child, watched: Option<&PathBuf>) -> io::Result<String> {
     let (mut since, mut printed) = (Instant::now(), 0);
     loop {
@@ -108,7 +108,7 @@ async fn end_of(mut child: Child, watched: Option<&PathBuf>) -> io::Result<Strin
     }
 }
 
-/// Text for one line of a script.
+/// Escapes text so that it fits on one line of a script.
 fn escaped(valid: &str, invalid: &[u8]) -> String {
     let letter = |letter: char| match letter {
         '"' | '\'' => letter.to_string(),

@@ -1,14 +1,15 @@
 //! Calls through the JSON gateway: a message's bytes become JSON, and the answer's JSON becomes
 //! bytes again.
 //!
-//! So the comparison of gRPC's answers works for these, too. The parts that only HTTP has are
+//! So these answers are compared in the same way as gRPC answers. The parts that only HTTP has are
 //! checked here, or added to a status as [`HEAD`].
 //!
 //! Laws:
 //!  1. An answer's JSON has one form: fields have their names of the .proto files, 64-bit numbers
 //!     are text, and fields with their default value are left out. JSON of another form is reported
 //!     as it is.
-//!  2. A successful answer has one head ([`USUAL`]). Every other head is reported.
+//!  2. A successful answer always has the same HTTP status and headers ([`USUAL`]). Any others are
+//!     reported.
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, header};
@@ -25,7 +26,7 @@ use tonic::{Code, Status};
 use super::wire::{CallMetadata, Item};
 use crate::harness::MemberAccess;
 
-/// The metadata key of a status for the head of its HTTP response.
+/// The key in a gRPC status's metadata that holds the HTTP status and headers of the response.
 pub const HEAD: &str = "http";
 
 /// Header fields of every response. They are reported only if they differ or are missing.
@@ -35,11 +36,11 @@ const ALWAYS: [(&str, &str); 3] = [
     ("access-control-allow-origin", "*"),
 ];
 
-/// The prefix of the header fields that the gateway copies from its own call to its member. Their
-/// number depends on TLS, so only the one in [`USUAL`] is reported.
+/// The prefix of the headers that the gateway copies from its internal gRPC call. Their number
+/// depends on TLS, so only the one in [`USUAL`] is reported.
 const PASSED_ON: &str = "grpc-metadata-";
 
-/// The head of every successful answer.
+/// The HTTP status and headers of every successful answer.
 const USUAL: &str = "200 content-type=application/json grpc-metadata-content-type=application/grpc";
 
 /// A request to the gateway, and the type of its answers.
@@ -56,7 +57,7 @@ pub struct GatewayRequest {
 /// A message as the JSON of a request.
 ///
 /// # Errors
-/// Bytes that are no such message.
+/// The bytes are not a message of type `kind`.
 pub fn to_json(message: Bytes, kind: &MessageDescriptor) -> Result<String, String> {
     let message = DynamicMessage::decode(kind.clone(), message);
     let message = message.map_err(|cause| format!("{}: {cause}", kind.name()))?;
@@ -117,7 +118,7 @@ async fn send(
     let stream = door.open().await.map_err(|cause| unreachable(cause.to_string()))?;
     let connection = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = connection.map_err(|cause| unreachable(cause.to_string()))?;
-    // The task ends with the connection's only response.
+    // The task ends after the connection's only response.
     tokio::spawn(connection);
     let mut http = Request::post(&request.path).header(header::HOST, door.address().to_string());
     if let Some(token) = &ticket.token {
@@ -152,7 +153,7 @@ fn head(status: StatusCode, fields: &HeaderMap) -> String {
     format!("{}{}", status.as_u16(), parts.concat())
 }
 
-/// The message of a stream's line.
+/// Decodes the message in one line of a streamed response.
 fn result(line: &[u8], kind: &MessageDescriptor) -> Result<Bytes, Status> {
     let value: Option<Value> = serde_json::from_slice(line).ok();
     match value.as_ref().and_then(Value::as_object) {
@@ -171,7 +172,7 @@ fn message(json: &[u8], kind: &MessageDescriptor) -> Result<Bytes, Status> {
     if usual.as_ref() == Ok(&value) { Ok(read.encode_to_vec().into()) } else { Err(unusual()) }
 }
 
-/// The status in an error's JSON. A stream has it in the field `error`.
+/// Parses the gRPC status in an error's JSON. In a stream, the status is in the field `error`.
 fn failure(text: &[u8], head: Option<&str>) -> Status {
     let value: Value = serde_json::from_slice(text).unwrap_or_default();
     let (error, is_inner) = match value.get("error") {
@@ -200,7 +201,7 @@ mod tests {
     use crate::twin::client::schema::Schema;
 
     #[test]
-    fn only_one_form_of_an_answer_is_read() {
+    fn only_the_canonical_json_of_an_answer_is_accepted() {
         let put = Schema::new(true).method("KV.Put").expect("a method").output;
         let read = |text: &str| message(text.as_bytes(), &put).map_err(|error| error.code());
         assert_eq!(
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_tell_their_status() {
+    fn the_json_of_an_error_is_parsed_into_its_status() {
         let plain = failure(br#"{"code":5,"message":"gone"}"#, Some("404 a=b"));
         assert_eq!((plain.code(), plain.message()), (Code::NotFound, "gone"));
         assert_eq!(plain.metadata().get(HEAD).expect("the head"), "404 a=b");

@@ -1,8 +1,8 @@
 //! Puts a gRPC proxy in front of a member, and removes the intended differences between the two proxies.
 //!
-//! etcd's proxy is no reference for streams. It ignores the ids of watches, and opens them with the token of
-//! another client. Its cached reads never get old. So on etcd's side, streams go to the member, and reads
-//! are linearizable.
+//! etcd's proxy cannot be the reference for streams: it ignores the ids of watches, and opens
+//! watches with the token of another client. Its cached reads never expire. So on etcd's side,
+//! streams go directly to the member, and reads are linearizable.
 //!
 //! Worked example: with the namespace `app/`, Holdfast's proxy gets a watch of `a`. The member of etcd
 //! gets a watch of `app/a`, and its events lose the prefix here.
@@ -13,7 +13,7 @@ use std::process::Command;
 use super::{Act, Step};
 use crate::harness::{Layout, Process, Side, free_port};
 
-/// The place of the member behind a proxy, `@2` in a script.
+/// The index of the member behind a proxy, `@2` in a script.
 pub const MEMBER: usize = 1;
 
 pub struct Proxy {
@@ -44,7 +44,7 @@ impl Proxy {
         Ok(Proxy { address, side, namespace: namespace.to_owned(), _process: process })
     }
 
-    /// The step as this side runs it.
+    /// Adapts a step to this side (etcd or Holdfast).
     pub fn route(&self, step: &Step) -> Step {
         let mut step = step.clone();
         match &mut step.act {
@@ -70,11 +70,12 @@ impl Proxy {
                 (Act::Call { .. }, Some((code, text))) if code != "ok" => {
                     *line = format!("error {text}")
                 }
-                // A cached answer has the revision of its time.
+                // A cached answer has the revision at which it was cached.
                 (Act::Call { message, .. }, _) if message.contains("serializable") => {
                     drop_header(line)
                 }
-                // A proxy ends and refuses watches with the last revision that it has seen.
+                // When a proxy cancels or refuses a watch, the header has the last revision that
+                // the proxy has seen.
                 (Act::Gather, _) if line.contains("canceled:true") => drop_header(line),
                 _ => {}
             }

@@ -14,7 +14,6 @@ use prost::Message;
 use prost_reflect::text_format::FormatOptions;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 
-/// A method that can be called.
 #[derive(Clone, Debug)]
 pub struct Method {
     /// `KV.Put`
@@ -49,14 +48,14 @@ impl Method {
     }
 }
 
-/// All methods.
 #[derive(Clone, Debug)]
 pub struct Schema {
     methods: BTreeMap<String, Method>,
 }
 
 impl Schema {
-    /// The methods of `net/proto`. With `json`, calls go through the JSON gateway if it has them.
+    /// Loads the methods of `net/proto`. With `json`, the methods that the JSON gateway supports
+    /// are called through it.
     pub fn new(json: bool) -> Schema {
         let pool = DescriptorPool::decode(holdfast_net::proto::DESCRIPTORS);
         let pool = pool.expect("the build wrote descriptors");
@@ -65,11 +64,11 @@ impl Schema {
         Schema { methods: methods.map(|method| (method.name.clone(), method)).collect() }
     }
 
-    /// The method with this short name. For a path, a method with the messages of Range, which no
-    /// server need have.
+    /// The method with this short name. A name that begins with `/` is any gRPC path, even an
+    /// unknown one, and gets the message types of Range.
     ///
     /// # Errors
-    /// There is none.
+    /// No method has this name.
     pub fn method(&self, name: &str) -> Result<Method, String> {
         let known = |name: &str| {
             self.methods.get(name).cloned().ok_or_else(|| format!("no method is called {name}"))
@@ -87,7 +86,7 @@ impl Schema {
     /// other path, Range.
     ///
     /// # Panics
-    /// There is no Range.
+    /// The schema has no method Range.
     pub fn behind(&self, path: &str) -> Method {
         let route = Route::find(&path.replacen("/v3beta/", "/v3/", 1));
         let found = route.and_then(|route| {
@@ -106,7 +105,7 @@ impl Schema {
 /// `\377` is one byte by its octal number.
 ///
 /// # Errors
-/// Text that is no such message.
+/// The text is not a message of this type.
 pub fn encode(text: &str, message: &MessageDescriptor) -> Result<Bytes, String> {
     if let Some(raw) = text.strip_prefix("raw ") {
         return unescape(raw).ok_or_else(|| format!("no bytes: {raw}"));
@@ -134,7 +133,7 @@ fn unescape(text: &str) -> Option<Bytes> {
 /// Decodes a message.
 ///
 /// # Errors
-/// Bytes that are no such message.
+/// The bytes are not a message of this type.
 pub fn decode(bytes: &Bytes, message: &MessageDescriptor) -> Result<DynamicMessage, String> {
     DynamicMessage::decode(message.clone(), bytes.clone())
         .map_err(|cause| format!("{}: {cause}: {bytes:?}", message.name()))
@@ -151,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_what_the_bytes_say() {
+    fn messages_convert_between_text_and_bytes() {
         let schema = Schema::new(false);
         let put = schema.method("KV.Put").expect("a method");
         assert_eq!(put.path, "/etcdserverpb.KV/Put");
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gateway_has_most_calls() {
+    fn only_methods_of_the_gateway_have_a_json_path() {
         let path = |name| Schema::new(true).method(name).expect("a method").json;
         assert_eq!(path("Lease.LeaseRevoke").as_deref(), Some("/v3/kv/lease/revoke"));
         assert_eq!((path("KV.RangeStream"), path("Health.Check")), (None, None));

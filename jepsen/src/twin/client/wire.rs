@@ -1,8 +1,8 @@
 //! Sends calls as bytes, over gRPC or through the JSON gateway. The caller waits for the answer, or
-//! the call goes on in a task.
+//! the call runs in a background task.
 //!
-//! This file does not interpret messages. A call that goes on puts its answers into a queue without
-//! a limit: the scripts decide how much the servers send, and they are our own.
+//! This file does not interpret messages. A background call puts its answers into an unbounded
+//! queue. That is safe, because our own scripts decide how much the servers send.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -65,7 +65,7 @@ fn path(method: &Method) -> PathAndQuery {
 /// A call with one answer.
 ///
 /// # Errors
-/// The status that it ended with.
+/// The status with which the call has failed.
 pub async fn call(
     door: &MemberAccess,
     method: &Method,
@@ -85,15 +85,15 @@ pub async fn call(
     answer.map(Response::into_inner)
 }
 
-/// An item of a call that goes on.
+/// What a background call receives.
 #[derive(Debug)]
 pub enum Item {
     Message(Bytes),
-    /// The end. `None` is success.
+    /// The end of the call. `None` is success.
     End(Option<Status>),
 }
 
-/// A call that goes on. Dropping it cancels it.
+/// A call that runs in the background. Dropping it cancels the call.
 #[derive(Debug)]
 pub struct Ongoing {
     /// Sends further messages. `None` if the client sends no more.

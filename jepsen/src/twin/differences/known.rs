@@ -1,14 +1,13 @@
 //! The intended differences between the answers of etcd and Holdfast. `docs/DIFFERENCES.md` lists
 //! them.
 //!
-//! Law: each listed difference has words of its entry on that page. A test looks for them there.
+//! Law: each listed difference quotes words of its row in that document. A test looks for them there.
 
 use std::collections::BTreeSet;
 
 use super::rules::number_behind as field;
 use crate::twin::script::step::{Act, Step, Tool};
 
-/// An intended difference.
 pub struct Listed {
     pub name: &'static str,
     /// Words of its row in `docs/DIFFERENCES.md`.
@@ -16,7 +15,7 @@ pub struct Listed {
     fits: fn(&Step, &[String], &[String]) -> bool,
 }
 
-/// The only drawn range that ends before its start.
+/// The only generated range that ends before its start.
 pub(in crate::twin) const INVERTED: &str = "key:\"b\",range_end:\"a\"";
 
 pub const LISTED: &[Listed] = &[
@@ -174,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_listed_is_in_the_page() {
+    fn every_listed_difference_is_in_the_document() {
         let page = include_str!("../../../../docs/DIFFERENCES.md");
         let missing: Vec<_> = LISTED.iter().filter(|listed| !page.contains(listed.row)).collect();
         let missing: Vec<_> = missing.iter().map(|listed| listed.name).collect();

@@ -21,7 +21,7 @@
 
 use std::collections::BTreeMap;
 
-/// The names of one side, and their values.
+/// The placeholder names of one cluster, such as `$m1`, and their values.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     /// The values in answers with their names, the longest value first.
@@ -39,7 +39,8 @@ impl Names {
         self.show(value.to_owned(), name.to_owned());
     }
 
-    /// Gives a value the next name of its kind. The hexadecimal form of a number gets a name, too.
+    /// Binds a value to the next placeholder of its kind, such as `$lease2`. The hexadecimal form
+    /// of a number gets a placeholder, too.
     pub fn bind_next(&mut self, kind: &'static str, value: &str) {
         let count = self.counts.entry(kind).or_default();
         *count += 1;
@@ -50,13 +51,13 @@ impl Names {
         }
     }
 
-    /// Names the leases that a server has chosen without telling their ids. The ids are found at
-    /// the keys in an answer.
+    /// Binds placeholders to lease ids that the server has chosen and that appear only in the
+    /// key-value pairs of an answer.
     pub fn meet_leases(&mut self, text: &str) {
         for part in text.split("lease:").skip(1) {
             let end = part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len());
             let id = &part[..end];
-            // Scripts choose small ids, and the largest possible one.
+            // An id that a script has chosen is small, or the largest possible one.
             let chosen = id.len() > 12 && id != i64::MAX.to_string();
             if chosen && !self.shown.iter().any(|(written, _)| written == id) {
                 self.bind_next("found", id);
@@ -117,7 +118,7 @@ fn replace_whole(text: &str, from: &str, to: &str) -> String {
     out
 }
 
-/// Runs of x from this length on are written as `$fill(N)`.
+/// A run of at least this many letters `x` is written as `$fill(N)`.
 const FILL_MIN: usize = 65;
 
 fn expand_fill(text: &str) -> String {
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_for_values_both_ways() {
+    fn names_are_resolved_to_values_and_values_are_replaced_by_names() {
         let mut names = Names::default();
         names.bind("$m1", "77");
         names.bind_next("lease", "4242");
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn long_runs_are_short() {
+    fn a_long_run_of_x_is_abbreviated_as_fill() {
         let names = Names::default();
         let long = names.resolve("value:\"$fill(100)\"");
         assert_eq!(long.len(), "value:\"\"".len() + 100);

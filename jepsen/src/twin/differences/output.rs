@@ -26,10 +26,10 @@ pub fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
             words.sort_unstable();
             if has_keys { words.concat() } else { text }
         }
-        // Sizes, indexes and durations are each server's own.
+        // Sizes, indexes and durations differ between servers.
         "endpoint status" | "endpoint health" | "defrag" => {
             let is_number = |word: &str| word.starts_with(|it: char| it.is_ascii_digit());
-            // Versions and addresses have several dots.
+            // Versions and addresses have several dots, so they are not masked.
             unpadded(&masked(&text, |word| is_number(word) && word.matches('.').count() < 2))
         }
         // The hash and the size depend on the layout of the file.
@@ -63,7 +63,7 @@ fn masked(text: &str, is_own: impl Fn(&str) -> bool) -> String {
     words(text).map(|word| if is_own(word) { "#" } else { word }).collect()
 }
 
-/// The widths of a table's columns depend on the masked values. So do the units of sizes.
+/// Removes the padding of tables and the units of sizes, because both depend on the masked values.
 fn unpadded(text: &str) -> String {
     let mut kept: Vec<&str> =
         words(text).filter(|word| !["B", "kB", "MB"].contains(word)).collect();
@@ -78,13 +78,14 @@ fn without_term(text: &str) -> String {
         for field in ["\"raft_term\":", "\"RaftTerm\" : "] {
             text = text.replace(&format!("{field}{term}"), &format!("{field}#"));
         }
-        // In protobuf, the tag of that field is a space.
+        // In protobuf, the tag of `raft_term` is the byte of a space.
         text = text.replace(&format!(" \\u{{{term}}}"), " #");
     }
     text
 }
 
-/// Names the lease that a server has chosen `$granted`. Its id is the first long number after the header.
+/// Replaces the id of a lease that the server has chosen by `$granted`. The id is the first long
+/// number after the header.
 fn without_granted(text: &str, names: &mut Names) -> String {
     let after = ["lease ", "\"ID\":", "\"ID\" : "].iter().find_map(|field| text.split_once(field));
     let Some(id) = after.and_then(|(_, after)| words(after).next()) else {

@@ -1,6 +1,6 @@
 //! Shows the differences between two answers, field by field.
 //!
-//! Worked example: `ok header{revision:2}` beside `ok header{revision:3}` is the one line
+//! Worked example: comparing `ok header{revision:2}` with `ok header{revision:3}` gives the line
 //! `0.header.revision: 2 | 3`.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,6 @@ use std::fmt::Write;
 
 use crate::twin::script::step::Step;
 
-/// A step that etcd and Holdfast have answered differently.
 #[derive(Clone, Debug)]
 pub struct Difference {
     /// The number of the step in its script, from 1.
@@ -82,7 +81,7 @@ pub fn fields(theirs: &[String], ours: &[String]) -> Vec<(String, String, String
 fn flatten(lines: &[String]) -> BTreeMap<String, String> {
     let mut out = BTreeMap::new();
     for (nth, line) in lines.iter().enumerate() {
-        // Lines of calls that go on begin with the call's name.
+        // The lines of a background call begin with the call's name.
         let line = match line.split_once(": ") {
             Some((name, rest)) if !name.contains(['"', '{', ' ']) => rest,
             _ => line,
@@ -156,7 +155,7 @@ impl Reader<'_> {
     }
 }
 
-/// The end of a string or a word. At least one character, so that reading goes on.
+/// The end of a string or a word. It includes at least one character, so that the parser advances.
 fn scalar_end(text: &str) -> usize {
     if !text.starts_with('"') {
         return text.find([',', '}', ']']).unwrap_or(text.len()).max(text.len().min(1));
@@ -186,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_named() {
+    fn a_difference_names_the_path_of_each_differing_field() {
         assert_eq!(
             differ("ok header{revision:2}", "ok header{revision:3}"),
             ["0.header.revision: 2 | 3"]
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn statuses_are_whole() {
+    fn an_error_status_is_compared_as_one_value() {
         let (theirs, ours) = (r#"NotFound "a: b""#, "ok header{revision:1}");
         assert_eq!(differ(theirs, ours), ["0: NotFound \"a: b\" | ok", "0.header.revision: - | 1"]);
     }

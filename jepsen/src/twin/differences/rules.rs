@@ -1,8 +1,8 @@
 //! Rules for the values that differ between any two servers. Each rule has a name and a reason, and
 //! nothing else is ignored here.
 //!
-//! Ids and addresses have no rule. They get names ([`super::names`]), which also show a wrong
-//! value.
+//! Ids and addresses have no rule. They are replaced by placeholders ([`super::names`]), so a wrong
+//! value stays visible.
 //!
 //! Law: a rule removes only correct values. A header with another member's id, a term of 0, or a
 //! remaining time beyond the granted one stays visible.
@@ -13,13 +13,11 @@ use super::names::Names;
 use crate::twin::client::schema;
 use crate::twin::client::schema::Method;
 
-/// The request that an answer belongs to.
 pub struct Asked<'a> {
     /// The method's short name.
     pub method: &'a str,
     pub cluster: u64,
     pub member: u64,
-    /// The names of the server's values.
     pub names: &'a Names,
 }
 
@@ -135,7 +133,6 @@ pub const RULES: &[Rule] = &[
     },
 ];
 
-/// Applies all rules.
 pub fn normalise(asked: &Asked<'_>, message: &mut DynamicMessage) {
     for rule in RULES {
         (rule.apply)(asked, message);
@@ -177,8 +174,7 @@ fn remaining_ttl(asked: &Asked<'_>, message: &mut DynamicMessage) {
 }
 
 /// The text of a status, in a form that can be compared. After `proto:`, Go's protobuf writes a
-/// space or a no-break space (U+00A0). Which one differs between builds, so that nobody relies on
-/// it.
+/// space or a no-break space (U+00A0). The choice varies between builds on purpose.
 ///
 /// For invalid JSON, the gateway returns the errors of two JSON parsers of Go. Only the field and
 /// its type are compared, because each parser describes the place and the cause in its own words.
@@ -195,11 +191,12 @@ pub fn status_text(text: &str) -> String {
     field.map_or("malformed JSON".to_owned(), |(field, _)| format!("invalid value for {field}"))
 }
 
-/// Names the values that servers choose and that later steps use.
+/// Binds placeholders to the values that servers choose and that later steps use.
 pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Names) {
     match method {
         "Lease.LeaseGrant" => {
-            // JSON has many ways to ask for no id, such as 0, null, or a misspelt field.
+            // The request's JSON can leave the id to the server in many ways, such as 0, null, or a
+            // misspelt field.
             let id = signed_at(answer, "ID");
             let is_random =
                 id > i64::from(u32::MAX) && !names.resolve(request).contains(&id.to_string());
@@ -225,9 +222,9 @@ pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Na
 
 /// Sorts the lines of one call, so that they can be compared. The watches of a stream have no order
 /// among each other, so their messages are sorted by watch. The messages of one watch keep their
-/// order. A watch that catches up gets its events in any number of messages. Messages with the same
-/// header are joined, except in two cases: they split the events of a revision without a `fragment`
-/// mark, or the mark promises a message that does not come.
+/// order. A watch that catches up gets its events in any number of messages, so messages with the
+/// same header are joined. Two errors stay visible: a revision that is split without `fragment`,
+/// and a `fragment` that no message follows.
 pub fn order(mut lines: Vec<String>) -> Vec<String> {
     let end = lines.iter().position(|line| line.starts_with("end ")).unwrap_or(lines.len());
     // Messages of other streams have no watch_id, and keep their order.
@@ -275,8 +272,8 @@ pub fn number_behind(text: &str, name: &str) -> Option<i64> {
     rest[..end].parse().ok()
 }
 
-/// The lines of a stream that has ended, in a form that can be compared. Of a snapshot, only the
-/// last line stays, which says how the stream ended: its messages differ between any two servers.
+/// The lines of a stream that has ended, in a form that can be compared. The messages of a snapshot
+/// differ between any two servers, so only its last line is kept, which says how the stream ended.
 pub fn stream(method: &Method, lines: Vec<String>) -> Vec<String> {
     if method.name != "Maintenance.Snapshot" {
         return lines;
@@ -350,8 +347,8 @@ fn clear_where(message: &mut DynamicMessage, field: &str, is_right: impl Fn(u64)
     }
 }
 
-/// Sorts a list whose order has no meaning, for a method or for all methods with the same
-/// beginning. Ids are sorted by their names.
+/// Sorts a list whose order has no meaning. `method` is a method's name, or a prefix of several.
+/// Ids are sorted by their placeholders.
 fn unordered(asked: &Asked<'_>, message: &mut DynamicMessage, method: &str, field: &str) {
     if asked.method.starts_with(method) {
         sort_list(message, field, |value| asked.names.hide(&format!("{value}")));
@@ -375,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_json_is_told_by_its_field() {
+    fn an_error_about_invalid_json_is_reduced_to_its_field() {
         let of = |text| status_text(text);
         let field = "invalid value for bytes field key";
         assert_eq!(of("proto:\u{a0}(line 1:8): invalid value for bytes field key: \" : \""), field);
@@ -385,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_catching_up_are_put_together() {
+    fn the_messages_of_a_watch_that_catches_up_are_joined() {
         let one = "header{revision:9},watch_id:1,events:[{kv{key:\"a\",mod_revision:3}}]";
         let two = "header{revision:9},watch_id:1,events:[{kv{key:\"a\",mod_revision:4},prev_kv{mod_revision:3}}]";
         let whole = "header{revision:9},watch_id:1,events:[{kv{key:\"a\",mod_revision:3}},\
@@ -393,12 +390,12 @@ mod tests {
         assert_eq!(lines(&[one, two]), [whole]);
         let more = one.replace("events", "fragment:true,events");
         assert_eq!(lines(&[&more, two]), [whole]);
-        // A message that promises a further one which does not come stays visible.
+        // A `fragment` that no further message follows stays visible.
         assert_eq!(lines(&[one, &more.replace(":3}", ":4}")])[0].matches("fragment").count(), 1);
     }
 
     #[test]
-    fn what_parts_a_revision_silently_stays_in_pieces() {
+    fn messages_that_split_a_revision_without_the_fragment_flag_are_not_joined() {
         let one = "header{revision:9},events:[{kv{key:\"a\",mod_revision:3}}]";
         let two = "header{revision:9},events:[{kv{key:\"b\",mod_revision:3}}]";
         assert_eq!(lines(&[one, two]), [one, two]);
@@ -407,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_have_no_order_among_each_other() {
+    fn the_messages_of_different_watchers_are_sorted_by_watch_id() {
         let (one, two) = ("header{revision:3},watch_id:1", "header{revision:2},watch_id:2");
         assert_eq!(lines(&[two, one, "end ok"]), [one, two, "end ok"]);
     }

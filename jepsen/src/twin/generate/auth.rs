@@ -23,12 +23,11 @@ pub struct Users {
 }
 
 impl Users {
-    /// The state before the first login.
     pub fn new(tls: bool) -> Users {
         Users { tls, ..Users::default() }
     }
 
-    /// At least one step.
+    /// Generates at least one step.
     pub fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
         self.count += 1;
         if self.count % 150 == 30 {
@@ -78,7 +77,6 @@ impl Users {
         newest.map(|(_, token)| token.clone())
     }
 
-    /// Remembers tokens.
     pub fn record_tokens(&mut self, step: &Step, lines: &[String]) {
         let is_login = step.method() == Some("Auth.Authenticate");
         if !is_login || !lines.first().is_some_and(|line| line.starts_with("ok")) {

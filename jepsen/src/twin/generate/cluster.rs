@@ -24,7 +24,7 @@ const URLS: [&str; 13] = [
     "\"http://127.0.0.1:x\"",
 ];
 
-/// At least one step.
+/// Generates at least one step.
 pub fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
     match draw.below(100) {
         0..25 => {
@@ -36,7 +36,7 @@ pub fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
             vec![Step::call("Cluster.MemberAdd", text)]
         }
         45..50 => {
-            // A voter, only with URLs that are refused.
+            // Adding a voter must fail, so it gets only URLs that are refused.
             let text = format!("peerURLs:[{}]", draw.pick(&URLS[5..11]));
             vec![Step::call("Cluster.MemberAdd", text)]
         }

@@ -32,7 +32,7 @@ const NOWHERE: [&str; 5] = [
     "/etcdserverpb.Lease/LeaseCheckpoint",
 ];
 
-/// At least one step.
+/// Generates at least one step.
 pub fn steps(draw: &mut Draw) -> Vec<Step> {
     let service = draw.pick(&["", "etcd", "etcdserverpb.KV", "grpc.health.v1.Health"]);
     let named = format!("service:\"{service}\"");

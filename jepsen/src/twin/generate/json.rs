@@ -1,9 +1,9 @@
 //! Generates JSON for the gateway, most of it with a mistake.
 //!
-//! A message of another area becomes JSON in one of the forms that protobuf allows: either spelling
-//! of field names, enums by name or by number, 64-bit numbers as text or as numbers. Most of them
-//! are then changed in one place: a value of another type, an unknown or a repeated field, a
-//! character too few or too many.
+//! A message from another generator becomes JSON in one of the forms that protobuf allows: either
+//! spelling of field names, enums by name or by number, 64-bit numbers as text or as numbers. Most
+//! messages are then mutated in one place: a value of another type, an unknown or a repeated field,
+//! a character too few or too many.
 
 use prost_reflect::SerializeOptions;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ const PATHS: [&str; 6] =
 const CHARACTERS: [&str; 17] =
     ["{", "}", "[", "]", "\"", ",", ":", "\\", "0", "-", ".", "e", "n", " ", "\u{1}", "é", "/"];
 
-/// At least one step.
+/// Generates at least one step.
 pub fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
     let step = match draw.below(100) {
         0..40 => kv::step(draw),
@@ -35,11 +35,12 @@ pub fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
     };
     let Some((path, json)) = as_json(draw, schema, &step) else { return vec![step] };
     let path = if draw.chance(3) { draw.pick(&PATHS).to_owned() } else { path };
-    // An unknown action ends etcd, and a raised alarm would refuse most later writes.
+    // An unknown alarm action crashes etcd, and a raised alarm would block most later writes.
     if path.ends_with("/alarm") {
         return vec![Step::call("Maintenance.Alarm", "")];
     }
-    // A learner could become a voter that never starts, and both clusters would lose their majority.
+    // `member/add` is not mutated: it could add a voter that never starts, and both clusters would
+    // lose their quorum.
     let body = if draw.chance(70) && !path.ends_with("/member/add") {
         changed(draw, json)
     } else {
@@ -49,8 +50,8 @@ pub fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
     vec![Act::Post { path, body: body.trim().to_owned() }.into()]
 }
 
-/// The path and the JSON of a call. `None` if the gateway does not have the call, if it is a
-/// stream, or if its message has names or raw bytes.
+/// The path and the JSON of a call. `None` if the gateway does not support the call, if it is a
+/// stream, or if its message has placeholders or raw bytes.
 fn as_json(draw: &mut Draw, schema: &Schema, step: &Step) -> Option<(String, Value)> {
     let Act::Call { method, message } = &step.act else { return None };
     if message.contains('$') || message.starts_with("raw ") {
@@ -108,7 +109,7 @@ fn changed(draw: &mut Draw, mut json: Value) -> String {
     }
 }
 
-/// A value that is mostly of another type than it should be.
+/// A random value, which mostly has the wrong type for its field.
 fn other(draw: &mut Draw) -> Value {
     let values = [
         json!(null),
@@ -149,7 +150,6 @@ fn other(draw: &mut Draw) -> Value {
     values[draw.below(values.len())].clone()
 }
 
-/// Cuts a text into two parts at a random place.
 fn cut<'a>(draw: &mut Draw, text: &'a str) -> (&'a str, &'a str) {
     let ends: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
     text.split_at(ends[draw.below(ends.len())])
@@ -164,7 +164,7 @@ fn count(json: &Value) -> usize {
     }
 }
 
-/// The value with this number. `json` itself has the number 0.
+/// The `nth` value in `json`, counted depth first. `json` itself has the number 0.
 fn node<'a>(json: &'a mut Value, nth: &mut usize) -> Option<&'a mut Value> {
     if *nth == 0 {
         return Some(json);
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_has_a_number() {
+    fn json_values_are_numbered_depth_first() {
         let json = json!({"a": [1, {"b": 2}], "c": 3});
         assert_eq!(count(&json), 6);
         let at = |nth: usize| node(&mut json.clone(), &mut { nth }).map(|value| value.to_string());

@@ -23,7 +23,6 @@ pub fn hash(draw: &mut Draw) -> Step {
     Step::call("Maintenance.HashKV", format!("revision:{}", draw.revision()))
 }
 
-/// The fields of a Put.
 pub fn put(draw: &mut Draw) -> String {
     let ignores_value = draw.chance(8);
     let mut text = format!("key:\"{}\"", draw.key());
@@ -39,7 +38,6 @@ pub fn put(draw: &mut Draw) -> String {
     text
 }
 
-/// The fields of a DeleteRange.
 pub fn delete(draw: &mut Draw) -> String {
     // Whole ranges are seldom deleted, or there would be nothing to read.
     let mut text = if draw.chance(75) { format!("key:\"{}\"", draw.key()) } else { draw.range() };
@@ -47,7 +45,6 @@ pub fn delete(draw: &mut Draw) -> String {
     text
 }
 
-/// The fields of a Compact.
 pub fn compact(draw: &mut Draw) -> String {
     let mut text = format!("revision:{}", draw.revision());
     text += &draw.maybe(30, |_| "physical:true".to_owned());

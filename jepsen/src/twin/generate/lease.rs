@@ -1,4 +1,4 @@
-//! Generates calls about leases: grants, keys with leases, keep-alives, revocations, questions, and
+//! Generates calls about leases: grants, keys with leases, keep-alives, revocations, queries, and
 //! invalid requests.
 //!
 //! No lease expires while a script runs. Very short leases are revoked at once.
@@ -6,13 +6,12 @@
 use super::{Draw, kv};
 use crate::twin::script::step::{Act, Step};
 
-/// Ids that scripts choose.
 const IDS: [i64; 6] = [1, 2, 3, 7, -5, i64::MAX];
 
 /// TTLs in seconds, all longer than a script runs.
 const TTLS: [i64; 5] = [4_000, 6_000, 8_000, 10_000, 9_000_000_000];
 
-/// At least one step.
+/// Generates at least one step.
 pub fn steps(draw: &mut Draw) -> Vec<Step> {
     match draw.below(100) {
         0..22 => vec![grant(draw)],

@@ -1,7 +1,8 @@
 //! Generates command lines for `ctl` and `util`, and the calls that show their effect on the store.
 //!
-//! The flags of each command come from the help pages of etcd's programs. `ctl.rs` and `util.rs` have the
-//! operands and the values that make sense, and `spelling.rs` writes them in one of Go's forms.
+//! The flags of each command come from the help texts of etcd's programs. `ctl.rs` and `util.rs`
+//! have the operands and the values that make sense. `spelling.rs` writes them in one of the forms
+//! that Go's flag parser accepts.
 
 mod ctl;
 mod spelling;
@@ -22,7 +23,7 @@ pub struct Lines {
     count: usize,
 }
 
-/// A command line before it is spelled.
+/// A command line before the syntax of its words and flags is chosen.
 struct Draft {
     meant: &'static str,
     flags: Vec<Given>,
@@ -51,7 +52,8 @@ impl Lines {
         Ok(())
     }
 
-    /// Some flags of a command. `value` gives a value, or `None` for a flag that is not to be drawn.
+    /// Draws some flags of a command at random. `value` returns a flag's value, or `None` to leave
+    /// the flag out.
     fn draw_flags(
         &self,
         draw: &mut Draw,
@@ -70,7 +72,7 @@ impl Lines {
 }
 
 impl Draft {
-    /// Adds a flag, unless it was drawn. The flags that the twin needs have no short names.
+    /// Adds a flag, unless the draft has it already. The flags that the twin needs have no short names.
     fn ensure(&mut self, name: &str, kind: Kind, value: &str) {
         if !self.flags.iter().any(|given| given.flag.name == name) {
             let flag = Flag { name: name.to_owned(), short: None, kind };
@@ -79,7 +81,7 @@ impl Draft {
     }
 
     fn step(self, tool: Tool, draw: &mut Draw) -> Step {
-        // The etcdutl that the twin builds has no abbreviations.
+        // The etcdutl that the twin builds accepts no abbreviated commands.
         let words = spelling::words(&self, tool == Tool::Ctl, draw);
         Act::Run(CommandLine { tool, meant: self.meant.to_owned(), words, input: self.input })
             .into()
@@ -103,8 +105,8 @@ fn truth(draw: &mut Draw) -> String {
     draw.chance(70).to_string()
 }
 
-/// Draws an output format. A command that writes gets no unsupported one, because etcdctl would write
-/// and `ctl` would not.
+/// Draws an output format. A command that writes data gets only supported formats: with another
+/// one, etcdctl would do the write and `ctl` would not.
 fn format(draw: &mut Draw, has_any: bool) -> String {
     let formats = ["simple", "json", "json", "fields", "protobuf", "table", "", "JSON"];
     draw.pick(if has_any { &formats } else { &formats[..5] }).to_owned()

@@ -18,7 +18,7 @@ pub struct Contest {
 }
 
 impl Contest {
-    /// At least one step.
+    /// Generates at least one step.
     pub fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
         if !self.begun {
             self.begun = true;
@@ -98,7 +98,6 @@ impl Contest {
         format!("value:\"{value}\",{leader}").trim_end_matches(',').to_owned()
     }
 
-    /// Remembers the leaders in an answer.
     pub fn record_leaders(&mut self, _: &Step, lines: &[String]) {
         for line in lines {
             if let Some(at) = line.find("leader{")

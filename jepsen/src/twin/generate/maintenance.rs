@@ -4,7 +4,7 @@
 use super::{Draw, kv, lease, txn};
 use crate::twin::script::step::Step;
 
-/// At least one step.
+/// Generates at least one step.
 pub fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
     match draw.below(100) {
         0..8 => vec![Step::call("Maintenance.Status", "")],
@@ -44,7 +44,7 @@ fn clear(members: usize) -> Vec<Step> {
     steps
 }
 
-/// A target for MoveLeader: never a member that could take over.
+/// A target for MoveLeader: never a member that could become the leader.
 fn target(draw: &mut Draw) -> &'static str {
     draw.pick(&["0", "404", "$m1", "18446744073709551615"])
 }
@@ -65,7 +65,7 @@ fn downgrade(draw: &mut Draw) -> String {
         "v3.6",
         "3.6.0-rc.1",
     ]);
-    // Holdfast does not enable downgrades, so a possible one is only validated.
+    // Holdfast does not enable downgrades, so a valid target version is only validated.
     if action == 1 && version.starts_with("3.6") {
         return "action:0,version:\"3.6\"".to_owned();
     }

@@ -1,8 +1,9 @@
 //! Generates calls through the gRPC proxy. Users, roles and leases change meanwhile, by calls to the proxy
 //! and by calls to the member.
 //!
-//! Clients repeat a few watches, renewals and serializable reads, because the proxy shares only equal ones.
-//! Watches stay open during the changes. Each is gathered at once, so that no later step overtakes it.
+//! Clients repeat a few watches, renewals and serializable reads, because the proxy shares only
+//! identical requests. Watches stay open during the changes. Their messages are collected after
+//! each step, so that no later step overtakes them.
 
 use super::auth::{self, Users};
 use super::{Draw, kv, lease, txn};
@@ -10,7 +11,7 @@ use crate::twin::client::proxy::{MEMBER, below};
 use crate::twin::script::step::{Act, Step};
 
 const STREAMS: [&str; 4] = ["w1", "w2", "w3", "w4"];
-/// No two begin at the same key, because etcd can store such a permission twice.
+/// No two ranges begin at the same key, because etcd can store such a permission twice.
 const RANGES: [&str; 3] =
     ["key:\"a\"", "key:\"\\000\",range_end:\"c\"", "key:\"b\",range_end:\"\\000\""];
 const LEASES: [i64; 2] = [1, 7];
@@ -20,7 +21,7 @@ pub struct Clients {
     namespace: String,
     count: usize,
     open: Vec<&'static str>,
-    /// The number of calls that went past the proxy. Its cache may not know of these for a second.
+    /// The number of calls that bypassed the proxy. Its cache may miss their changes for a second.
     bypasses: usize,
 }
 
@@ -55,7 +56,8 @@ impl Clients {
         steps
     }
 
-    /// Sends half of the calls past the proxy. The namespace is added where the proxy adds none.
+    /// Sends half of the calls directly to the member. Adds the namespace to the calls to which the
+    /// proxy does not add it.
     fn anywhere(&mut self, mut step: Step, draw: &mut Draw) -> Step {
         if draw.chance(50) {
             self.bypasses += 1;
@@ -69,7 +71,8 @@ impl Clients {
         step
     }
 
-    /// A limit makes each read differ from those before the last call that went past the proxy.
+    /// A read that the proxy may cache. Its `limit` changes after each call that bypassed the
+    /// proxy, so no stale cache entry matches.
     fn cached_read(&self, draw: &mut Draw) -> Step {
         let (range, limit) = (draw.pick(&RANGES), 100 + self.bypasses);
         Step::call("KV.Range", format!("{range},limit:{limit},serializable:true"))
@@ -93,7 +96,8 @@ impl Clients {
                 Act::Cancel(name.to_owned()).into()
             }
         };
-        // The first gathering takes the events, which could otherwise come after the end of their watch.
+        // The first `Gather` collects pending events, which could otherwise come after the end of
+        // their watch.
         vec![Act::Gather.into(), step, Act::Gather.into()]
     }
 }
@@ -149,7 +153,7 @@ fn leased_put(draw: &mut Draw) -> Step {
     Step::call("KV.Put", format!("key:\"{key}\",value:\"{}\",lease:{lease}", draw.value()))
 }
 
-/// An operation without a request ends etcd's proxy.
+/// A transaction without empty operations, because those crash etcd's proxy.
 fn transaction(draw: &mut Draw) -> Step {
     let texts = std::iter::repeat_with(|| txn::without_inverted_range(draw));
     Step::call(
@@ -161,7 +165,7 @@ fn transaction(draw: &mut Draw) -> Step {
     )
 }
 
-/// etcd's proxy has no RangeStream.
+/// A call of the KV service, except RangeStream, which etcd's proxy does not have.
 fn keys(draw: &mut Draw) -> Step {
     match draw.below(100) {
         0..40 => Step::call("KV.Put", kv::put(draw)),
@@ -176,7 +180,8 @@ fn range(draw: &mut Draw) -> String {
     texts.take(100).find(|text| is_sorted_validly(text)).unwrap_or_default()
 }
 
-/// Of several mistakes in a request, etcd's proxy reports this one first.
+/// Whether the sort options are valid. If a request has several mistakes, etcd's proxy reports
+/// invalid sort options first.
 fn is_sorted_validly(text: &str) -> bool {
     !["sort_order:3", "sort_order:-1", "sort_target:5"].iter().any(|invalid| text.contains(invalid))
 }

@@ -16,7 +16,6 @@ pub fn step(draw: &mut Draw) -> Step {
     }
 }
 
-/// The fields of a transaction.
 pub fn txn(draw: &mut Draw, depth: usize) -> String {
     let compares = list(draw, &[0, 1, 1, 2, 3], compare);
     let branch = |draw: &mut Draw| list(draw, &[0, 1, 1, 2, 3, 4], |draw| op(draw, depth));
@@ -39,7 +38,7 @@ fn compare(draw: &mut Draw) -> String {
     let result = draw.pick(&[0, 0, 1, 2, 3, 4]);
     let target = draw.pick(&[0, 1, 2, 3, 3, 4, 5]);
     let mut text = format!("result:{result},target:{target}");
-    // Mostly the union's member that fits the target.
+    // Usually picks the field of the union that matches the target.
     let union = if draw.chance(92) { target } else { draw.below(5) };
     text += &match union {
         0 => format!(",version:{}", draw.pick(&[0, 1, 1, 2, 3, -1])),
@@ -90,8 +89,8 @@ fn put(draw: &mut Draw, depth: usize) -> String {
     }
 }
 
-/// A transaction with about as many operations as are allowed. A nested one may have as many as its
-/// parent leaves.
+/// A transaction with about as many operations as are allowed. A nested transaction may have what
+/// its parent leaves of that limit.
 fn wide(draw: &mut Draw) -> String {
     let ops = |count: usize| {
         let op = |nth| format!("{{request_range:{{key:\"{nth}\",count_only:true}}}}");

@@ -9,7 +9,6 @@ use crate::twin::script::step::{Act, Step};
 
 const STREAMS: [&str; 3] = ["w1", "w2", "w3"];
 
-/// The open streams.
 #[derive(Debug, Default)]
 pub struct Watching {
     open: Vec<&'static str>,
@@ -24,7 +23,8 @@ impl Watching {
         let count = draw.below(4) + 1;
         for _ in 0..count {
             let step = if draw.chance(45) { self.stream(draw) } else { change(draw) };
-            // While a watch catches up, its messages have the revision of that time.
+            // The messages of a watch that catches up have the store's revision at sending, so they
+            // are collected before the next write.
             let catches_up = step.message().contains("start_revision");
             steps.push(step);
             if catches_up {
@@ -89,8 +89,8 @@ fn change(draw: &mut Draw) -> Step {
     }
 }
 
-/// More events than fit into one message. A watch with `fragment` gets them in pieces, the other
-/// one gets them in one message.
+/// Generates more events than fit into one message. A watch with `fragment` gets them in several
+/// messages, and a watch without it in one.
 fn large(draw: &mut Draw) -> Vec<Step> {
     let value = "$fill(900000)";
     let from = draw.known.revision + 1;

@@ -13,18 +13,17 @@
 //! ```
 //!
 //! A caller is any of `@N`, `as TOKEN`, `by NAME` and `hasleader`. `@2` is the second member.
-//! Without `@N`, the first member is asked, which leads when a script begins. `by alice` shows
-//! alice's certificate, if the script's servers use TLS. `by none` shows none. In messages `$NAME`
-//! stands for a value that a server has chosen ([`crate::twin::differences::names`]), and
-//! `$fill(N)` for N times x.
+//! Without `@N`, the step goes to the first member, which leads when a script begins. `by alice`
+//! presents alice's certificate, if the script's servers use TLS. `by none` presents no
+//! certificate. In messages `$NAME` stands for a value that a server has chosen
+//! ([`crate::twin::differences::names`]), and `$fill(N)` for N letters `x`.
 //!
-//! Law: what is printed reads back as the same step.
+//! Law: a printed step is parsed back into the same step.
 
 use std::fmt;
 
 use serde_json::json;
 
-/// The client of a step, and the member that it asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     /// The number of the member, from 0.
@@ -44,13 +43,12 @@ pub enum Act {
         method: String,
         message: String,
     },
-    /// A call that goes on.
+    /// Starts a call that runs in the background.
     Open {
         /// The call's name for later steps.
         name: String,
         /// The method's short name.
         method: String,
-        /// The first message as text.
         message: String,
     },
     /// JSON for the gateway.
@@ -60,7 +58,7 @@ pub enum Act {
         /// The text to post, on one line.
         body: String,
     },
-    /// A further message of a call that goes on.
+    /// A further message of a background call.
     Send {
         name: String,
         message: String,
@@ -68,7 +66,7 @@ pub enum Act {
     /// The client sends no more messages on this call.
     Close(String),
     Cancel(String),
-    /// Collects all messages that have come on calls that go on.
+    /// Collects all messages that background calls have received.
     Gather,
     /// Waits for this number of milliseconds.
     Wait(u64),
@@ -111,7 +109,6 @@ impl CommandLine {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The client, and the member that it asks.
     pub caller: Caller,
     pub act: Act,
 }
@@ -122,13 +119,13 @@ impl Step {
         Act::Call { method: method.to_owned(), message: message.into() }.into()
     }
 
-    /// Like [`Step::call`], for a call that goes on.
+    /// Like [`Step::call`], for a call that runs in the background.
     pub fn open(name: &str, method: &str, message: impl Into<String>) -> Step {
         let (name, method) = (name.to_owned(), method.to_owned());
         Act::Open { name, method, message: message.into() }.into()
     }
 
-    /// A further message of a call that goes on.
+    /// A further message of a background call.
     pub fn send(name: &str, message: impl Into<String>) -> Step {
         Act::Send { name: name.to_owned(), message: message.into() }.into()
     }
@@ -171,7 +168,7 @@ impl Step {
     /// Reads a line.
     ///
     /// # Errors
-    /// A line that is no step.
+    /// The line is not a valid step.
     pub fn parse(line: &str) -> Result<Step, String> {
         let mut caller = Caller::default();
         let mut rest = line.trim();
@@ -278,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_reads_back() {
+    fn a_printed_step_is_parsed_back_unchanged() {
         let lines = [
             r#"KV.Put key:"a b",value:"x . ! = + y""#,
             "@3 as $token1 hasleader KV.Range key:\"a\"",
@@ -301,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_step_is_refused() {
+    fn an_invalid_step_is_refused() {
         for line in
             ["", "w1", "w1 ?", "@0 KV.Put", "@x KV.Put", "wait", "w1 =", "gather now", "POST x"]
         {

@@ -1,4 +1,4 @@
-//! Remembers why a client has no connection, and words the cause for each endpoint.
+//! Remembers why a client has no connection, as one line of text for each endpoint.
 //!
 //! `client.rs` decides when the user is told. Law: a connection to any endpoint clears all causes.
 //!
@@ -21,7 +21,8 @@ impl Unreached {
         self.lines().insert(at, line(route, error));
     }
 
-    /// A member has taken the connection, and has refused a call because it serves nobody.
+    /// Records that a member has accepted the connection, but has refused a call because it serves
+    /// no clients.
     pub fn note_refusal(&self, text: &str) {
         self.lines().insert(usize::MAX, format!("an endpoint has answered: {text}"));
     }
@@ -30,7 +31,7 @@ impl Unreached {
         self.lines().clear();
     }
 
-    /// Tells the user the lines that are new.
+    /// Shows the user the lines that were not shown before.
     pub fn report(&self, secure: &Secure) {
         self.lines().values().for_each(|line| secure.report_once(line.clone()));
     }

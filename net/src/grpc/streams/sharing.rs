@@ -1,5 +1,5 @@
-//! Connects the connections of a worker with its [`Pools`]: counts their memory, passes grants on, and
-//! tells the services how much a stream may be given.
+//! Connects the connections of a worker with its [`Pools`]: counts their memory, passes on the
+//! grants of memory for large requests, and tells the services how much a stream may be given.
 //!
 //! Law: a connection's task counts its memory before it reads and after it writes. Each reply wakes
 //! that task. So memory that a reply frees is granted to others without a timer.
@@ -15,11 +15,11 @@ use crate::grpc::pools::{Pools, TransportDelays};
 use crate::grpc::{Ceiling, Timer};
 use crate::http2::{MemoryUse, Pressure};
 
-/// A shorter wait for a grant does not count as a delay.
+/// A shorter wait for a grant of memory does not count as a delay.
 const NOTED_WAIT: Duration = Duration::from_millis(1);
 
-/// For this time after a refusal, requests share no memory. A write that waits would keep the memory
-/// of the refused requests around it. Reads are short, too, so that no flood has the worker for long.
+/// For this time after a refusal, requests share no buffer: a waiting write would keep the refused
+/// requests in its buffer alive. Reads are short, too, so that no flood occupies the worker for long.
 const REFUSING_TIME: Duration = Duration::from_secs(1);
 
 impl Streams {
@@ -36,7 +36,8 @@ impl Streams {
         Streams { ceiling, ..self }
     }
 
-    /// Whether the connection of a call may get no further memory (`grpc/ceiling.rs`).
+    /// Whether the connection of a call is above its share of the memory ceiling, and so gets no
+    /// more memory (`grpc/ceiling.rs`).
     #[doc(hidden)]
     pub fn is_above_share(&self, stream: StreamId) -> bool {
         self.with_owner(stream, |shared, _| shared.connection.borrow().is_refused()) == Some(true)
@@ -48,7 +49,7 @@ impl Streams {
         self.ceiling.is_over_budget()
     }
 
-    /// Sets the memory that the services hold for a call, beyond that of any call.
+    /// Sets the memory that the services hold for a call, in addition to the fixed amount per call.
     #[doc(hidden)]
     pub fn set_held(&self, stream: StreamId, bytes: usize) {
         self.with_owner(stream, |shared, slot| {
@@ -56,7 +57,6 @@ impl Streams {
         });
     }
 
-    /// The connection of an open call.
     #[doc(hidden)]
     pub fn connection(&self, stream: StreamId) -> ConnectionId {
         let id = |shared: &SharedConnection, _| ConnectionId {
@@ -82,7 +82,7 @@ impl Streams {
             room
         });
         pools.delays.slow_readers += u64::from(room == Some(0));
-        // The next reply tells the services that a call has ended.
+        // `None`: the call has ended. The services learn that at their next reply.
         room.map_or(most, |room| room.min(most))
     }
 
@@ -109,13 +109,13 @@ impl Streams {
         self.now() < self.refusing_until.get()
     }
 
-    /// How often clients were held back.
     #[doc(hidden)]
     pub fn delays(&self) -> TransportDelays {
         self.pools.as_ref().map_or_else(TransportDelays::default, |pools| pools.borrow().delays)
     }
 
-    /// Counts a connection's memory, begins its pause, and gives the grants that are due.
+    /// Counts a connection's memory, pauses it after refused calls, and grants memory to waiting
+    /// large requests.
     pub(in crate::grpc) fn share_memory(&self, shared: &SharedConnection, timer: &dyn Timer) {
         let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else { return };
         let mut connection = shared.connection.borrow_mut();
@@ -128,7 +128,7 @@ impl Streams {
             shared.refusals.set(0);
             pools.delays.backlogs += 1;
             connection.pause(until);
-            // The task sets its timer in the next turn.
+            // The task sets its timer for the pause in its next round.
             shared.ring();
         }
         if self.ceiling.pressure(shared.below_ceiling.get()) != Pressure::None {
@@ -141,7 +141,8 @@ impl Streams {
             shared.ring();
         }
         pools.delays.stalled += connection.take_stalled();
-        // New requests come first, so that the connection keeps its place in the queue.
+        // New requests are queued before ended ones are removed, so that the connection keeps its
+        // place in the queue.
         connection.ask_for_grants(pools.incomplete_max(), |it| pools.want(shared.number, it));
         connection.take_withdrawn().for_each(|ticket| pools.withdraw(ticket));
         drop(connection);

@@ -7,8 +7,8 @@
 //! Not handled here: the meaning of replies. Laws: (1) the bytes of a stream leave in the order in
 //! which they were given; (2) no stream waits for another stream's window; (3) when a full stream
 //! has room again, the services are told once. Replies to a full stream are still accepted. They
-//! are few, because its client's requests are held back: they answer one request, or belong to one
-//! revision of a watch; (4) trailers never follow a part of a message, because gRPC's clients would
+//! are few (the answer to one request, or one revision of a watch), because the stream's requests
+//! are held back; (4) trailers never follow an incomplete message, because gRPC's clients would
 //! report `unexpected EOF` instead of the status. A call that ends within a message is reset.
 //!
 //! Worked example: a watch sends 20 KiB, and the client's window has room for 16 KiB. One frame
@@ -27,7 +27,6 @@ use crate::payload::Payload;
 
 const OK: GrpcStatus = GrpcStatus { code: Code::Ok, message: String::new() };
 
-/// What the connection does with a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
     /// The reply will be sent.
@@ -97,8 +96,8 @@ impl Connection {
         self.slab.get(slot).filter(|stream| stream.name == Some(name) && !stream.answered)
     }
 
-    /// Handles the last reply: messages that the services did not get are dropped. Bytes that the
-    /// client still sends are only returned to its window.
+    /// Stops the input of a call after its last reply: drops the messages that the services did not
+    /// get. Later bytes of the client are only returned to its window.
     #[inline]
     fn stop_hearing(&mut self, slot: u32) {
         self.return_grant(slot);
@@ -139,7 +138,8 @@ impl Connection {
         if last {
             self.stop_hearing(slot);
         } else if self.slab.get(slot).is_some_and(|stream| !stream.client_stream) {
-            // The request's memory is free now, and the client may never read the rest.
+            // The request's memory is released at the first part, because the client may never read
+            // the rest of the answer.
             self.return_grant(slot);
         }
         let Some(stream) = self.slab.get(slot) else { return Taken::Gone };
@@ -244,7 +244,7 @@ impl Connection {
         self.list(slot);
         self.pump();
         // Most messages are completely in the output at this point, and only had to be cut into
-        // frames. The rest of a message has to wait, so it is detached.
+        // frames. A remainder has to wait, so it is detached from its shared buffer.
         let left = self.slab.get(slot).and_then(|stream| stream.queue.back_mut());
         if let Some(left) = left {
             left.detach();
@@ -286,7 +286,7 @@ impl Connection {
         self.pump();
     }
 
-    /// Adds a stream to the list of those that can send, if it can.
+    /// Adds a stream to the ready queue, if it has something to send and a window for it.
     pub(super) fn list(&mut self, slot: u32) {
         self.window_opened(slot);
         let Some(stream) = self.slab.get(slot) else { return };
@@ -361,7 +361,7 @@ impl Connection {
         }
     }
 
-    /// Ends an answer when none of its messages waits.
+    /// Ends an answer with its status, once all its messages are written.
     fn conclude(&mut self, slot: u32, status: &GrpcStatus) {
         let Some(stream) = self.slab.get(slot) else { return };
         let (id, ended) = (stream.id, stream.recv_ended);
@@ -396,11 +396,12 @@ impl Connection {
     }
 }
 
-/// The reason of a reset that gRPC's clients report as `code`. They report CANCEL as
-/// DeadlineExceeded once their deadline has passed.
+/// The RST_STREAM code that gRPC's clients report as `code`. They report CANCEL as DeadlineExceeded
+/// once their deadline has passed.
 ///
-/// Only REFUSED_STREAM would become Unavailable, and it promises that the call had no effect. A call
-/// fails with Unavailable only when its connection ends, which clients report as Unavailable, too.
+/// Unavailable gets no reset: only REFUSED_STREAM maps to it, and that promises that the call had
+/// no effect. A call fails with Unavailable only when its connection ends, which clients report as
+/// Unavailable anyway.
 fn reset_for(code: Code) -> Option<Reason> {
     match code {
         Code::Unavailable => None,

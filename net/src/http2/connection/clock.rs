@@ -17,15 +17,14 @@ use std::collections::BinaryHeap;
 use super::super::keepalive::{Due, Keepalive};
 use super::*;
 
-/// The client may take `drain_timeout` divided by this to answer the ping of a drain.
+/// The timeout for the ping of a drain is `drain_timeout` divided by this.
 const DRAIN_PING_PART: u32 = 2;
 
-/// Data of our pings.
 const PING_KEEPALIVE: [u8; 8] = *b"hf alive";
 const PING_DRAIN: [u8; 8] = *b"hf drain";
 
-/// Deadlines of calls that have ended are removed when there are more than `STALE_FACTOR` deadlines
-/// for each open call, and `STALE_MIN` more.
+/// The deadlines of ended calls are purged when the heap has more than `STALE_FACTOR` entries per
+/// open call, plus `STALE_MIN`.
 const STALE_FACTOR: usize = 2;
 const STALE_MIN: usize = 64;
 
@@ -38,7 +37,6 @@ enum Drain {
     Final(u32),
 }
 
-/// The timeouts of one connection.
 pub(super) struct Clock {
     handshake: Option<Instant>,
     keepalive: Option<Keepalive>,
@@ -63,12 +61,11 @@ impl Clock {
         }
     }
 
-    /// Records that the handshake is complete.
     pub(super) fn opened(&mut self) {
         self.handshake = None;
     }
 
-    /// Records that the client has shown that it lives.
+    /// Records a sign of life from the client.
     #[inline]
     pub(super) fn heard(&mut self, now: Instant) {
         if let Some(keepalive) = &mut self.keepalive {
@@ -190,7 +187,7 @@ impl Connection {
         frame::put_ping(&mut self.out.bytes, 0, data);
     }
 
-    /// Handles the answer to a ping. An answer without a ping counts as a frame without effect.
+    /// Handles a ping acknowledgement. An unsolicited one counts as a frame without effect.
     pub(super) fn pong(&mut self, data: [u8; 8]) -> Result<(), Broken> {
         let Some(left) = self.clock.pings_open.checked_sub(1) else { return self.idle_frame() };
         self.clock.pings_open = left;

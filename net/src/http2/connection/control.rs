@@ -2,7 +2,7 @@
 //! GOAWAY (RFC 9113, 6).
 //!
 //! Not handled here: HEADERS and DATA. Law: an answer that is written here is not longer than the
-//! client's frame that caused it, and frames that are of no use to the client are counted.
+//! client's frame that caused it. Frames without effect count against a rate limit.
 //!
 //! Worked example: SETTINGS lower the initial window by 10. The window of every open stream then
 //! becomes smaller by 10, below zero if necessary, and the SETTINGS are acknowledged.
@@ -16,7 +16,7 @@ use super::*;
 const FRAME_MAX: u32 = (1 << 24) - 1;
 const FRAME_USED_MAX: usize = 64 << 10;
 
-/// A call of this age has waited, and its client may cancel it.
+/// Cancelling a call of at least this age is normal, and does not count against the rate limit.
 const WAITED_TIME: Duration = Duration::from_millis(100);
 
 impl Connection {
@@ -155,14 +155,14 @@ impl Connection {
         let Some(slot) = self.slab.find(head.stream) else { return self.count_late_frame() };
         let Some(stream) = self.slab.get(slot) else { return Ok(()) };
         let has_waited = self.now.since(stream.opened) >= WAITED_TIME;
-        // Clients that renew a lease once cancel the stream after its first answer.
+        // A client that renews a lease only once cancels the stream after the first answer.
         let is_ordinary = has_waited || stream.head_sent;
         self.cancel(slot, false);
         if is_ordinary { Ok(()) } else { self.count_cancel() }
     }
 
-    /// Notes that bytes have arrived. A server that was paused reads old calls and their resets at one
-    /// time, so the calls look new. Therefore a gap between two reads allows more resets.
+    /// Records that bytes have arrived. A server that was paused reads old calls together with
+    /// their resets, so the calls look new. Therefore a gap between two reads allows more resets.
     #[inline]
     pub(super) fn note_read(&mut self) {
         let gap = self.now.since(std::mem::replace(&mut self.last_read, self.now));
@@ -199,8 +199,8 @@ impl Connection {
         self.idle_frame()
     }
 
-    /// Checks that a stream was begun. A frame for any other stream ends the connection (5.1,
-    /// idle).
+    /// Checks that a stream was opened at some time. A frame for an idle stream ends the connection
+    /// (RFC 9113, 5.1).
     pub(super) fn check_begun(&self, stream: u32) -> Result<(), Broken> {
         if stream == 0 {
             return Err(protocol("a stream's frame without a stream"));

@@ -1,8 +1,8 @@
-//! Handles the streams that ask for pages: requests of HTTP beside the calls of gRPC.
+//! Handles the streams of HTTP requests that are not gRPC.
 //!
-//! Not handled here: the meaning of a request. Laws: (1) the body of a request waits within the
-//! client's windows until it is read; (2) an answer has one waiting part at most; (3) an answer that
-//! is cut short never gets the end of its stream.
+//! Not handled here: the meaning of a request. Laws: (1) the body of a request is buffered within
+//! the client's windows until it is read; (2) an answer has at most one queued part; (3) an answer
+//! that is cut short never gets END_STREAM.
 //!
 //! Worked example: HEADERS for `GET /health` arrive. `next_http_request` returns them. The parts `Head`,
 //! `Data` and `End` become HEADERS, DATA, and an empty DATA that ends the stream.
@@ -14,10 +14,9 @@ use super::super::piece::Piece;
 use super::super::slab::Stream;
 use super::*;
 
-/// About the most that the server of a page holds for it outside of its own budget.
+/// About the most memory that the HTTP server holds for one request outside of its own budget.
 const HTTP_REQUEST_BYTES: usize = 64 << 10;
 
-/// The most bytes of a request's body that are read at once.
 const READ_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +25,7 @@ pub(crate) struct HttpStreamId {
     id: u32,
 }
 
-/// A part of a page. The head comes first, and only once.
+/// A part of an HTTP response. The head comes first, and only once.
 #[derive(Debug)]
 pub(crate) enum HttpPart {
     Head(u16, HttpFields),
@@ -35,7 +34,7 @@ pub(crate) enum HttpPart {
 }
 
 impl Connection {
-    /// Takes requests for pages from now on. Otherwise they get the status 415.
+    /// Accepts HTTP requests that are not gRPC from now on. Otherwise they get the status 415.
     pub(crate) fn serve_http(&mut self, mode: HttpMode) {
         self.reader.http_requests = Some(mode);
     }
@@ -49,7 +48,7 @@ impl Connection {
         self.set_of_services(slot, HTTP_REQUEST_BYTES);
     }
 
-    /// The next request for a page whose stream is still open.
+    /// The next new HTTP request whose stream is still open.
     #[inline]
     pub(crate) fn next_http_request(&mut self) -> Option<(HttpStreamId, Box<HttpHead>)> {
         loop {
@@ -64,7 +63,6 @@ impl Connection {
         self.slab.get(which.slot).filter(|stream| stream.id == which.id)
     }
 
-    /// Whether the stream is open.
     pub(crate) fn has_http(&mut self, which: HttpStreamId) -> bool {
         self.http_stream(which).is_some()
     }
@@ -88,7 +86,7 @@ impl Connection {
         self.out.has_room() && self.http_stream(which).is_some_and(|stream| !stream.is_waiting())
     }
 
-    /// Sends a part of the answer. The page must have room.
+    /// Sends a part of the answer. `http_has_room` must be true.
     pub(crate) fn answer_http(&mut self, which: HttpStreamId, part: HttpPart) {
         let Some(stream) = self.http_stream(which) else { return };
         match part {
@@ -112,7 +110,7 @@ impl Connection {
         self.restore_invariants();
     }
 
-    /// Gives up a page.
+    /// Resets the stream of an HTTP request.
     pub(crate) fn reset_http(&mut self, which: HttpStreamId, reason: Reason) {
         if self.has_http(which) {
             frame::put_reset(&mut self.out.bytes, which.id, reason);
@@ -122,10 +120,11 @@ impl Connection {
     }
 }
 
-/// Reads the beginning of a connection without answering, to learn whether its client wants a page.
+/// Reads the beginning of a connection without answering, to learn whether its first request is
+/// plain HTTP or gRPC.
 pub struct FirstRequest(Connection, HasCall);
 
-/// Notes that a call has begun, and gives it no name.
+/// Records that a gRPC call has begun, without giving it an id.
 struct HasCall(bool);
 
 impl Names for HasCall {
@@ -144,7 +143,8 @@ impl Default for FirstRequest {
 }
 
 impl FirstRequest {
-    /// Takes the next bytes of the client. True if they complete the head of a request for a page.
+    /// Takes the next bytes of the client. True if they complete the headers of an HTTP request
+    /// that is not gRPC.
     pub fn is_http(&mut self, bytes: &[u8]) -> bool {
         self.0.receive(Instant(0), bytes, &mut self.1);
         self.0.next_http_request().is_some()

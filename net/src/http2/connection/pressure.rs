@@ -3,13 +3,13 @@
 //! Laws:
 //!  1. A client may send a whole window on each new stream without asking. So while many requests
 //!     are incomplete, new streams get a *narrow* window. Their requests then wait in the client.
-//!  2. Under [`Pressure::Tight`], a stream is reset if its client has taken none of its waiting bytes
-//!     for [`STALL_PERIOD`]. A stream that only waits for its turn behind others is not reset. A watch
-//!     holds memory without any waiting bytes. So it is also reset if the socket has taken none, and the
-//!     connection is refused.
-//!  3. Under [`Pressure::Refused`], new calls and incomplete requests are refused. The services have not
-//!     got these, so they have had no effect. The open streams get new messages only after the client
-//!     has taken all waiting ones.
+//!  2. Under [`Pressure::Tight`], a stream is reset if its client has taken none of its queued
+//!     bytes for [`STALL_PERIOD`]. A stream that only waits behind other streams is not reset. A
+//!     watch holds memory even without queued bytes. So it is also reset if the socket has taken
+//!     nothing for that long, and the connection is under `Pressure::Refused`.
+//!  3. Under [`Pressure::Refused`], new calls and incomplete requests are refused. They have not
+//!     reached the services, so they have had no effect. The open streams get new messages only
+//!     after the client has taken all queued ones.
 //!
 //! Worked example: a client begins 3,000 puts of 100 KB. 128 of them send their first 64 KiB. SETTINGS
 //! then lower the window, and the others send 1 KiB each until it is their turn.
@@ -23,19 +23,21 @@ use super::*;
 
 const NARROW_WINDOW: u32 = 1 << 10;
 
-/// Bytes that a client may have sent beyond a narrow window, before it has read the SETTINGS.
+/// How many bytes a client may send beyond a narrowed window, before it has read the SETTINGS that
+/// narrow it.
 pub(super) const NARROWED_BYTES: i64 = (WINDOW - NARROW_WINDOW) as i64;
 
-/// The window is narrow once incomplete requests without a grant have half of the connection's window.
-/// Under pressure this many bytes are enough.
+/// Under pressure, the stream window is narrowed once incomplete requests without a grant of memory
+/// hold this many bytes. Otherwise the threshold is half of the connection's window.
 const TIGHT_INCOMPLETE_BYTES: usize = 256 << 10;
 
-/// Each change of the window costs a step for each open stream. So it stays narrow for at least this long.
+/// The least time for which the window stays narrow, because each change has to visit every open stream.
 const NARROW_TIME: Duration = Duration::from_secs(1);
 
 const STALL_PERIOD: Duration = Duration::from_secs(10);
 
-/// The status of law 3. The services refuse calls with the same one.
+/// The status of a call that is refused for lack of memory (law 3). The services refuse calls with
+/// the same status.
 pub(super) fn refusal() -> GrpcStatus {
     status(Code::Unknown, Rejection::TooManyRequests.text())
 }
@@ -45,14 +47,15 @@ pub(super) fn refusal() -> GrpcStatus {
 pub(crate) enum Pressure {
     #[default]
     None,
-    /// The connections hold much memory, and this one has more than its part of that.
+    /// All connections together hold much memory, and this one has more than its share of it.
     Tight,
-    /// They are above the ceiling, and this one has more than its share.
+    /// All connections together are above the ceiling, and this one has more than its share.
     Refused,
 }
 
 impl Connection {
-    /// Takes the present pressure, and follows law 1. Returns whether that has added to the output.
+    /// Records the current pressure, and narrows the stream window while many requests are
+    /// incomplete, or widens it again (law 1). Returns whether that has added to the output.
     pub(crate) fn press(&mut self, pressure: Pressure) -> bool {
         self.sharing.pressure = pressure;
         let most = match pressure {
@@ -65,7 +68,7 @@ impl Connection {
         if self.unfinished.saturating_sub(beside) >= most {
             return self.set_stream_window(NARROW_WINDOW);
         }
-        // A wider window would let all waiting requests send at once.
+        // The window stays narrow while requests wait, because they would all send at once.
         self.sharing.waiting == 0
             && self.sharing.narrowed_at.is_some_and(|at| self.now.since(at) >= NARROW_TIME)
             && self.set_stream_window(WINDOW)
@@ -81,7 +84,7 @@ impl Connection {
         self.sharing.pressure == Pressure::Refused
     }
 
-    /// Whether the streams get no new messages now (law 3).
+    /// Whether the streams get no new messages until the client has taken the queued ones (law 3).
     pub(super) fn is_starved(&self) -> bool {
         self.is_refused() && self.unsent > 0
     }
@@ -107,14 +110,14 @@ impl Connection {
         true
     }
 
-    /// A message has begun to wait. The next check of law 2 counts the time from there.
+    /// Schedules the check for stalled streams (law 2), because a message has been queued.
     pub(super) fn expect_progress(&mut self) {
         if self.sharing.takes_part {
             self.sharing.stalls_at.get_or_insert(self.now + STALL_PERIOD);
         }
     }
 
-    /// Follows law 2.
+    /// Resets the streams whose client does not read, if memory is scarce (law 2).
     pub(super) fn reset_stalled(&mut self) {
         let now = self.now;
         let is_waiting = self.unsent > 0 || self.sharing.is_blocked;

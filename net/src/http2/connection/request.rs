@@ -28,18 +28,17 @@ use crate::trace::{self, TraceParent};
 /// times this factor is an error of the connection.
 const BLOCK_FACTOR: usize = 4;
 
-/// Held bytes of a stream that are handled at once when it is not full any more. There are fewer if
-/// they are compressed, because a message can become a thousand times as long.
+/// How many buffered bytes of a stream are handled at once when the stream is no longer full. The
+/// number is smaller for compressed bytes, because a message can become a thousand times as long.
 const RESUMED_BYTES: usize = 64 << 10;
 const RESUMED_PACKED_BYTES: usize = 1 << 10;
 
-/// A client that takes none of its answers for this long does not read.
+/// A client that takes none of its answers for this long counts as not reading.
 const UNREAD_TIME: Duration = Duration::from_secs(1);
 
 /// The error of a call that would exceed `unfinished_bytes_max`.
 const UNFINISHED: &str = "too many bytes of unfinished requests on this connection";
 
-/// A header block that is being received.
 #[derive(Debug, Default)]
 pub(super) struct Block {
     stream: u32,
@@ -114,7 +113,8 @@ impl Connection {
             self.idle_frame()?;
         }
         if !head.has(END_HEADERS) {
-            // A stream cannot be refused before its block is decoded.
+            // Ends the whole connection, because a single stream cannot be refused before its block
+            // is decoded.
             if self.is_refused() && self.block.bytes.len() > PAYLOAD_MAX {
                 self.block.bytes = Vec::new();
                 return Err(calm("no memory for a large header block"));
@@ -125,7 +125,6 @@ impl Connection {
         self.block(&block, &block.bytes, names)
     }
 
-    /// Handles a complete header block.
     fn block(&mut self, block: &Block, bytes: &[u8], names: &mut dyn Names) -> Result<(), Broken> {
         if let Some(slot) = self.slab.find(block.stream) {
             return self.trailers(slot, block, bytes, names);
@@ -165,7 +164,8 @@ impl Connection {
             }
             _ if self.is_refused() => {
                 self.out.outcome_only(block.stream, 200, &refusal());
-                // A pause slows this client down, so the refusal does not count as its cancellation.
+                // This refusal does not count against the rate limit for cancellations, because a
+                // pause in reading slows the client down.
                 self.sharing.refusals += 1;
                 self.late_frames += 2;
                 self.end_at_once(block);
@@ -193,7 +193,6 @@ impl Connection {
         }
     }
 
-    /// Decodes and evaluates a header block.
     #[inline]
     fn request(&mut self, bytes: &[u8]) -> Result<Request, Broken> {
         if self.options.keeps_trace_parents {
@@ -207,7 +206,7 @@ impl Connection {
         Ok(request)
     }
 
-    /// The same for a request that may have the client's span. The first valid one counts.
+    /// Like `request`, but also reads `traceparent`. The first valid one is used.
     #[cold]
     fn traced_request(&mut self, bytes: &[u8]) -> Result<Request, Broken> {
         let (size_max, reader) = (self.options.header_bytes_max as usize, &mut self.reader);
@@ -234,8 +233,9 @@ impl Connection {
             && self.unfinished + kept <= self.options.unfinished_bytes_max
     }
 
-    /// Whether the client sends requests without reading the answers: very many of them wait, and none
-    /// has moved lately. Without a ceiling nothing else would bound them, so their number is enough.
+    /// Whether the client sends requests without reading the answers: very many answers wait, and
+    /// none was taken lately. Without a memory ceiling nothing else bounds them, so then their
+    /// number alone decides.
     fn is_unread(&self) -> bool {
         let most = self.options.unsent_bytes_max;
         self.unsent >= most
@@ -249,8 +249,8 @@ impl Connection {
         self.answered_at_once(block)
     }
 
-    /// Finishes a call that was answered without opening a stream. It costs the client less than
-    /// the server, so it is counted.
+    /// Finishes a call that was answered without opening a stream. Such a call costs the client
+    /// less than the server, so it counts against the rate limit for cancellations.
     fn answered_at_once(&mut self, block: &Block) -> Result<(), Broken> {
         self.end_at_once(block);
         self.count_cancel()
@@ -351,8 +351,8 @@ impl Connection {
         if self.recv_window < 0 {
             return Err(broken(Reason::FlowControl, "more DATA than the connection's window"));
         }
-        // All bytes count as returnable at first. Those that a full stream holds are subtracted
-        // again.
+        // All bytes first count as ready to return to the window. Those that a full stream buffers
+        // are subtracted again.
         self.recv_unreturned += payload.len() as u32;
         let data = unpadded(&head, payload);
         let data = data.ok_or(protocol("DATA with more padding than bytes"))?;
@@ -417,8 +417,8 @@ impl Connection {
             self.recv_unreturned -= data.len() as u32;
             return self.return_window(slot, length - data.len() as u32);
         }
-        // A message must not keep shared memory in use if it waits for the rest of its call, or is
-        // kept for long.
+        // A message is copied to a shared buffer only if it is short-lived: its request is
+        // complete, and is not kept after the call.
         let brief =
             ended && stream.head.as_ref().is_some_and(|head| head.method.request_ends_with_call());
         match brief {
@@ -477,8 +477,8 @@ impl Connection {
         }
     }
 
-    /// Decompresses a message, and counts its bytes, also if it is refused. Few bytes can become
-    /// many.
+    /// Decompresses a message. Its decompressed bytes are counted even if it is refused, because a
+    /// few bytes can expand to many.
     fn unpack(&mut self, packed: &[u8]) -> Result<Bytes, GrpcStatus> {
         gzip::inflate_message(packed, self.options.recv_bytes_max, &mut self.unpacked)
     }
@@ -489,7 +489,8 @@ impl Connection {
     fn count_unfinished(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };
         let count = stream.inbox.held() + stream.message.as_ref().map_or(0, Bytes::len);
-        // A request with a grant is within the pool, and its end frees memory.
+        // A request with a grant of memory does not count as growing: the pool covers it, and its
+        // end frees memory.
         let is_growing = stream.inbox.missing() > 0 && !matches!(stream.grant, Grant::Given(1..));
         self.unfinished = self.unfinished - stream.counted + count;
         stream.counted = count;
@@ -500,7 +501,6 @@ impl Connection {
         }
     }
 
-    /// Handles the end of the client's side of a stream.
     fn end_of_stream(&mut self, slot: u32, names: &mut dyn Names) -> Result<(), Broken> {
         let Some(stream) = self.slab.get(slot) else { return Ok(()) };
         stream.recv_ended = true;
@@ -568,11 +568,11 @@ impl Connection {
         }));
     }
 
-    /// Handles held bytes of streams that are not full any more.
+    /// Handles the buffered input of streams that are no longer full.
     pub(super) fn resume_streams(&mut self) {
         for slot in std::mem::take(&mut self.resumable) {
             let Some(stream) = self.slab.get(slot) else { continue };
-            // A page may have taken the slot of a stream that was reset.
+            // An HTTP request may have taken the slot of a stream that was reset.
             if stream.full || stream.held.is_empty() || stream.is_http {
                 continue;
             }

@@ -1,21 +1,22 @@
 //! Holds clients back by flow control, so that the connections of a thread can share its memory.
 //!
-//! The connection only counts and obeys. `grpc/pools.rs` decides for all connections. A connection
-//! that [`Connection::share_memory`] has not made holds nobody back.
+//! The connection only counts memory and carries out decisions. `grpc/pools.rs` decides for all
+//! connections. Only a connection that [`Connection::share_memory`] has created holds its client back.
 //!
 //! Laws:
 //!  1. A unary request that does not fit into its stream's window is *large*. Its window is enlarged
 //!     only after a *grant*, and then for the whole request. So other streams go on meanwhile, and
 //!     each request that has a grant can be completed.
 //!  2. A grant counts until its call is answered. It *lapses* if the request is not complete within
-//!     [`GRANT_TIME`], so that a slow client cannot block the large requests of others. For the same
-//!     reason, a connection asks for a limited number of bytes at a time. Its requests of a similar
-//!     size share a flow, so a request of 100 KB does not wait behind hundreds of 1 MB.
-//!  3. No lack of memory stops the reading of a connection, because it also carries renewals, pings,
-//!     window updates and resets. A *pause* ends at a set time, whatever the services do.
-//!  4. A stream that is *parked* counts as full until a message could leave at once, or until the
-//!     connection has *credit*: half of the bytes that the client takes. So a watch goes on beside a
-//!     long answer, but gets nothing from a client that does not read.
+//!     [`GRANT_TIME`], so that a slow client cannot block the large requests of others. For the
+//!     same reason, a connection asks for a limited number of bytes at a time. Its requests are
+//!     queued fairly by size class, so a request of 100 KB does not wait behind hundreds of 1 MB.
+//!  3. A lack of memory never stops the reading of a connection, because the connection also
+//!     carries lease renewals, pings, window updates and resets. A *pause* in reading ends at a set
+//!     time, whatever the services do.
+//!  4. A *parked* stream counts as full until a message could leave at once, or until the connection has
+//!     *credit*. The credit grows by half of the bytes that the client takes. So a watch makes progress
+//!     beside a long answer, but gets no messages while its client does not read.
 //!
 //! Worked example: a client sends the first 64 KiB of a put of 1 MB. The connection asks for a
 //! grant. When it has one, a WINDOW_UPDATE lets the client send the rest.
@@ -31,20 +32,22 @@ use crate::call::Method;
 /// About the memory that the services hold for any open call, with its request.
 const CALL_BYTES: usize = 1 << 10;
 const GRANT_TIME: Duration = Duration::from_secs(1);
-/// A granted stream's window exceeds its missing bytes by the most padding of a frame, or by more.
+/// Room for padding: the window of a granted stream exceeds its missing bytes by at least the
+/// largest padding of a frame.
 const PADDING_MAX: i64 = 256;
 const PADDING_ALLOWED: i64 = 16 << 10;
 /// With this many bytes in the output, a new message would not leave at once.
 const OUTPUT_BUSY: usize = 64 << 10;
-/// The least and the most credit.
+/// The minimum and the maximum of the credit: the bytes that parked streams may be given (law 4).
 const CREDIT: (i64, i64) = (-(4 << 20), 64 << 10);
 
-/// Whether a stream's request is large, and how far its grant is.
+/// Whether a request exceeds its stream's window, and the state of its grant (the permission to
+/// send the rest).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::http2) enum Grant {
     #[default]
     NotNeeded,
-    /// The request waits for its turn within the connection.
+    /// The request waits in the connection's own queue.
     Wanted(Ticket),
     /// The connection has asked for these bytes. The ticket is its place in the pool's queue. A
     /// message's length has 32 bits, and a wider type would enlarge every stream.
@@ -55,7 +58,7 @@ pub(in crate::http2) enum Grant {
     Used(usize),
 }
 
-/// A large request that waits for a grant.
+/// A request that exceeds its stream's window, and waits for the permission to send the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LargeRequest {
     slot: u32,
@@ -74,39 +77,40 @@ pub(crate) struct MemoryUse {
     pub all: usize,
 }
 
-/// The state of this module in a connection.
+/// A connection's state for sharing memory with other connections.
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
     pub takes_part: bool,
     pub pressure: Pressure,
     /// When the window of new streams was last made narrow (`pressure.rs`).
     pub narrowed_at: Option<Instant>,
-    /// The changes of that window that the client has not acknowledged.
+    /// The changes of the stream window that the client has not acknowledged.
     pub settings_open: u32,
     /// The calls that were refused since the last count.
     pub refusals: u32,
     /// Whether any stream has sent bytes since the last check for stalled streams.
     pub has_sent: bool,
-    /// Whether the socket has taken any bytes since then.
+    /// Whether the socket has taken any bytes since the last check for stalled streams.
     pub has_written: bool,
-    /// When stalled streams are looked for next, and how many were reset since the last count.
+    /// When the next check for stalled streams is due, and how many streams were reset since the
+    /// last count.
     pub stalls_at: Option<Instant>,
     pub stalled: u64,
     /// The sum of what the services hold for the streams.
     pub of_services: usize,
-    /// The number of large requests without a grant.
+    /// The number of large requests that wait for a grant of memory.
     pub waiting: usize,
     paused_until: Option<Instant>,
     pub granted: usize,
     /// The bytes that were asked for or granted, and whose requests are incomplete.
     incomplete: usize,
-    /// Large requests that were not taken yet, by the magnitude of their size.
+    /// Large requests that were not passed to the pool yet, by the magnitude of their size.
     wanted: FairQueue<(), u32, LargeRequest>,
     /// The pool's tickets of requests that have ended without a grant.
     withdrawn: Vec<Ticket>,
     /// The grants, each with the time at which it lapses.
     grants: VecDeque<(Instant, LargeRequest)>,
-    /// Parked streams that wait for the connection, not for their own window.
+    /// Streams that count as full, and wait for the connection's output, not for their own window.
     parked: Vec<u32>,
     /// Whether the socket has refused the last write.
     pub is_blocked: bool,
@@ -114,18 +118,18 @@ pub(super) struct Sharing {
 }
 
 impl Sharing {
-    /// The client has taken bytes (law 4).
+    /// Adds half of the bytes that the client has taken to the credit (law 4).
     #[inline]
     pub(super) fn earn(&mut self, bytes: usize) {
         self.credit = (self.credit + bytes.div_ceil(2) as i64).min(CREDIT.1);
     }
 
-    /// A stream that has asked for its room gets a message.
+    /// Subtracts a message from the credit, for a stream whose room the services have asked for.
     pub(super) fn spend(&mut self, bytes: usize) {
         self.credit = (self.credit - bytes as i64).max(CREDIT.0);
     }
 
-    /// When the next grant lapses, the pause ends, or stalls are looked for.
+    /// When the next grant expires, the pause in reading ends, or the check for stalled streams is due.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let lapse = self.grants.front().map(|(lapses, _)| *lapses);
         [lapse, self.paused_until, self.stalls_at].into_iter().flatten().min()
@@ -133,7 +137,8 @@ impl Sharing {
 }
 
 impl Connection {
-    /// A connection that takes part in sharing. Its streams begin with the smallest window.
+    /// Creates a connection that shares memory with others. Its streams begin with HTTP/2's default
+    /// window.
     pub(crate) fn share_memory(options: Http2Options, now: Instant) -> Connection {
         let mut connection =
             Connection::new(Http2Options { stream_window: WINDOW, ..options }, now);
@@ -143,7 +148,7 @@ impl Connection {
 
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let unsent = self.unsent + self.out.len();
-        // Received bytes that are not returned to the window are those that streams hold.
+        // Streams hold the received bytes that have not been returned to the window.
         let window = i64::from(self.options.connection_window - self.recv_unreturned);
         let held = (window - self.recv_window).max(0) as usize;
         let held = held + self.rest.len() + self.tail.len() + self.block.held_bytes();
@@ -152,7 +157,7 @@ impl Connection {
         MemoryUse { granted: self.sharing.granted, unsent, all }
     }
 
-    /// Sets the memory that the services hold for a call, beyond that of any call.
+    /// Sets the memory that the services hold for a call, in addition to the fixed amount per call.
     pub(crate) fn set_of_services(&mut self, slot: u32, bytes: usize) {
         let Some(stream) = self.slab.get(slot) else { return };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -165,7 +170,7 @@ impl Connection {
         std::mem::take(&mut self.sharing.stalled)
     }
 
-    /// Takes the number of calls that were refused above the ceiling.
+    /// Takes the number of calls that were refused above the memory ceiling.
     pub(crate) fn take_refusals(&mut self) -> u32 {
         std::mem::take(&mut self.sharing.refusals)
     }
@@ -213,8 +218,8 @@ impl Connection {
         self.manages_window(request.slot)
     }
 
-    /// Follows law 1 after bytes of a request have arrived. Returns whether the request is large, so
-    /// that its bytes do not return to its window as usual.
+    /// Handles the window of a stream after bytes of its request have arrived. Returns whether the
+    /// request is large: then only a grant enlarges its window (law 1).
     #[inline]
     pub(super) fn manages_window(&mut self, slot: u32) -> bool {
         let Some(stream) = self.slab.get(slot) else { return false };
@@ -249,7 +254,8 @@ impl Connection {
         true
     }
 
-    /// Ends a pause, and lets the grants lapse whose requests are still incomplete (laws 2 and 3).
+    /// Ends a pause in reading that is over, and expires the overdue grants of incomplete requests
+    /// (laws 2 and 3).
     pub(super) fn tick_sharing(&mut self) {
         let now = self.now;
         self.reset_stalled();
@@ -265,11 +271,13 @@ impl Connection {
         }
     }
 
-    /// The services get a call now. A write keeps its grant until it is answered (law 2).
+    /// Called when a call is passed to the services. Only a write keeps its grant of memory until
+    /// it is answered (law 2).
     #[inline]
     pub(super) fn use_grant(&mut self, slot: u32, method: Method) {
         if !matches!(method, Method::Put | Method::DeleteRange | Method::Txn) {
-            // Such a call may wait for a later one, as Lock waits for Unlock.
+            // Other calls return their grant at once: they may wait for a later call, as Lock waits
+            // for Unlock.
             return self.return_grant(slot);
         }
         let Some(stream) = self.slab.get(slot) else { return };
@@ -278,7 +286,7 @@ impl Connection {
                 stream.grant = Grant::Used(bytes);
                 self.sharing.incomplete -= bytes;
             }
-            // Only a narrow window has made this request large.
+            // This request needed a grant only because the window was narrowed.
             Grant::Given(_) | Grant::Wanted(_) | Grant::Asked(..) => self.return_grant(slot),
             Grant::NotNeeded | Grant::Used(_) => {}
         }
@@ -320,7 +328,7 @@ impl Connection {
             return window;
         }
         stream.full = true;
-        // A stream with waiting messages is relieved when they leave.
+        // A stream with queued messages is not parked here: it becomes writable when they leave.
         if !stream.is_waiting() && stream.parking == Parking::No {
             stream.parking = Parking::ForWindow;
             self.window_opened(slot);
@@ -330,7 +338,7 @@ impl Connection {
         0
     }
 
-    /// Lets a parked stream wait for the connection, once it has a window of its own.
+    /// When the window of a parked stream opens, the stream goes on to wait for the connection's output.
     #[inline]
     pub(super) fn window_opened(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };
@@ -340,7 +348,6 @@ impl Connection {
         }
     }
 
-    /// Records whether the socket has refused a write.
     pub(crate) fn set_blocked(&mut self, is_blocked: bool) {
         self.sharing.is_blocked = is_blocked;
         match is_blocked {
@@ -355,7 +362,7 @@ impl Connection {
             && !self.is_starved()
     }
 
-    /// Tells the services about the parked streams that can send again.
+    /// Sends `Writable` to the services for the parked streams that can send again.
     pub(super) fn unpark(&mut self) {
         if !self.can_unpark() {
             return;
@@ -374,7 +381,7 @@ impl Connection {
     }
 }
 
-/// What a parked stream waits for.
+/// What a parked stream (one that counts as full until its client reads) waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::http2) enum Parking {
     #[default]

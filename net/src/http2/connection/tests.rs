@@ -35,7 +35,7 @@ fn put(stream: u32, packed: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The beginning of a call.
+/// The HEADERS frame that begins a call.
 fn head(stream: u32, path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     // `:method: POST` and `:scheme: http` of the static table, then fields written out.
     let mut block = vec![0x83, 0x86];
@@ -73,7 +73,7 @@ fn late_messages_of_many_refused_calls_are_ignored() {
 }
 
 #[test]
-fn a_refused_message_counts_as_much_as_it_was_unpacked() {
+fn a_refused_message_counts_against_the_decompression_limit_of_a_turn() {
     let too_long = gzip::compressed(&vec![0; UNPACKED_MAX + 1]);
     let mut damaged = gzip::compressed(&vec![0; UNPACKED_MAX]);
     let checksum = damaged.len() - 8;
@@ -114,7 +114,7 @@ fn one_long_answer_is_compressed_at_a_time() {
 }
 
 #[test]
-fn a_long_head_of_a_page_takes_several_frames() {
+fn long_http_response_headers_take_several_frames() {
     let mut connection = connection();
     connection.serve_http(super::super::HttpMode::Only);
     connection.receive(Instant(0), &head(1, "/a", &[]), &mut Slots);

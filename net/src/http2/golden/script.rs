@@ -79,7 +79,7 @@ impl World {
         Ok(out)
     }
 
-    /// Runs a command that is not a frame of the client. False if it is one.
+    /// Runs a command that is not a frame of the client. Returns false for a frame.
     fn act(&mut self, words: &[&str]) -> Said<bool> {
         match words {
             ["client", options @ ..] => {

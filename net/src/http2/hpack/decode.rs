@@ -184,7 +184,7 @@ mod tests {
 
     /// Three requests on one connection, plain (C.3) and Huffman coded (C.4).
     #[test]
-    fn requests_of_the_rfc() {
+    fn the_example_requests_of_the_rfc_are_decoded() {
         let plain = [
             "8286 8441 0f77 7777 2e65 7861 6d70 6c65 2e63 6f6d",
             "8286 84be 5808 6e6f 2d63 6163 6865",
@@ -227,20 +227,20 @@ mod tests {
         ] {
             assert_eq!(fields(&mut Decoder::default(), &hex(block)), Err(error), "{block}");
         }
-        // The sizes 0 and 4096: if the size became smaller in between, the smallest size comes
-        // first.
+        // Two size updates, 0 and 4096: an encoder whose table has shrunk in between sends the
+        // smallest size first.
         assert_eq!(fields(&mut Decoder::default(), &hex("20 3f e1 1f 82")).map(|f| f.len()), Ok(1));
     }
 
     #[test]
-    fn a_smaller_table_forgets() {
+    fn shrinking_the_table_evicts_its_entries() {
         let mut decoder = Decoder::default();
         fields(&mut decoder, &hex("40 01 61 01 62 be")).expect("a good block");
         assert_eq!(fields(&mut decoder, &hex("20 be")), Err(HpackError::Index));
     }
 
     #[test]
-    fn a_list_ends_where_it_becomes_too_large() {
+    fn decoding_stops_where_the_header_list_becomes_too_large() {
         let mut decoder = Decoder::default();
         fields(&mut decoder, &hex("40 01 61 03 626262")).expect("a good block");
         let mut count = |block: &[u8], size_max| {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_indexed_name_keeps_its_own_verdict() {
+    fn an_indexed_name_is_validated_independently_of_its_earlier_value() {
         let tags = |block: &str| {
             let mut tags = Vec::new();
             let decoded =
@@ -271,7 +271,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_do_no_harm(
+        fn the_decoder_survives_any_bytes(
             blocks in proptest::collection::vec(
                 proptest::collection::vec(any::<u8>(), 0..40), 0..8),
         ) {

@@ -41,7 +41,7 @@ pub(in crate::http2) struct Encoder {
     /// The lowest limit since the last block, if it changed.
     lowest: Option<usize>,
     inserted: usize,
-    /// The number of entries that were inserted before this field, if the table has it.
+    /// The position of this field in the order of insertion, if the table has it.
     content_type: Option<usize>,
     status_ok: Option<usize>,
     scratch: Vec<u8>,
@@ -69,7 +69,6 @@ impl Encoder {
         }
     }
 
-    /// The head of an answer with messages.
     #[inline]
     pub(in crate::http2) fn head(&mut self, out: &mut Vec<u8>) {
         self.confirm_limit(out);
@@ -77,7 +76,6 @@ impl Encoder {
         self.content_type(out);
     }
 
-    /// The head of an answer with messages that are compressed with gzip.
     pub(in crate::http2) fn gzip_head(&mut self, out: &mut Vec<u8>) {
         self.head(out);
         literal(b"grpc-encoding", b"gzip", out);
@@ -110,7 +108,6 @@ impl Encoder {
         fields.iter().for_each(|(name, value)| literal(name, value, out));
     }
 
-    /// The trailers of an answer with messages.
     #[inline]
     pub(in crate::http2) fn trailers(&mut self, status: &GrpcStatus, out: &mut Vec<u8>) {
         self.confirm_limit(out);
@@ -270,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_answer_is_three_bytes() {
+    fn the_head_and_trailers_of_the_second_answer_take_three_bytes() {
         let mut encoder = Encoder::new();
         let mut first = Vec::new();
         encoder.head(&mut first);
@@ -282,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_went_down_and_up_is_told_so() {
+    fn a_table_size_that_went_down_and_up_is_signalled_as_two_updates() {
         let mut encoder = Encoder::new();
         encoder.head(&mut Vec::new());
         encoder.set_limit(0);
@@ -298,7 +295,7 @@ mod tests {
         /// No block refers to an entry that the client's table lacks, whatever sizes the client
         /// sets.
         #[test]
-        fn every_block_reads_back(
+        fn every_encoded_block_decodes_to_its_fields(
             steps in proptest::collection::vec((0_u8..6, 0_u32..300, "\\PC{0,12}"), 0..60),
         ) {
             let (mut encoder, mut decoder) = (Encoder::new(), Decoder::default());

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_of_the_rfc() {
+    fn the_computed_codes_match_the_rfc() {
         for (symbol, code) in [(0, 0x1ff8), (48, 0), (97, 3), (122, 0x7b), (255, 0x3ff_ffee)] {
             assert_eq!(CODE.codes[symbol], code, "symbol {symbol}");
         }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_of_the_rfc() {
+    fn strings_are_coded_as_in_the_examples_of_the_rfc() {
         let host = [0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff];
         assert_eq!(decoded(&host).as_deref(), Ok(&b"www.example.com"[..]));
         assert_eq!(encoded(b"www.example.com"), host);
@@ -229,17 +229,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_decodes(text in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn an_encoded_string_decodes_to_the_original(text in proptest::collection::vec(any::<u8>(), 0..64)) {
             prop_assert_eq!(decoded(&encoded(&text)), Ok(text));
         }
 
         #[test]
-        fn any_bits_decode_as_the_twin_says(coded in proptest::collection::vec(any::<u8>(), 0..24)) {
+        fn any_bits_decode_as_in_the_model(coded in proptest::collection::vec(any::<u8>(), 0..24)) {
             prop_assert_eq!(decoded(&coded).ok(), model(&coded));
         }
 
         #[test]
-        fn long_codes_decode_as_the_twin_says(tail in any::<[u8; 4]>(), ones in 0_usize..4) {
+        fn long_codes_decode_as_in_the_model(tail in any::<[u8; 4]>(), ones in 0_usize..4) {
             let coded = [&[0xff; 4][..ones], &tail].concat();
             prop_assert_eq!(decoded(&coded).ok(), model(&coded));
         }

@@ -105,7 +105,6 @@ impl Entry {
     }
 }
 
-/// A decoder's dynamic table.
 pub(super) struct Table {
     /// The entries, oldest first.
     entries: VecDeque<Entry>,
@@ -194,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_the_twin_holds(
+        fn the_table_holds_the_same_entries_as_the_model(
             steps in proptest::collection::vec(
                 (proptest::option::weighted(0.1, 0_usize..300), 0_usize..40, 0_usize..90), 0..80),
         ) {

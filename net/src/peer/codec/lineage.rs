@@ -1,4 +1,5 @@
-//! The proof of a Raft message, and the summary of a log (protocol 8).
+//! Encodes and decodes what members use to compare logs by content (protocol 8): the fingerprints
+//! in a Raft message (`Proof`), and the summary of a log.
 
 use std::num::NonZeroU64;
 

@@ -1,7 +1,7 @@
 //! Encodes and decodes the messages of repairs, as `net/PEER.md` defines them. They are sent only
 //! over links with protocol 6.
 //!
-//! Worked example: a question for a snapshot has 9 bytes: 05, and the index that it must include.
+//! Worked example: a request for a snapshot has 9 bytes: 05, and the index that the snapshot must include.
 
 use bytes::{BufMut, BytesMut};
 use holdfast_core::id::{Index, RevSub, Revision, Term};
@@ -19,7 +19,8 @@ const RECORD_BYTES: usize = REVISION_BYTES + 1 + 4;
 const TOMBSTONE: u8 = 1;
 const HAS_PREV: u8 = 2;
 
-/// No index or term gets this large. The index of a virtual tail may.
+/// No real index or term gets this large. The index of a virtual tail (the last entry that a
+/// damaged member may have acknowledged) may.
 const NUMBERS_END: u64 = 1 << 62;
 
 pub(super) fn payload_len(message: &Repair) -> usize {

@@ -242,7 +242,7 @@ fn decoded(bytes: &[u8]) -> Result<Message, FrameError> {
 
 proptest! {
     #[test]
-    fn messages_come_back(message in message()) {
+    fn messages_survive_encoding_and_decoding(message in message()) {
         let bytes = encoded(&message);
         prop_assert_eq!(bytes.len(), frame_len(&message));
         prop_assert_eq!(decoded(&bytes), Ok(message));
@@ -289,7 +289,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(mut bytes in vec(any::<u8>(), 0..300), kind in 0u8..26) {
+    fn decoding_any_bytes_does_not_panic(mut bytes in vec(any::<u8>(), 0..300), kind in 0u8..26) {
         super::super::fuzz_peer_frame(&bytes);
         if let (Some(kind), false) = (Kind::from_wire(kind), bytes.is_empty()) {
             let cut = bytes.remove(0);
@@ -327,7 +327,7 @@ fn extensions_have_the_bytes_of_protocol_3() {
 }
 
 #[test]
-fn an_append_must_follow_its_position() {
+fn the_entries_of_an_append_must_follow_its_log_position() {
     let log = Position::new(10, 4);
     assert!(decoded(&encoded(&append(log, Position::new(11, 4)))).is_ok());
     for at in [Position::new(12, 4), Position::new(10, 4), Position::new(11, 3)] {

@@ -1,4 +1,4 @@
-//! Tests with two connected links: they open, or both learn the reason why not.
+//! Tests with two connected links: they open, or both learn why the handshake was refused.
 
 use super::*;
 use holdfast_core::id::{LeaseId, Position, Revision, Term};
@@ -41,7 +41,7 @@ fn ask(number: u64) -> Message {
 }
 
 #[test]
-fn two_members_meet_and_talk() {
+fn two_members_complete_the_handshake_and_exchange_messages() {
     for size in [1, 7, 4096] {
         let mut dialer = Link::open(Role::Dialer, member(1, 1), LinkOptions::to(Some(MemberId(2))));
         let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
@@ -73,7 +73,7 @@ fn a_ping_is_answered_and_both_know_that_the_other_lives() {
 }
 
 #[test]
-fn a_stranger_may_not_send_much() {
+fn a_large_frame_is_refused_before_the_handshake() {
     let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut bytes = BytesMut::new();
     write_frame(Kind::Hello, &mut bytes, |out| out.put_bytes(0, GREETING_BYTES_MAX));
@@ -100,7 +100,7 @@ fn refusal(local: LocalPeer, remote: LocalPeer, expect: Option<MemberId>) -> Ref
 }
 
 #[test]
-fn both_sides_learn_the_reason() {
+fn both_sides_learn_the_reason_of_a_refusal() {
     let two = Some(MemberId(2));
     assert_eq!(refusal(member(8, 1), member(9, 2), two), Refusal::Cluster(ClusterId(9)));
     assert_eq!(refusal(member(8, 1), member(8, 3), two), Refusal::Member(MemberId(3)));
@@ -109,7 +109,7 @@ fn both_sides_learn_the_reason() {
 }
 
 #[test]
-fn the_sentences_name_both_sides() {
+fn the_text_of_a_refusal_names_both_sides() {
     let why = Refusal::Cluster(ClusterId(9));
     let here = LinkError::Refused { why, cluster: ClusterId(8), peer: MemberId(1) };
     assert_eq!(
@@ -122,7 +122,7 @@ fn the_sentences_name_both_sides() {
 }
 
 #[test]
-fn an_owner_refuses_a_stranger() {
+fn the_owner_of_a_link_can_refuse_an_unknown_member() {
     let mut dialer = Link::open(Role::Dialer, member(1, 7), LinkOptions::to(Some(MemberId(2))));
     let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut events = Vec::new();
@@ -134,7 +134,7 @@ fn an_owner_refuses_a_stranger() {
 }
 
 #[test]
-fn another_protocol_is_refused_with_what_is_spoken() {
+fn an_unsupported_protocol_is_refused_with_the_supported_versions() {
     let mut hello = BytesMut::new();
     write_frame(Kind::Hello, &mut hello, |out| {
         out.put_u16_le(PROTOCOLS.1 + 1);
@@ -155,7 +155,7 @@ fn another_protocol_is_refused_with_what_is_spoken() {
 }
 
 #[test]
-fn nobody_speaks_before_the_handshake_or_for_others() {
+fn a_message_before_the_handshake_or_with_wrong_ids_closes_the_link() {
     let mut frame = BytesMut::new();
     codec::encode_frame(&ask(1), &mut frame);
     let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
@@ -186,7 +186,7 @@ fn raft(kind: RaftKind, from: u64, to: u64) -> Message {
 }
 
 #[test]
-fn an_http_client_gets_an_answer_and_the_log_a_name() {
+fn an_http_client_gets_status_400_and_the_error_quotes_its_request() {
     let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut events = Vec::new();
     acceptor.receive(b"GET /raft/probing HTTP/1.1\r\n\r\n", &mut events);

@@ -1,4 +1,4 @@
-//! Removes the fields that etcd has skipped from a request in its log.
+//! Takes a request from etcd's log, and removes the fields that etcd skips.
 //!
 //! etcd logs the unknown fields of a request, and since 3.7 also those with a wrong wire type. prost
 //! refuses the second kind. etcd also checks the groups and the numbers in such fields less strictly.
@@ -13,7 +13,7 @@ use prost_reflect::{Kind, MessageDescriptor};
 use crate::wire::mistyped::POOL;
 use crate::wire::read::TXN_DEPTH_MAX;
 
-/// Each level of a transaction is two messages, and the last one has a request.
+/// Each level of a transaction takes two nested messages, and the innermost operation adds its request.
 const DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
 
 /// The known fields of the message `etcdserverpb.{name}Request`. `None` if the bytes are no message.
@@ -50,7 +50,8 @@ fn filtered(descriptor: &MessageDescriptor, mut rest: &[u8], depth_left: usize) 
             Kind::Message(inner) => {
                 put_field(field.number(), &filtered(&inner, content, depth_left)?, &mut known);
             }
-            // etcd 3.6 takes any bytes here. It does not use such a password, and refuses such a hash.
+            // etcd 3.6 accepts bytes that are not UTF-8 here. It does not use such a password, and
+            // refuses such a hash.
             Kind::String if matches!(field.name(), "password" | "hashedPassword") => {
                 let text = String::from_utf8_lossy(content).into_owned();
                 put_field(field.number(), &text.into_bytes(), &mut known);

@@ -20,7 +20,6 @@ pub const NAMES: [&str; 3] = ["bob", "eve", "ü \"<\0/\n"];
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"b\0", b"c", b"\xff\xfe"];
 
-/// A source of random operations.
 pub struct Draw {
     pub rng: Rng,
     /// The store's revision. Drawn revisions are near it.
@@ -128,8 +127,8 @@ impl Draw {
         }
     }
 
-    /// etcd panics if a put keeps a part of a key that its transaction has deleted. So a transaction
-    /// has either deletions or such puts.
+    /// Draws a transaction. It never has both deletions and puts that keep a key's value or lease,
+    /// because etcd panics if such a put follows the deletion of its key.
     fn txn(&mut self, depth: u32, deletes: bool) -> Txn {
         let op = |draw: &mut Draw| match draw.rng.below(8) {
             0 => TxnOp::Range(draw.range()),

@@ -1,4 +1,4 @@
-//! Tests the translation of entries, and the codec of entries that keep their original.
+//! Tests the translation of entries, and the encoding of entries that keep etcd's original bytes.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,6 @@ fn own_entries() -> Vec<Entry> {
     ops.into_iter().map(|op| own_entry(draw.pick(&identities), op)).collect()
 }
 
-/// A field of protobuf.
 fn field(number: u32, value: Vec<u8>) -> Vec<u8> {
     let mut out = Vec::new();
     prost::encoding::bytes::encode(number, &value, &mut out);
@@ -108,7 +107,7 @@ fn changes_of_members_have_the_numbers_of_etcd() {
         let entry = translate(CONF_CHANGE, change.encode_to_vec()).expect("etcd writes this");
         let command = command_of(&entry).expect("it has one");
         assert_eq!(command.op, op);
-        // A leader encodes a forwarded change anew.
+        // A leader re-encodes a forwarded change.
         let anew = Entry { data: codec::encode_entry(&[command]), ..entry };
         let sent =
             ConfChange::decode(to_etcd(&anew).expect("it has a form").data).expect("it is sound");
@@ -121,7 +120,7 @@ fn changes_of_members_have_the_numbers_of_etcd() {
 }
 
 #[test]
-fn a_plain_put_of_etcd_needs_no_original() {
+fn a_plain_put_of_etcd_is_translated_without_keeping_the_original_bytes() {
     let data = hex("22060a01621201 32 a2060a08879aa2cbc7d4e8b579");
     let entry = translate(NORMAL, data.clone()).expect("etcd has written it");
     let (id, op) = (0x796b_a2a4_7968_8d07, Op::Put(Put { value: "2".into(), ..put("b") }));
@@ -133,7 +132,7 @@ fn a_plain_put_of_etcd_needs_no_original() {
 }
 
 #[test]
-fn an_entry_with_its_original_has_fixed_bytes() {
+fn the_encoding_of_an_entry_that_keeps_its_original_is_stable() {
     let original = hex("3a04 0805 1001 a20602 0807");
     let data = hex("02 0b 3a0408051001a206020807 0000000000000000 0107030000000000 07 \
         ffffffffffffffffff01 00 04 0a");
@@ -165,14 +164,14 @@ fn assert_unreadable(kind: i32, data: Vec<u8>) {
 }
 
 #[test]
-fn an_unreadable_entry_has_fixed_bytes() {
+fn the_encoding_of_an_unreadable_entry_is_stable() {
     let data = hex("03 01 ff 0000000000000000 0107030000000000 00 ffffffffffffffffff01 00 \
         61 ffffffffffffffffff01 01 03000000");
     assert_eq!(translate(NORMAL, hex("ff")).map(|it| it.data), Ok(data));
 }
 
 #[test]
-fn a_name_that_is_no_text_is_not_skipped_if_etcd_would_add_it() {
+fn a_name_that_is_not_utf8_fails_to_apply_only_if_etcd_would_add_it() {
     for (kind, has_effect) in [(1100, true), (1200, true), (1101, false), (1204, false)] {
         let entry = translate(NORMAL, field(kind, field(1, vec![0xff]))).expect("it is stored");
         let (mut store, command) =
@@ -204,7 +203,7 @@ fn unknown_and_large_entries_are_stored_up_to_a_limit() {
 
 /// An etcd with simple tokens would make the guessable token ".7" from entry 8.
 #[test]
-fn a_login_for_a_jwt_is_no_login_for_etcd() {
+fn a_login_for_a_jwt_is_sent_to_etcd_as_auth_status() {
     let login = AuthOp::Authenticate { user: "root".into(), token: "".into(), checked: 5 };
     let mut sent =
         to_etcd(&own_entry(Identity::default(), Op::Auth(login))).expect("it has a form");

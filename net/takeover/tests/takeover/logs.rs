@@ -1,8 +1,8 @@
 //! Applies logs of real etcds, and compares the state after each entry with the one that etcd had.
 //!
-//! A recording has only etcd's word: its log, its hashes, its tables, and its last database.
+//! A recording has only data from etcd: its log, its hashes, its tables, and its last database.
 //!
-//! `jepsen/src/harness/etcd/trial.rs` lists the variables that ask for new recordings.
+//! `jepsen/src/harness/etcd/trial.rs` lists the environment variables that make new recordings.
 
 mod calls;
 mod history;
@@ -38,7 +38,7 @@ struct Recording {
     database: Vec<u8>,
 }
 
-/// etcd's state after an entry. It can be missing before an entry that etcd has proposed by itself.
+/// etcd's state after an entry. The sample can be missing if etcd has proposed the next entry by itself.
 #[derive(Clone, PartialEq, Message)]
 struct Sample {
     #[prost(uint64, tag = "1")]
@@ -100,7 +100,7 @@ fn replay(recording: &Recording) {
     switch::compare_with_import(replica, &recording.database, release);
 }
 
-/// Holdfast's counterpart of a sample.
+/// Takes Holdfast's sample, for comparison with etcd's.
 fn sample(replica: &Replica, applied: &Applied, etcd: &Sample) -> Sample {
     let (store, hash) = (&replica.store, replica.hash());
     let target = Mixed::of(store).expect("the state is mixed").downgrade;

@@ -1,4 +1,4 @@
-//! Tests of the translation, and of the rules by which a mixed state applies etcd's log.
+//! Tests of the translation, and of the rules by which Holdfast applies etcd's log during a take-over.
 //!
 //! All random choices have fixed seeds. Only the recorder in `logs` needs a real etcd.
 

@@ -55,7 +55,7 @@ fn the_messages_of_etcd_are_translated_in_both_directions() {
 }
 
 #[test]
-fn zeros_and_an_empty_snapshot_mean_nothing() {
+fn zeros_and_an_empty_snapshot_are_read_like_missing_fields() {
     let of_3_6 = vector(8, "2002 2800 3000 4000 4a00 5000 5800 6800");
     assert_eq!(translate(of_3_6), translate(vector(8, "2002")));
 }
@@ -68,7 +68,7 @@ fn the_answer_to_a_heartbeat_has_its_context_and_no_commit_index() {
 }
 
 #[test]
-fn each_read_of_etcd_gets_a_new_context_and_its_id_back() {
+fn each_read_of_etcd_gets_a_new_context_and_is_answered_with_its_own_id() {
     let (id, mut inbound) = ("3a0a 2208796ba2a479688d0a", Inbound::new(FLAGS));
     let reads = [(); 2].map(|()| inbound.translate(vector(15, id), RELEASE).expect("it is sound"));
     assert_ne!(reads[0].entries, reads[1].entries);

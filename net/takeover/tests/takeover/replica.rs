@@ -32,7 +32,8 @@ impl<S: Store> Replica<S> {
         Replica { machine: Machine::load(&Limits::default(), &store), store }
     }
 
-    /// Applies an entry in the smallest slices. The machine restarts before every seventh entry.
+    /// Applies an entry in the smallest possible steps. The state machine restarts before every
+    /// seventh entry.
     pub fn apply(&mut self, entry: &Entry) -> Applied {
         let (store, mut out) = (&mut self.store, Applied::default());
         if entry.at.index.0.is_multiple_of(7) {

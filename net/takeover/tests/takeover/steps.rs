@@ -1,4 +1,5 @@
-//! Tests the laws of the steps on a model of a cluster, over random walks forward and back.
+//! Tests the planning of take-over steps on a model of a cluster, over random walks towards
+//! Holdfast and back to etcd.
 
 use holdfast_border::report::Report;
 use holdfast_border::steps::Program::{self, Etcd, Holdfast};
@@ -24,7 +25,8 @@ impl Model {
         }
     }
 
-    /// Does a step, and checks laws 2 and 5.
+    /// Does a step, and checks the rules for removing a voter and for moving the leadership (laws 2
+    /// and 5).
     fn perform(&mut self, step: Step, goal: Program) {
         let (ours, theirs) = (self.voters(Holdfast), self.voters(Etcd));
         match step {
@@ -99,7 +101,8 @@ fn compared() -> Report {
     Report { is_mixed: true, equal_hashes: 1, equal_tables: 1, ..Report::default() }
 }
 
-/// The clusters on random walks. The operator turns and chooses members, and leaders change.
+/// The clusters that random walks pass through. The operator changes direction and chooses members,
+/// and leaders change.
 fn walks() -> Vec<Model> {
     let (mut draw, mut visited) = (Draw::new(1), Vec::new());
     for count in [3, 4, 5, 6, 7].repeat(20) {
@@ -151,7 +154,7 @@ fn three_etcds_are_replaced_one_by_one() {
 }
 
 #[test]
-fn both_goals_are_reached_from_anywhere() {
+fn an_all_etcd_and_an_all_holdfast_cluster_are_reached_from_any_state() {
     for mut model in walks() {
         model.clone().finish(Holdfast);
         model.finish(Etcd);
@@ -159,7 +162,7 @@ fn both_goals_are_reached_from_anywhere() {
 }
 
 #[test]
-fn an_obstacle_allows_only_the_removal_of_a_learner() {
+fn an_unhealthy_or_outdated_cluster_allows_only_the_removal_of_a_learner() {
     type Obstacle = (&'static str, fn(&mut Survey));
     let obstacles: [Obstacle; 6] = [
         ("downgrade", |it| it.is_downgrading = true),
@@ -184,7 +187,7 @@ fn an_obstacle_allows_only_the_removal_of_a_learner() {
 }
 
 #[test]
-fn without_an_equal_comparison_the_steps_only_lead_back() {
+fn without_a_successful_comparison_the_steps_only_lead_back_to_etcd() {
     let reports = [
         ("revision 7", Report { difference: "revision 7".into(), ..compared() }),
         ("not finished", Report { equal_hashes: 0, ..compared() }),
@@ -202,7 +205,7 @@ fn without_an_equal_comparison_the_steps_only_lead_back() {
 }
 
 #[test]
-fn the_way_back_is_open_during_an_alarm_and_beside_a_member_that_has_withdrawn() {
+fn the_way_back_is_open_during_an_alarm_or_while_a_member_serves_no_clients() {
     for mut model in walks() {
         model.survey.alarms.push("NOSPACE".into());
         assert_refused(&model.survey, Holdfast, "alarm");
@@ -257,7 +260,7 @@ fn a_mixed_cluster_of_two_voters_grows() {
 }
 
 #[test]
-fn no_step_follows_the_switch() {
+fn no_step_follows_the_switch_to_holdfasts_log() {
     let mut model = Model::of_etcds(3);
     model.finish(Holdfast);
     model.survey.members[0].condition = Condition::Holdfast(Report::default());

@@ -38,7 +38,7 @@ fn append(index: u64, count: u64) -> Message {
 }
 
 #[test]
-fn signs_of_life_are_skipped() {
+fn keepalive_messages_are_skipped() {
     let messages = [append(6, 2), append(8, 0), Message { kind: 8, ..append(0, 0) }];
     let signs = [
         (Kind::Appends, hex("00")),
@@ -58,7 +58,7 @@ fn signs_of_life_are_skipped() {
 }
 
 #[test]
-fn the_short_form_continues_the_last_append() {
+fn an_append_in_the_short_form_continues_the_last_append() {
     for first in [Message { log_term: 1, ..append(6, 1) }, append(7, 0)] {
         let mut bytes = BytesMut::new();
         Kind::Appends.write(&first, &mut bytes);

@@ -1,4 +1,5 @@
-//! Tests the row of a mixed state, the rules that depend on etcd's release, and the switch.
+//! Tests the metadata row that marks a cluster as founded by etcd, the rules that depend on etcd's
+//! release, and the switch to Holdfast's own log.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use crate::draw::{Draw, add, grant, nested, own_entry, put, txn};
 use crate::replica::Replica;
 use crate::{FLAGS, RELEASE, hex};
 
-/// Switches a replayed state, and the import of etcd's database at the same entry. Both must be equal
-/// from then on.
+/// Applies the switch to Holdfast's log to two states at the same entry: one replayed from etcd's
+/// log, and one imported from etcd's database. They must be equal from then on.
 pub fn compare_with_import(mut replayed: Replica, database: &[u8], release: Release) {
     let mut imported = Replica::of(import(&replayed, database, release));
     let ids = machine::members(&replayed.store).iter().map(|member| member.id).collect();
@@ -69,7 +70,8 @@ fn import(replayed: &Replica, database: &[u8], release: Release) -> Engine {
     engine
 }
 
-/// The rows of all tables. Counts of bytes are left out, because a database lacks compacted history.
+/// The rows of all tables. Counts of bytes are left out, because etcd's database lacks the
+/// compacted revisions.
 fn rows(view: &dyn View) -> Vec<(Table, Bytes, Bytes)> {
     let mut rows = Vec::new();
     for table in Table::ALL {
@@ -83,7 +85,7 @@ fn rows(view: &dyn View) -> Vec<(Table, Bytes, Bytes)> {
     rows
 }
 
-/// A mixed state with the voters 4 and 5, and the learner 6.
+/// The state of a cluster that etcd has founded, with the voters 4 and 5, and the learner 6.
 fn three_members() -> Replica {
     let mut replica = Replica::mixed();
     for id in 4..=6 {
@@ -102,7 +104,7 @@ fn sent_by(release: Release, identity: Identity, op: Op) -> Entry {
 }
 
 #[test]
-fn the_row_of_a_mixed_state_has_fixed_bytes() {
+fn the_encoding_of_the_metadata_row_of_a_mixed_cluster_is_stable() {
     let mut replica = three_members();
     let row = |replica: &Replica| replica.store.table(Table::Meta, b"etcd").expect("it is there");
     assert_eq!(row(&replica), hex("01 030600"));
@@ -117,7 +119,7 @@ fn the_row_of_a_mixed_state_has_fixed_bytes() {
 }
 
 #[test]
-fn the_switch_is_refused_with_other_members() {
+fn the_switch_is_refused_unless_it_lists_exactly_the_current_members() {
     let mut replica = three_members();
     let before = rows(&replica.store);
     for ids in [&[][..], &[4, 5], &[4, 5, 7], &[4, 5, 6, 7], &[4, 5, 6 | 1 << 32]] {
@@ -153,7 +155,7 @@ fn the_switch_merges_the_permissions_for_one_range() {
 }
 
 #[test]
-fn a_forced_new_cluster_is_switched() {
+fn force_new_cluster_also_switches_to_holdfasts_log() {
     for id in [4, 6].map(MemberId) {
         let mut replica = three_members();
         replica.run(Op::Member(MemberChange::ForceNew { id }));

@@ -34,7 +34,7 @@ enum Secret {
     Rsa(RsaKeyPair),
     /// A key that AWS-LC does not take.
     UnusualRsa(Box<rsa::PrivateKey>),
-    /// The same key for both encodings of a signature.
+    /// An ECDSA key, loaded once for each encoding of a signature (DER and fixed size).
     Curve {
         der: EcdsaKeyPair,
         fixed: EcdsaKeyPair,
@@ -56,7 +56,6 @@ impl PrivateKey {
         Some(PrivateKey { secret: Arc::new(secret), public: PublicKey { kind, bytes } })
     }
 
-    /// The key that checks the signatures of this one.
     pub fn public(&self) -> &PublicKey {
         &self.public
     }

@@ -8,13 +8,13 @@
 use super::forge::*;
 use crate::keys::Hash;
 
-/// A chain, and how it is shown.
+/// A certificate chain, and how it is presented in the handshake.
 pub struct Case {
     pub name: String,
     /// The root comes first, and the holder last.
     specs: Vec<Spec>,
     arrangement: Arrangement,
-    /// The name for which a client checks the holder as a server.
+    /// The host name that a client expects when the holder acts as a server.
     pub host: &'static str,
     /// Further certificates with the name of the holder's issuer. They come before that issuer.
     pub sent_namesakes: Vec<Spec>,
@@ -41,7 +41,7 @@ enum Arrangement {
 pub struct Chain {
     pub trusted: Vec<Vec<u8>>,
     pub sent: Vec<Vec<u8>>,
-    /// The holder's.
+    /// The holder's private key.
     pub key: Vec<u8>,
 }
 

@@ -17,7 +17,6 @@ use rustls::{ClientConnection, ServerConnection};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The programs, and the folder in which they run.
 pub struct Etcd<'a> {
     programs: PathBuf,
     folder: &'a Path,
@@ -59,8 +58,8 @@ impl Etcd<'_> {
         serves.then_some(Member { _process: process, port })
     }
 
-    /// Whether etcdctl finishes a handshake with this server. It takes the name of a unix socket
-    /// for the host, so no name server is needed.
+    /// Whether etcdctl finishes a handshake with this server. etcdctl uses the name of a unix
+    /// socket as the host name, so no name server is needed.
     pub fn ctl_accepts(&self, mut server: ServerConnection, host: &str, trusted: &str) -> bool {
         let path = self.folder.join(format!("{host}:1"));
         let listener = UnixListener::bind(&path).expect("the name is free");

@@ -92,13 +92,12 @@ pub fn host(name: &str) -> Vec<u8> {
     value(0x82, name)
 }
 
-/// How the issuer signs a certificate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Signing {
     /// ECDSA, or RSA with PKCS#1 1.5. Ed25519 ignores the hash.
     Plain(Hash),
     Pss(Hash),
-    /// With SHA-256 and a key of 2,048 bits. OpenSSL's default is such a salt.
+    /// PSS with SHA-256, a key of 2,048 bits, and the long salt that is OpenSSL's default.
     PssWithLongSalt,
     EcdsaWithSha1,
     /// Another key signs in the issuer's name.
@@ -124,7 +123,7 @@ pub struct Spec {
 pub enum Part {
     Version,
     Serial,
-    /// In both its places.
+    /// The signature algorithm, in both fields that name it.
     Algorithm,
     OuterAlgorithm,
     Issuer,
@@ -137,7 +136,7 @@ pub enum Part {
     Whole,
 }
 
-/// Makes other bytes from the usual ones of a part.
+/// Transforms the encoded bytes of one part of a certificate.
 pub type Edit = Rc<dyn Fn(&[u8]) -> Vec<u8>>;
 
 impl Spec {
@@ -277,8 +276,8 @@ fn signature(der: &[u8], signing: Signing, message: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Signs with any hash. AWS-LC signs only with the hash of the curve, so it gets the number that
-/// ECDSA takes from the other hash: its first bytes, or all of them behind zeros.
+/// Signs with any hash. AWS-LC signs only digests of the curve's own hash. So the digest is
+/// truncated or padded with leading zeros to that size, as ECDSA does.
 fn ecdsa(key: &[u8], hash: &'static digest::Algorithm, message: &[u8]) -> Vec<u8> {
     let curves = [
         (&aws::ECDSA_P256_SHA256_ASN1_SIGNING, &digest::SHA256),

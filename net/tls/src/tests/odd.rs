@@ -1,5 +1,5 @@
-//! Odd and damaged certificates: one for each refusal in Go's `crypto/x509`, and its nearest
-//! neighbours that Go may accept.
+//! Odd and damaged certificates: one for each refusal in Go's `crypto/x509`, and similar ones that
+//! Go may accept.
 //!
 //! No case says which verdict is right. Real etcd decides that (`verdicts.rs`). The odd certificate
 //! is never the trusted one, because etcd would not start.
@@ -265,7 +265,7 @@ fn signatures() -> Vec<Case> {
     cases
 }
 
-/// The fields of one further extension.
+/// Cases that append one extension with unusual fields.
 fn rows_of_extensions() -> Vec<Case> {
     let case = |(name, row)| {
         let add = ends_with(hex(row));
@@ -475,7 +475,7 @@ fn subtrees() -> Vec<Case> {
     subtrees.chain(lists).chain([of_holder("holder: empty name constraints", damaged)]).collect()
 }
 
-/// A name that is permitted by a subtree, and excluded by it.
+/// Two cases for a name: the subtrees are permitted in one, and excluded in the other.
 fn both_ways(shown: &str, subtrees: &[Vec<u8>], name: &[u8]) -> [Case; 2] {
     [("permits", PERMITTED), ("excludes", EXCLUDED)]
         .map(|(how, tag)| constrained(format!("{how} {shown}"), list(tag, subtrees), name.to_vec()))
@@ -547,7 +547,7 @@ fn constrained_addresses() -> Vec<Case> {
         value(0x87, [&address, &mask[..address.len()]].concat())
     };
     let mut cases = Vec::new();
-    // Go overlooks the exclusions that are marked.
+    // `is_overlooked` marks the exclusions that Go fails to apply.
     for (networks, address, is_overlooked) in [
         ("10.0.0.9/8", "10.0.0.1", false),
         ("9.0.0.0/8 10.0.0.9/8", "10.0.0.10", false),

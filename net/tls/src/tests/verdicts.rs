@@ -183,7 +183,7 @@ fn a_common_name_is_read_in_each_encoding() {
 }
 
 #[test]
-fn the_last_common_name_counts_even_behind_an_empty_part() {
+fn the_last_common_name_counts_even_after_an_empty_part_of_the_subject() {
     let name = |text| value(0x31, sequence(&[forge::oid("2.5.4.3"), value(0x0C, text)]));
     let (holder, subject) =
         (Spec::holder(), sequence(&[name("root"), value(0x31, []), name("bob")]));
@@ -212,7 +212,7 @@ fn an_odd_trusted_authority_signs_unless_one_of_its_limits_is_damaged() {
 }
 
 #[test]
-fn a_long_identifier_is_not_written_out() {
+fn an_error_message_omits_a_long_object_identifier() {
     let id = format!("1.2{}", ".300".repeat(5000)).leak();
     let holder = Spec::holder().with(Extension::new(id, value(5, [])).critical());
     let chain = Case::new("", [Spec::authority(), holder]).chain(0);
@@ -267,7 +267,7 @@ fn only(version: Version) -> Protocol {
     Protocol { versions: vec![version], suites: None }
 }
 
-/// The chain and its key, without any check of them.
+/// Presents the chain and its key in a handshake, without checking them.
 fn shown(chain: &Chain) -> Arc<SingleCertAndKey> {
     let sent = chain.sent.iter().map(|der| der.clone().into()).collect();
     Arc::new(CertifiedKey::new(sent, Arc::new(forge::loaded(&chain.key))).into())

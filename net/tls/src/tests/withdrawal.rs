@@ -90,7 +90,7 @@ fn an_authority_is_removed_while_another_file_is_unusable() {
 }
 
 #[test]
-fn a_half_written_file_of_lists_only_adds_revocations() {
+fn a_half_written_crl_file_only_adds_revocations() {
     let scene = Scene::new(Side::Clients);
     let [five, six, nine] = [5, 6, 9].map(|serial| scene.list(serial));
     let admitted = || [5, 6, 9].map(|serial| scene.admits(&scene.one, serial));
@@ -98,7 +98,7 @@ fn a_half_written_file_of_lists_only_adds_revocations() {
     assert_eq!(admitted(), [false, true, false]);
     scene.folder.write("list.crl", [&five[..], &six].concat());
     assert_eq!(admitted(), [false, false, true], "a whole file can end a revocation");
-    // The file may be cut between two lists, until it has rested.
+    // A recently changed file may be cut off between two lists, so it ends no revocation yet.
     scene.folder.write("list.crl", &five);
     let is_admitted = scene.admits(&scene.one, 6);
     let is_fresh = || files::stamps(&scene.member.options).iter().any(Stamp::is_fresh);
@@ -116,7 +116,7 @@ fn a_half_written_file_of_authorities_refuses_nobody() {
     let cut = format!("{}\n", &two[..100]);
     scene.folder.write("ca.crt", [one, &cut].concat());
     assert!(scene.admits(&scene.two, 6) && counts(&scene.member).2);
-    // A block that is damaged for good does not hold a removal back.
+    // A PEM block that stays damaged does not delay the removal of an authority.
     let member = scene.folder.open(scene.member.options.clone()).expect("one authority is whole");
     scene.folder.write("ca.crt", [two, &cut].concat());
     let restarted = Scene { member, ..scene };
@@ -149,7 +149,7 @@ fn a_revoked_client_cannot_resume_its_session() {
 
 /// A proxy or a mirror keeps its configuration for all its connections.
 #[test]
-fn a_running_client_follows_its_file_of_authorities() {
+fn a_running_client_reloads_its_file_of_authorities() {
     let scene = Scene::new(Side::Clients);
     let (one, two) = (&scene.one.certificate[..], &scene.two.certificate[..]);
     let own = scene.member.options.own.as_ref().expect("it has a certificate");

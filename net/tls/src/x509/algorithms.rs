@@ -3,8 +3,8 @@
 //! Law: a key or an algorithm of an unknown kind does no harm until it is needed. A damaged key of a
 //! known kind makes the certificate unreadable.
 //!
-//! Worked example: a client sends its own certificate, and one that its chain does not need. If that
-//! one has a point beside its curve, the client is refused.
+//! Worked example: a client sends its own certificate, and a second one that its chain does not
+//! need. If the key of the second one is a point that is not on its curve, the client is refused.
 
 use x509_parser::asn1_rs::{Oid, oid};
 
@@ -24,9 +24,9 @@ const MGF1: &[u8] = &oid!(raw 1.2.840.113549.1.1.8);
 #[derive(Clone, Copy)]
 pub(super) struct Algorithm<'a> {
     id: &'a [u8],
-    /// A whole value, or nothing.
+    /// A whole DER value, or empty.
     parameters: &'a [u8],
-    /// Both of them in DER.
+    /// The identifier and the parameters in DER.
     both: &'a [u8],
 }
 
@@ -134,8 +134,8 @@ fn positive<'a>(numbers: &mut Reader<'a>) -> Option<&'a [u8]> {
     numbers.content(INTEGER).filter(|number| der::is_natural(number) && **number != [0])
 }
 
-/// The numbers of an object identifier. The time for that grows with the square of its length, and
-/// the other side chooses the length.
+/// An object identifier in dotted notation. A long identifier is not formatted, because that takes
+/// quadratic time, and the other side chooses the length.
 pub(super) fn dotted(id: &[u8]) -> String {
     if id.len() <= 64 { Oid::new(id.into()).to_id_string() } else { "a long identifier".to_owned() }
 }

@@ -48,7 +48,7 @@ pub(crate) struct Certificate {
     pub(super) alternatives: Vec<Name>,
     pub(super) constraints: Option<NameConstraints>,
     pub(super) policies: Policies,
-    /// An extension that counts and is not understood.
+    /// An extension that must not be ignored, but is not understood.
     pub(super) unhandled: Option<String>,
     /// Why Go cannot read the certificate.
     flaw: Option<String>,
@@ -144,7 +144,6 @@ impl Certificate {
         time.or_else(|| Some(ASN1Time::from_der(value.whole).ok()?.1.timestamp()))
     }
 
-    /// Notes a flaw unless the rule holds.
     pub(super) fn require(&mut self, holds: bool, flaw: &str) {
         if !holds {
             self.flaw.get_or_insert_with(|| flaw.to_owned());
@@ -162,7 +161,7 @@ impl Certificate {
             == (&other.subject, &other.key_info, &other.alternatives)
     }
 
-    /// Refuses what Go does not read from the other side.
+    /// Refuses a certificate that Go would not accept from the other side because of its form.
     pub(super) fn check_form(&self) -> Result<(), String> {
         match self.flaw.as_deref().or_else(|| KeyInfo::of(&self.key_info)?.flaw()) {
             Some(flaw) => {
@@ -172,7 +171,7 @@ impl Certificate {
         }
     }
 
-    /// Refuses a certificate with an extension that counts and is not understood.
+    /// Refuses a certificate with an extension that must not be ignored, but is not understood.
     pub(super) fn check_extensions(&self) -> Result<(), String> {
         let Some(id) = &self.unhandled else { return Ok(()) };
         Err(format!("x509: unhandled critical extension: {id} is unknown or damaged"))

@@ -37,7 +37,7 @@ pub(super) enum Name {
 pub(super) struct NameConstraints {
     permitted: Subtrees,
     excluded: Subtrees,
-    /// See law 3.
+    /// Whether there are constraints of kinds that are not checked (law 3).
     pub has_other_kinds: bool,
 }
 
@@ -47,7 +47,7 @@ struct Subtrees {
     /// Domains, each with the tag of the names to which it applies.
     domains: Vec<(u8, String)>,
     mailboxes: Vec<Mailbox>,
-    /// In order.
+    /// Sorted.
     networks: Vec<Network>,
     has_other_kinds: bool,
 }
@@ -156,9 +156,9 @@ impl Subtrees {
         self.domains.iter().filter(move |(own, _)| *own == tag).map(|(_, domain)| &domain[..])
     }
 
-    /// Go asks only the last network that begins at or before the address. So it can overlook a
-    /// network that is written with one of its later addresses, such as 10.0.0.9/8. This refuses the
-    /// same addresses. An exclusion is never overlooked here.
+    /// Whether these networks permit the address. As in Go, only the last network that begins at or
+    /// before the address is checked. So a network written like 10.0.0.9/8 can be overlooked.
+    /// Excluded networks are never overlooked.
     fn permit_address(&self, address: &[u8]) -> bool {
         let family = self.networks.iter().filter(|network| network.address.len() == address.len());
         let mut family: Vec<_> = family.collect();
@@ -237,7 +237,7 @@ fn may_stand_for(name: &str, domain: &str) -> bool {
     parents.is_some_and(|((_, one), (_, other))| one.eq_ignore_ascii_case(other))
 }
 
-/// Law 2. The empty domain covers all names.
+/// Whether the domain covers the name (law 2). The empty domain covers all names.
 fn is_within(name: &str, domain: &str) -> bool {
     let Some(at) = name.len().checked_sub(domain.len()) else { return false };
     let (labels, end) = name.as_bytes().split_at(at);

@@ -30,7 +30,6 @@ pub struct Value<'a> {
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// The next value, whatever its tag is.
     pub fn any(&mut self) -> Option<Value<'a>> {
         let (&[tag, first], mut rest) = self.0.split_first_chunk()?;
         let mut length = usize::from(first);
@@ -46,7 +45,6 @@ impl<'a> Reader<'a> {
         Some(Value { tag, content, whole })
     }
 
-    /// The next value, which must have this tag.
     pub fn value(&mut self, tag: u8) -> Option<Value<'a>> {
         self.any().filter(|value| value.tag == tag)
     }
@@ -65,7 +63,7 @@ impl<'a> Reader<'a> {
         self.optional_as(tag, Some)
     }
 
-    /// The same, with the content decoded by `read`.
+    /// Like `optional`, with the content decoded by `read`.
     pub fn optional_as<T>(
         &mut self,
         tag: u8,
@@ -78,7 +76,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next value as an object identifier.
     pub fn oid(&mut self) -> Option<&'a [u8]> {
         self.content(OID).filter(|id| is_small_oid(id))
     }
@@ -99,7 +96,7 @@ impl<'a> Reader<'a> {
         Some(all)
     }
 
-    /// The same for values that must be sequences.
+    /// Like `each`, for values that must be sequences.
     pub fn rows<T>(self, mut read: impl FnMut(Reader<'a>) -> Option<T>) -> Option<Vec<T>> {
         self.each(|row| read(Reader(row.whole).within(SEQUENCE)?))
     }
@@ -134,7 +131,7 @@ pub fn is_oid(id: &[u8]) -> bool {
     id.last().is_some_and(|last| *last < 0x80) && arcs(id).all(|arc| arc[0] != 0x80)
 }
 
-/// Whether each of its numbers also fits into 31 bits. Only policies may have larger ones.
+/// Like `is_oid`, but each number must also fit into 31 bits. Only policies may have larger numbers.
 pub fn is_small_oid(id: &[u8]) -> bool {
     is_oid(id) && arcs(id).all(|arc| (arc.len(), arc[0]) < (5, 0x88))
 }
@@ -165,7 +162,7 @@ pub fn time(value: Value<'_>) -> Option<i64> {
     Some(local.to_datetime().ok()?.unix_timestamp() - ahead)
 }
 
-/// The numbers of two decimal digits each.
+/// Parses each pair of decimal digits as a number.
 fn pairs(digits: &[u8]) -> Option<Vec<u8>> {
     let (pairs, []) = digits.as_chunks::<2>() else { return None };
     let numbers = pairs.iter().map(|[tens, ones]| (tens - b'0') * 10 + (ones - b'0'));

@@ -1,7 +1,7 @@
 //! Reads the extensions of a certificate: those that Go reads, and as far as Go reads them.
 //!
-//! Laws: (1) a damaged extension of these is a flaw, even if no check needs it; (2) a trusted
-//! authority signs nobody if an extension that limits it is damaged.
+//! Laws: (1) damage in any of these extensions is a flaw, even if no check needs the extension; (2)
+//! a trusted authority cannot sign certificates if an extension that limits it is damaged.
 //!
 //! Worked example: a client is refused if the address of its authority's OCSP server is cut short,
 //! although nobody asks that server.
@@ -31,7 +31,7 @@ const ANY_PURPOSE: &[u8] = &oid!(raw 2.5.29.37.0);
 const FOR_SERVERS: &[u8] = &oid!(raw 1.3.6.1.5.5.7.3.1);
 const FOR_CLIENTS: &[u8] = &oid!(raw 1.3.6.1.5.5.7.3.2);
 
-/// See law 2. The policies of a trusted authority do not count.
+/// The extensions that limit a trusted authority (law 2). Its policies do not count.
 const LIMITS: [&[u8]; 4] = [KEY_USAGE, BASIC_CONSTRAINTS, NAME_CONSTRAINTS, PURPOSES];
 
 const NEVER_CRITICAL: [&[u8]; 3] = [KEY_ID, ISSUER_KEY_ID, INFORMATION_ACCESS];
@@ -54,7 +54,8 @@ impl Certificate {
             );
             let is_skipped = match self.take(id, value) {
                 Some(is_understood) => is_critical && !is_understood,
-                // The certificate would pass for one without names, which is valid from any address.
+                // Otherwise the certificate would look like one without names, which is valid from
+                // any address.
                 None if id == ALTERNATIVE_NAMES => {
                     return Err("one of its alternative names is invalid");
                 }
@@ -129,7 +130,7 @@ impl Certificate {
     }
 }
 
-/// Go reads the URIs with which the full name of a point begins.
+/// Like Go, reads only the leading URIs in the full name of a CRL distribution point.
 fn check_distribution_point(mut point: Reader<'_>) -> Option<()> {
     let mut names = point.optional_as(0xA0, |name| Reader(name).within(0xA0))?.unwrap_or_default();
     while names.optional(URI)?.is_some() {}

@@ -36,9 +36,9 @@ pub(super) struct Policies {
     mappings: Vec<(Policy, Policy)>,
     /// After how many further certificates a policy is required.
     require_after: Option<u32>,
-    /// After how many further certificates mappings end.
+    /// After how many further certificates policy mappings are inhibited.
     mappings_end_after: Option<u32>,
-    /// After how many further certificates anyPolicy ends.
+    /// After how many further certificates anyPolicy is inhibited.
     any_ends_after: Option<u32>,
 }
 

@@ -32,7 +32,7 @@ impl Mailbox {
     }
 }
 
-/// The local part behind an opening quote, and the text behind the closing one.
+/// Parses a quoted local part, after its opening quote. Also returns the text after the closing quote.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let (mut local, mut letters) = (String::new(), text.chars());
     loop {
@@ -49,7 +49,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// A local part without quotes, and the text behind it.
+/// Parses a local part without quotes. Also returns the text after it.
 fn atoms(text: &str) -> Option<(String, &str)> {
     let is_plain =
         |letter: char| letter.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~.".contains(letter);
@@ -127,7 +127,7 @@ fn plain_host(text: &str, is_web: bool) -> Option<String> {
     unescaped(text, is_in_host).filter(|_| is_valid)
 }
 
-/// A host without its escapes. They may stand for `%` and for the bytes that `may_hide` accepts.
+/// Decodes the escapes in a host. An escape may stand only for `%`, or for a byte that `may_hide` accepts.
 fn unescaped(host: &str, may_hide: fn(u8) -> bool) -> Option<String> {
     let mut parts = host.split('%');
     let mut plain = parts.next()?.to_owned();
@@ -146,7 +146,7 @@ fn has_whole_escapes(text: &str) -> bool {
     text.split('%').skip(1).all(|part| escape(part).is_some())
 }
 
-/// The byte for which the two digits behind a `%` stand.
+/// Decodes the two hexadecimal digits after a `%`.
 fn escape(behind: &str) -> Option<u8> {
     let digits = behind.get(..2).filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()))?;
     u8::from_str_radix(digits, 16).ok()

@@ -41,7 +41,8 @@ impl Client {
         Ok(Client { settings, cluster: cluster.explaining() })
     }
 
-    /// Like [`Client::new`], for a caller that expects endpoints to be down, or has a log.
+    /// Like [`Client::new`], but prints nothing. For a caller that expects endpoints to be down, or
+    /// has a log.
     pub(crate) fn quiet(settings: Settings) -> Result<Client, Exit> {
         let cluster = ClusterClient::new(settings.options())?.until(settings.deadline);
         Ok(Client { settings: Arc::new(settings), cluster })
@@ -58,8 +59,8 @@ impl Client {
         Client { cluster: self.cluster.until(settings.deadline), settings: Arc::new(settings) }
     }
 
-    /// A client with a token in place of the password. A learner serves no login, but takes a voter's
-    /// token.
+    /// A client with a token in place of the password. A learner refuses logins, but accepts a
+    /// voter's token.
     pub(crate) async fn with_token(&self) -> Result<Client, Exit> {
         let Caller::User(name, password) = &self.settings.caller else { return Ok(self.clone()) };
         let request = pb::AuthenticateRequest { name: text(name)?, password: text(&password.0)? };

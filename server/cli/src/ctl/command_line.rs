@@ -1,9 +1,9 @@
 //! Finds the command that a command line means, and parses its flags.
 //!
-//! `table.rs` has the table of commands, and `help.rs` their help pages. Laws: 1. a
-//! word names a command exactly, or by a prefix that no other command of that level has; 2. flags
-//! may stand before, between and after the words; 3. the global flags belong to every command, a
-//! group's shared flags to its members.
+//! `table.rs` has the table of commands, and `help.rs` their help texts. Laws: 1. a word names a
+//! command exactly, or by a prefix that no other command of that level has; 2. flags may stand
+//! before, between and after the words; 3. the global flags belong to every command, and a group's
+//! shared flags to the commands of that group.
 //!
 //! Worked example: `--hex mem li -w json` is the command `member list` with `hex` true, `write-out`
 //! json and no operand.
@@ -45,20 +45,16 @@ pub enum Action {
     EndpointHashKv,
     AlarmList,
     AlarmDisarm,
-    /// Asks members to give back space.
     Defrag,
     MoveLeader,
-    /// Saves a copy of a member's data.
     SnapshotSave,
-    /// Tests how fast the cluster is.
     CheckPerf,
     /// Tests how much memory data takes.
     CheckDatascale,
     Lock,
-    /// Campaigns, or observes.
+    /// Campaigns in an election, or observes it.
     Elect,
     MemberList,
-    /// Manages authentication, users and roles.
     Auth(Verb),
     MemberAdd,
     MemberRemove,
@@ -71,16 +67,13 @@ pub enum Action {
     Version,
     /// Reports that `help` was given an unknown command. A known one gives [`Parsed::Help`].
     Help,
-    /// Writes a script with which a shell completes commands and flags.
     Completion,
-    /// Shows the global flags.
     Options,
     /// Replaces a member that has lost its data.
     MemberReplace,
-    /// `takeover status`, or a step towards a cluster of one program.
+    /// `takeover status`, or a step towards a cluster in which all members run this program.
     #[doc(hidden)]
     Takeover(Option<Program>),
-    /// Shows the load.
     #[doc(hidden)]
     Top,
     /// Serves the console on this machine.
@@ -91,16 +84,16 @@ pub enum Action {
 #[derive(Debug)]
 pub struct Command {
     pub name: &'static str,
-    /// Its operands, for the help page.
+    /// The command's operands, for the help text.
     usage: &'static str,
     help: &'static str,
-    /// Further text for its help page.
+    /// Further paragraphs of the help text.
     details: &'static str,
     flags: &'static [Flag],
-    /// Flags of every command below it.
+    /// Flags that all subcommands share.
     shared: &'static [Flag],
     below: &'static [Command],
-    /// Its action; `None` for a group.
+    /// `None` for a group of commands.
     action: Option<Action>,
 }
 
@@ -138,7 +131,6 @@ pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
     Ok(Parsed::Run(Invocation { action, flags, inherited, operands }))
 }
 
-/// Whether a word is the name of a command, or of a group of commands.
 pub(crate) fn is_command(word: &str) -> bool {
     ROOT.below.iter().any(|command| command.name == word)
 }
@@ -234,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn every_switch_and_every_number_takes_the_forms_of_go() {
+    fn boolean_and_numeric_flags_accept_the_notations_of_go() {
         let proxies = [crate::proxy::tcp::FLAGS, crate::proxy::grpc::FLAGS].concat();
         for flag in [all_flags(&ROOT), proxies].concat() {
             let forms: &[(&str, &str)] = match flag.kind {

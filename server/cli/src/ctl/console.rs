@@ -1,6 +1,6 @@
-//! The command `console`: serves the console on loopback, and passes its questions to a member.
+//! The command `console`: serves the web console on loopback, and forwards its requests to a member.
 //!
-//! Leaves out which requests are answered (`server/pages/src/http/console/local.rs`).
+//! `server/pages/src/http/console/local.rs` decides which requests are answered.
 //!
 //! Law: the address is printed only after a member has answered, so that wrong endpoints,
 //! certificates and passwords end the command.
@@ -32,7 +32,7 @@ use super::{Session, say};
 use members::Members;
 
 const CONNECTIONS_MAX: usize = 128;
-/// A connection is closed after this time without the head of a request.
+/// A connection is closed if no request header arrives within this time.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause after an error of the listener.
 const RETRY: Duration = Duration::from_millis(50);
@@ -84,7 +84,7 @@ async fn accept(listener: TcpListener, token: Rc<str>, members: Rc<Members>) -> 
 }
 
 async fn serve(stream: TcpStream, token: &str, members: &Members) {
-    // The connection also works with delays.
+    // An error is ignored, because the connection also works without `TCP_NODELAY`.
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request| async move {
         let ask = async |question| members.ask(&question).await;

@@ -13,8 +13,8 @@ use super::command_line::Invocation;
 
 const PREFIX: &str = "ETCDCTL_";
 
-/// The flags whose defaults `HOLDFAST_DEFAULT_*` replaces. A pod sets these variables for `kubectl exec`,
-/// where law 1 would forbid the flags.
+/// The flags whose defaults `HOLDFAST_DEFAULT_*` replaces. A pod sets these variables for `kubectl
+/// exec`. With `ETCDCTL_*` instead, giving the flag would be an error (law 1).
 const DEFAULTED: [&str; 4] = ["endpoints", "cacert", "cert", "key"];
 
 /// Sets flags from the environment. Returns the warnings to print.

@@ -12,7 +12,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
 
-/// A program with its arguments, to be started with these variables in its environment.
 pub fn command(words: &[Vec<u8>], variables: &[(&str, Vec<u8>)]) -> Command {
     let mut command = Command::new(OsStr::from_bytes(&words[0]));
     command.args(words[1..].iter().map(|word| OsStr::from_bytes(word)));

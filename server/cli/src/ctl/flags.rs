@@ -26,10 +26,10 @@ pub enum Kind {
     Switch,
     /// A signed number, in Go's notations. It may have a unit if the flag's name has the word `bytes`.
     Number,
-    /// A number from 0 on, in Go's notations.
+    /// An unsigned number, in Go's notations.
     Count,
     Text,
-    /// A span of time in Go's notation.
+    /// A duration in Go's notation.
     Span,
     /// Texts separated by commas; a repeated flag appends.
     List,
@@ -37,11 +37,11 @@ pub enum Kind {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
-    /// Its long name, without dashes.
+    /// The long name, without dashes.
     pub name: &'static str,
     pub short: Option<char>,
     pub kind: Kind,
-    /// Its default as text. The empty text means the zero value of its type.
+    /// The default as text. Empty means the zero value of the flag's type.
     pub default: &'static str,
     pub help: &'static str,
 }
@@ -105,11 +105,10 @@ fn list(text: &str) -> Vec<String> {
     if text.is_empty() { Vec::new() } else { text.split(',').map(item).collect() }
 }
 
-/// A switch of every command.
 const HELP: Flag = Flag::switch("help", "").or('h');
 
-/// The position of the first argument that is neither a flag nor a flag's value. As in cobra, an unknown flag
-/// has a value.
+/// The position of the first argument that is neither a flag nor a flag's value. As in cobra, an
+/// unknown flag is assumed to take a value.
 pub(crate) fn first_word(known: &[Flag], args: &[Vec<u8>]) -> Option<usize> {
     let has_value = |flag: Option<&Flag>| flag.is_none_or(|flag| flag.kind != Kind::Switch);
     let takes_next = |arg: &[u8]| match arg {
@@ -149,7 +148,6 @@ enum Value {
     List(Vec<String>),
 }
 
-/// A set of known flags, with their values.
 #[derive(Clone, Debug)]
 pub struct Flags {
     vocabulary: Vec<Flag>,
@@ -159,7 +157,7 @@ pub struct Flags {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operands {
-    /// All of them in order, without `--`.
+    /// All operands in order, without `--`.
     pub all: Vec<Vec<u8>>,
     /// The number of operands before `--`, if there was one.
     pub before_dashes: Option<usize>,
@@ -195,7 +193,7 @@ impl Flags {
                 _ => operands.all.push(arg.clone()),
             }
         }
-        // A set of flags may parse several lines.
+        // Resets `--help`, because the same flags may parse several lines.
         let wants_help = self.values.insert(HELP.name, Value::Switch(false));
         if matches!(wants_help, Some(Value::Switch(true))) {
             Err(FlagError::Help)
@@ -265,7 +263,6 @@ impl Flags {
         Ok(())
     }
 
-    /// Sets a flag, with the same effect as an argument.
     pub fn set(&mut self, name: &str, given: &[u8]) -> Result<(), String> {
         let flag = self.vocabulary.iter().find(|flag| flag.name == name).copied();
         let flag = flag.ok_or_else(|| format!("unknown flag: --{name}"))?;
@@ -320,8 +317,8 @@ impl Flags {
         }
     }
 
-    /// The value of a text for messages, and for comparisons with known words. Bytes that are not
-    /// UTF-8 are replaced, so keys and passwords are read with [`Flags::bytes`].
+    /// The value of a text flag, for messages and for comparisons with known words. Bytes that are
+    /// not UTF-8 are replaced, so keys and passwords are read with [`Flags::bytes`].
     pub fn text(&self, name: &str) -> &str {
         match self.values.get(name) {
             Some(Value::Text { shown, .. }) => shown,
@@ -329,7 +326,7 @@ impl Flags {
         }
     }
 
-    /// The value of a text as it was given.
+    /// The value of a text flag, byte for byte.
     pub fn bytes(&self, name: &str) -> &[u8] {
         match self.values.get(name) {
             Some(Value::Text { bytes, .. }) => bytes,

@@ -16,7 +16,7 @@ use crate::ctl::{Session, command_line};
 pub async fn client(flags: Vec<Vec<u8>>) -> Result<Client, String> {
     // The parser needs some command. All commands that connect have these flags.
     let mut words = vec![b"get".to_vec(), b"-".to_vec()];
-    // A flag with an empty value counts as not given, and the client refuses some of them.
+    // Flags with an empty value are dropped: they count as not given, but the client would refuse some.
     let has_value =
         |flag: &Vec<u8>| flag.iter().position(|byte| *byte == b'=') != flag.len().checked_sub(1);
     words.extend(flags.into_iter().filter(has_value));
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn values_may_end_like_base64() {
+    async fn a_flag_value_may_end_with_an_equals_sign() {
         let flags = ["--endpoints=a:1", "--user=m1", "--password=cHc=", "--cert="];
         let client = client(flags.map(|flag| flag.as_bytes().to_vec()).to_vec()).await;
         let caller = client.expect("it is understood").settings.caller.clone();

@@ -12,15 +12,12 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
-    /// No value; Go's nil.
     Null,
     Bool(bool),
     /// A signed or unsigned number of 64 bits.
     Number(i128),
     Text(String),
-    /// Values in order.
     Array(Vec<Json>),
-    /// Fields in order.
     Object(Object),
 }
 
@@ -48,7 +45,6 @@ impl Object {
         }
     }
 
-    /// Adds all fields of another object.
     pub fn join(mut self, other: Object) -> Object {
         self.0.extend(other.0);
         self

@@ -1,6 +1,6 @@
-//! A place in the line for a lock or a leadership, with the client and the errors of a command.
+//! A place in the queue of a lock or an election, adapted to the client and the errors of `ctl`.
 //!
-//! [`holdfast_client::lock_queue`] has the line itself.
+//! [`holdfast_client::lock_queue`] implements the queue.
 
 use holdfast_client::client::Failure;
 use holdfast_client::exit::Exit;
@@ -12,14 +12,14 @@ use crate::ctl::client::Client;
 
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// Makes calls about the line, without a time limit.
+    /// This client has no time limit.
     pub client: Client,
     pub key: Vec<u8>,
     place: lock_queue::Place,
 }
 
 impl Place {
-    /// Takes a place at the end of the line.
+    /// Takes a place at the end of the queue.
     pub async fn take(
         client: &Client,
         name: &[u8],
@@ -43,7 +43,6 @@ impl Place {
         })
     }
 
-    /// Reads the key of the place.
     pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
         self.place.read().await
     }

@@ -1,8 +1,8 @@
 //! The answers that commands show, and etcdctl's output formats for them (`--write-out`).
 //!
-//! Each format has a file of its own. Laws: 1. whether an answer has a format does not depend on
-//! its content, so a command checks this before it makes any call; 2. the output is etcdctl's, byte
-//! for byte.
+//! Each format has a file of its own. Laws: 1. only the kind of an answer decides which formats it
+//! supports, so a command checks the format before it makes any call; 2. the output is etcdctl's,
+//! byte for byte.
 //!
 //! Worked example: the answer of `put a 1` is `OK` in the format simple, one object in json, a line
 //! for each field of the header in fields, about 29 bytes in protobuf, and an error in table.
@@ -78,7 +78,6 @@ pub enum Answer {
     MoveLeader(u64, u64, pb::MoveLeaderResponse),
     /// Which of `downgrade validate`, `enable` and `cancel` was run, and its answer.
     Downgrade(DowngradeAction, pb::DowngradeResponse),
-    /// The answer to `alarm list` and `alarm disarm`.
     Alarms(pb::AlarmResponse),
     /// The line to print after a change of users or roles, and the header of the answer. Such an
     /// answer has no other field.
@@ -92,7 +91,6 @@ pub enum Answer {
     AuthStatus(pb::AuthStatusResponse),
 }
 
-/// The flags and operands for a new member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMember {
     pub name: Vec<u8>,

@@ -27,7 +27,6 @@ pub struct Settings {
     pub printer: Printer,
     /// The time limit of a command. Commands that wait for something have none.
     pub time: Duration,
-    /// When the time limit ends.
     pub deadline: Instant,
     pub dial_timeout: Duration,
     /// How often to check that the connection is alive, and how long to wait for the answer. An
@@ -37,7 +36,6 @@ pub struct Settings {
     pub send_max: usize,
     /// The largest answer to take, in bytes.
     pub receive_max: usize,
-    /// Which endpoints use TLS, and how.
     pub secure: Secure,
     pub caller: Caller,
 }
@@ -119,8 +117,8 @@ impl Settings {
         })
     }
 
-    /// Those of a member's client URLs that may get the caller's password. If an endpoint has TLS,
-    /// they must have it, too.
+    /// Keeps the client URLs that may get the caller's password: if any endpoint uses TLS, only
+    /// those with TLS.
     pub(crate) fn as_secure(&self, mut urls: Vec<String>) -> Vec<String> {
         let has_tls = |url: &String| self.secure.route(url).is_ok_and(|route| route.tls.is_some());
         if self.endpoints.iter().any(has_tls) {
@@ -148,12 +146,10 @@ impl Settings {
         Settings { endpoints: vec![endpoint.to_owned()], ..self.from_now() }
     }
 
-    /// The same settings, with a time limit that starts now.
     pub fn from_now(&self) -> Settings {
         Settings { deadline: Instant::now() + self.time, ..self.clone() }
     }
 
-    /// The settings that concern the connection.
     pub(super) fn options(&self) -> Options {
         Options {
             endpoints: self.endpoints.clone(),
@@ -177,8 +173,8 @@ impl Settings {
     }
 }
 
-/// The time limit of a command. A command that waits has the limit only for its first connection.
-/// etcdctl gives such a command no limit, so 0 does not end it at once.
+/// The time limit of a command. For a command that waits, it covers only the first connection.
+/// etcdctl gives such a command no limit, so a limit of 0 must not end the command at once.
 fn time_limit(invocation: &Invocation) -> Duration {
     let given = invocation.flags.span("command-timeout").min(LONGEST);
     match invocation.action {
@@ -225,7 +221,7 @@ pub(crate) fn bytes(given: i64, default: usize) -> usize {
     usize::try_from(given).ok().filter(|bytes| *bytes > 0).unwrap_or(default)
 }
 
-/// A year: longer than any wait, but short enough to be added to a clock.
+/// A year: longer than any wait, but short enough not to overflow an `Instant`.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl TlsFlags for Flags {

@@ -1,5 +1,5 @@
-//! The commands `snapshot list` and `snapshot verify`, which print and check the moments of an
-//! archive.
+//! The commands `snapshot list` and `snapshot verify`, which print and check the restore points of
+//! an archive.
 //!
 //! `verify` restores a snapshot, and applies the log after it up to the next snapshot. Both states
 //! must have the same data. So a lost or changed request is noticed.
@@ -27,7 +27,7 @@ use super::Failure;
 use super::command::{Archive, Verify};
 use super::restore::Bar;
 
-/// Prints the moments that can be restored. Fails if there are none.
+/// Prints the points in time that can be restored. Fails if there are none.
 pub fn list(flags: &Archive) -> Result<String, Failure> {
     let archived = Archived::open(&flags.from, flags.archive_keys.as_deref())?;
     let catalog = &archived.catalog;
@@ -63,7 +63,7 @@ pub fn verify(flags: &Verify) -> Result<String, Failure> {
     let timelines = archived.catalog.timelines().filter(|(_, inventory)| !inventory.is_empty());
     let newest =
         timelines.clone().max_by_key(|(_, inventory)| inventory.last().map(|end| end.time));
-    // A restore takes this timeline. Until it has a snapshot, the one before is checked.
+    // Checks the timeline that a restore would use. If that has no snapshot yet, checks the one before it.
     let restored = archived.catalog.newest_at(holdfast_member::archive::wall_clock());
     let restored = timelines.clone().find(|(timeline, _)| Some(*timeline) == restored);
     let newest = restored.or(newest).map(|(timeline, _)| timeline);
@@ -105,7 +105,7 @@ impl WorkDir {
             format!("cannot make {}: {error}; choose another --work-dir", folder.display())
         })?;
         let interrupted = folder.clone();
-        // Without this thread, only an interrupted run leaves the folder behind.
+        // An error is ignored: without this thread, only an interrupted run leaves the folder behind.
         drop(std::thread::Builder::new().spawn(move || remove_when_interrupted(&interrupted)));
         Ok(WorkDir(folder))
     }
@@ -150,7 +150,6 @@ impl WorkDir {
         Ok(gaps)
     }
 
-    /// Restores the state of a snapshot.
     fn restore(
         &self,
         archived: &Archived,
@@ -193,7 +192,6 @@ fn remove_when_interrupted(folder: &Path) {
     std::process::exit(128 + number)
 }
 
-/// A restored state, and the directory with its files.
 struct Restored {
     state: RestoredState,
     folder: PathBuf,

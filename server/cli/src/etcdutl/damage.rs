@@ -46,7 +46,7 @@ fn require_text(form: Form) -> Result<(), Failure> {
     }
 }
 
-/// A closed output is no error: its reader has read enough.
+/// A closed standard output is no error, because its reader has read enough.
 fn print(report: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     match report(&mut out).and_then(|()| out.flush()) {

@@ -12,15 +12,13 @@ use crate::ctl::print::table::draw;
 /// `--write-out`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// A field a line.
+    /// One line for each field.
     Fields,
-    /// One object.
     Json,
-    /// No command has it, as in etcd.
+    /// No command supports this format, as in etcd.
     Protobuf,
     /// Values with commas between them.
     Simple,
-    /// With borders.
     Table,
 }
 
@@ -42,13 +40,12 @@ fn unsupported(sentence: &str) -> Failure {
     Failure { code: Exit::BAD_FEATURE, sentence: sentence.to_owned() }
 }
 
-/// One value in a command's output.
 pub struct Field {
-    /// Its title in a table.
+    /// The column title in a table.
     pub title: &'static str,
-    /// Its name in the format fields.
+    /// The name in the format `fields`.
     pub name: &'static str,
-    /// Its key in JSON.
+    /// The key in JSON.
     pub key: &'static str,
     /// The value for people.
     pub text: String,

@@ -49,7 +49,7 @@ fn source(flags: &Restore) -> Result<Source<'_>, Failure> {
     }
 }
 
-/// The moment in an archive that the flags name.
+/// The point of the archive to restore, as the flags name it.
 pub(super) fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target, Failure> {
     match (revision, time) {
         (Some(revision), _) => Ok(Target::Revision(Revision(revision))),

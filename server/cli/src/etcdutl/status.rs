@@ -100,8 +100,8 @@ fn hash_of(bucket: &Bucket<'_, &File>, mut hash: u32) -> Result<u32, holdfast_bo
     Ok(hash)
 }
 
-/// The number of keys that exist at the newest revision. Memory holds only half of each key's
-/// SHA-256, so long keys take no more of it than short ones.
+/// The number of keys that exist at the newest revision. Only half of each key's SHA-256 is kept,
+/// so long keys take no more memory than short ones.
 fn living(database: &Database<&File>) -> Result<u64, holdfast_etcdfile::Error> {
     let mut living = HashSet::new();
     let mut records = database.records(0)?;

@@ -14,7 +14,7 @@ fn refused(line: &str) -> (i32, String) {
 }
 
 #[test]
-fn help_and_version_need_nothing() {
+fn help_and_version_work_without_further_arguments() {
     for line in ["", "-h", "help", "-w json", "--help"] {
         let text = run(line).expect("is helped");
         assert!(text.contains("version  ") && text.contains("snapshot  "), "{line}: {text}");
@@ -68,7 +68,7 @@ fn a_wrong_command_line_is_refused_like_etcdutl_does() {
     }
 }
 
-/// A snapshot has one moment only. Its restore must not look like that of the wanted moment.
+/// A snapshot file has only one state. Restoring it must not look like a restore to the requested point.
 #[test]
 fn the_flags_for_an_archive_are_refused_with_a_file() {
     for flag in ["--to-time", "--to-revision", "--timeline", "--archive-keys"] {
@@ -93,7 +93,7 @@ fn spelled(line: &str) -> Result<Vec<OsString>, String> {
 }
 
 #[test]
-fn every_switch_and_every_number_takes_the_forms_of_go() {
+fn boolean_and_numeric_flags_accept_the_notations_of_go() {
     let (mut switches, mut numbers) = (0, 0);
     for (command, arg) in all_flags(&DESCRIPTION) {
         let name = arg.get_long().expect("it is a flag");
@@ -121,7 +121,7 @@ fn every_switch_and_every_number_takes_the_forms_of_go() {
 }
 
 #[test]
-fn a_line_of_etcdutl_is_respelled_for_clap() {
+fn a_command_line_of_etcdutl_is_translated_for_clap() {
     for (given, meant) in [
         ("--rev 010 hash a -wjson", "hashkv --write-out=json --rev=8 -- a"),
         ("s --name a res --name b --data-dir= f", "snapshot restore --name=b -- f"),
@@ -135,7 +135,7 @@ fn a_line_of_etcdutl_is_respelled_for_clap() {
 }
 
 #[test]
-fn each_shell_has_a_script() {
+fn each_shell_has_a_completion_script() {
     for shell in ["bash", "zsh", "fish", "powershell"] {
         let script = run(&format!("completion {shell}")).expect("there is one");
         assert!(script.contains("etcdutl") && script.contains("restore"), "{script}");

@@ -4,8 +4,7 @@
 //! dash starts a one-letter flag, and there are no environment variables. The proxies check whether
 //! the values fit together.
 //!
-//! Worked example: `gateway start --retry-delay=5s` starts a proxy. `gateway` alone prints the help
-//! page.
+//! Worked example: `gateway start --retry-delay=5s` starts a proxy. `gateway` alone prints the help text.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -16,9 +15,8 @@ use crate::ctl::flags::{Flag, FlagError, Flags, Kind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proxy {
-    /// Forwards connections.
+    /// Forwards TCP connections.
     Gateway,
-    /// Answers calls.
     Grpc,
 }
 
@@ -55,7 +53,7 @@ impl Proxy {
 pub struct Order {
     pub proxy: Proxy,
     pub flags: Flags,
-    /// Further words, which have no meaning. etcd ignores them silently.
+    /// Surplus operands. etcd ignores them silently.
     pub strays: Vec<String>,
 }
 
@@ -125,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_stand_anywhere_and_lists_grow() {
+    fn flags_may_stand_anywhere_and_a_repeated_list_flag_appends() {
         let words = "--endpoints a:1,b:2 start --retry-delay=5s --endpoints c:3 more";
         let Ok(Parsed::Run(order)) = parsed(words) else { panic!("it is an order") };
         assert_eq!(order.flags.list("endpoints"), ["a:1", "b:2", "c:3"]);
@@ -134,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_order_is_explained() {
+    fn a_line_that_starts_no_proxy_gets_the_help_text_or_an_error() {
         for words in ["", "help", "start --help", "-h"] {
             let Ok(Parsed::Help(page)) = parsed(words) else { panic!("{words:?} asks for help") };
             assert!(page.contains("--retry-delay '1m'"), "{page}");

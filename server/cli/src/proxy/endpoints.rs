@@ -2,9 +2,8 @@
 //!
 //! Laws:
 //!  1. Records without TLS are used only with `--insecure-discovery`.
-//!  2. Without that flag, and with a file of CA certificates, an endpoint is left out if none of
-//!     them has signed its certificate. An endpoint that cannot be reached stays in the list, since
-//!     it can be up later.
+//!  2. Without that flag, and with a CA file, an endpoint is left out if no CA in the file has signed its
+//!     certificate. An endpoint that cannot be reached stays in the list, since it can be up later.
 //!
 //! Worked example: `--discovery-srv example.com` finds `https://a.example.com:2379` and
 //! `http://b.example.com:2379`. The second one is left out, and the log reports this.
@@ -26,12 +25,11 @@ use crate::ctl::flags::{Flag, Flags};
 /// How long the check of a member's certificate may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The address of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The text in `--endpoints`, or the URL of a discovered endpoint.
     pub url: String,
-    /// Its SRV record, if it was discovered.
+    /// The member's SRV record, if it was discovered.
     pub record: Option<SrvRecord>,
 }
 
@@ -72,7 +70,8 @@ pub async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
     let targets: Vec<Target> = targets.collect();
     match targets.is_empty() {
         false => Ok(targets),
-        // The default endpoint would be a member on this machine, which nobody has named.
+        // Falls back only to explicit endpoints. The default would be a local member that nobody
+        // has named.
         true if flags.changed("endpoints") => named(given, "there are none"),
         true => Err(failed(
             "none of the discovered endpoints can be used: give --endpoints, or let those without TLS be used \
@@ -103,7 +102,7 @@ async fn refusal(endpoint: &Endpoint, ca: &str) -> Option<String> {
         Secure::of(&flags, "").route(&endpoint.url()).map_err(|exit| exit.sentence().into())
     });
     let route = match route {
-        // The gateway connects without an HTTP proxy, and so does this check in etcd.
+        // The gateway connects without an HTTP proxy. etcd makes this check without one, too.
         Ok(route) => route.direct(),
         Err(why) => return Some(why),
     };
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_stranger_s_certificate_is_refused() {
+    fn an_untrusted_or_expired_certificate_is_refused_but_not_a_wrong_name() {
         let refused = |error: CertificateError| {
             let error = rustls::Error::InvalidCertificate(error);
             wrong_certificate(&io::Error::new(io::ErrorKind::InvalidData, error)).is_some()

@@ -6,9 +6,9 @@
 //! | `options.rs` | the flags |
 //! | `calls.rs` | the calls of clients |
 //! | `upstream.rs` | the connections to members |
-//! | `watches.rs`, `watching.rs` | watches of the same range share one |
+//! | `watches.rs`, `watching.rs` | watches of the same range share one watch at a member |
 //! | `admission.rs` | a member decides on each new watch |
-//! | `renewals.rs` | renewals of the same lease share one |
+//! | `renewals.rs` | renewals of the same lease share one request |
 //! | `reads.rs` | answers to serializable reads, which are kept for a second |
 //! | `space.rs` | `--namespace` |
 //! | `members.rs` | the list of proxies |
@@ -77,7 +77,6 @@ impl Spread<Socket> for ThisThread {
     }
 }
 
-/// A proxy that listens.
 struct Started {
     proxy: Rc<Proxy>,
     listener: Listener,

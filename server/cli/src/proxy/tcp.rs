@@ -3,8 +3,8 @@
 //! The gateway reads only how a connection begins (`tcp/opening.rs`). TLS is between the client and the member.
 //!
 //! Laws:
-//!  1. A connection goes to a member that is up and has the smallest priority. If several members
-//!     have it, each gets a share by its weight. Without weights, they take turns.
+//!  1. A connection goes to a member that is up and has the smallest priority. Members of equal
+//!     priority get shares by their weights. Without weights, they are chosen round-robin.
 //!  2. A member counts as down if a connection to it fails. Every `--retry-delay`, the gateway
 //!     tries to connect to it again. If all members are down, each new client causes one more
 //!     attempt at each of them.
@@ -183,7 +183,7 @@ impl From<Target> for Member {
     }
 }
 
-/// `host:port` of an endpoint. Without a port, it is etcd's.
+/// `host:port` of an endpoint. The default port is etcd's.
 fn address_of(url: &str) -> String {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (address, _) = address_and_path(rest);
@@ -208,7 +208,6 @@ impl Gateway {
         drop(place);
     }
 
-    /// A connection to a member, if there is one that accepts it.
     async fn connect(&self) -> Option<(&Member, Socket)> {
         while let Some(member) = self.choose() {
             match self.dial(member).await {
@@ -219,7 +218,7 @@ impl Gateway {
                 }
             }
         }
-        // All members are down (law 2).
+        // All members count as down, so each gets one more attempt (law 2).
         for member in &self.members {
             match self.dial(member).await {
                 Ok(stream) => {
@@ -239,7 +238,7 @@ impl Gateway {
         }
     }
 
-    /// Chooses a member by law 1.
+    /// Chooses a member that is up, by priority and then by weight (law 1).
     fn choose(&self) -> Option<&Member> {
         let up = || self.members.iter().filter(|member| !member.is_down.get());
         let class = up().map(|member| member.priority).min()?;
@@ -314,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn members_take_turns_or_have_their_shares() {
+    fn members_are_chosen_by_priority_and_then_round_robin_or_by_weight() {
         let equal = gateway(&[(0, 0), (0, 0), (1, 0)]);
         assert_eq!(chosen(&equal, 10), [5, 5, 0]);
         equal.members[0].is_down.set(true);
@@ -329,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_are_addresses() {
+    fn an_endpoint_is_reduced_to_host_and_port() {
         for (url, address) in [
             ("http://a:1", "a:1"),
             ("https://a.test:2379/", "a.test:2379"),

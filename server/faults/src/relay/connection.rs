@@ -17,12 +17,12 @@ use super::{AtDrop, Hold, Path, Relay};
 
 const READ_BYTES: usize = 16 << 10;
 
-/// No fault waits for the end of a longer lease.
+/// The longest TTL of a lease whose expiry a fault waits for.
 const TTL_SECONDS_MAX: i64 = 600;
 
 impl Relay {
-    /// Passes bytes both ways, until an end or a fault closes the connection. `see` gets the parts of
-    /// calls that were passed.
+    /// Forwards bytes both ways, until one side or a fault closes the connection. `see` gets the
+    /// forwarded parts of calls.
     pub async fn carry(
         &self,
         client: impl AsyncRead + AsyncWrite,
@@ -32,7 +32,7 @@ impl Relay {
         self.carry_on(Path::default(), client, member, see).await;
     }
 
-    /// Like [`Relay::carry`], for a connection of which more is known.
+    /// Like [`Relay::carry`], with further facts about the connection in `path`.
     pub async fn carry_on(
         &self,
         path: Path,
@@ -100,7 +100,8 @@ impl Relay {
         }
     }
 
-    /// Adds the bytes of the tap's frames that may pass. Returns whether the connection breaks after them.
+    /// Appends the frames from `tap` that no fault holds back. Returns whether the connection
+    /// breaks after them.
     fn filter(
         &self,
         number: u64,
@@ -156,7 +157,8 @@ impl Relay {
     }
 }
 
-/// Counts these messages. If a break lies before one of them, returns how many pass.
+/// Counts these messages against the planned breaks. If a break is due, returns how many messages
+/// pass before it.
 fn place_of_break(breaks: &mut VecDeque<usize>, messages: usize) -> Option<usize> {
     let left = breaks.front_mut()?;
     if *left < messages {

@@ -7,7 +7,6 @@
 
 use super::dns::{Resolver, SrvRecord};
 
-/// An address at which clients can reach a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub service: SrvRecord,

@@ -31,7 +31,6 @@ use rand::rngs::StdRng;
 /// replaces the system's.
 pub const NAME_SERVER: &str = "HOLDFAST_NAME_SERVER";
 
-/// The most attempts for one name, whatever the system's configuration says.
 const ATTEMPTS_MAX: usize = 5;
 
 type HostName = Name<Vec<u8>>;
@@ -54,7 +53,6 @@ impl SrvRecord {
     }
 }
 
-/// Asks name servers for SRV records.
 #[derive(Debug)]
 pub struct Resolver {
     stub: StubResolver,
@@ -81,7 +79,6 @@ impl Resolver {
         }
     }
 
-    /// Asks only this name server.
     pub fn at(server: SocketAddr) -> Resolver {
         let mut conf = ResolvConf::new();
         conf.servers = vec![ServerConf::new(server, Transport::UdpTcp)];
@@ -110,7 +107,7 @@ impl Resolver {
         Err(failed(last))
     }
 
-    /// The full names to try for `name` (law 1).
+    /// The full names to try for `name`, by `search` and `ndots` of `/etc/resolv.conf` (law 1).
     fn candidates(&self, name: &str) -> Result<Vec<HostName>, String> {
         let options = self.stub.options();
         let suffixes = options.search.as_slice().iter().map(ToString::to_string);
@@ -171,7 +168,7 @@ fn records(answer: &Answer) -> Result<Vec<SrvRecord>, String> {
     Ok(found)
 }
 
-/// Sorts hosts by law 2, with the rules of RFC 2782.
+/// Sorts hosts by priority, and then randomly by weight, as in RFC 2782 (law 2).
 fn order(services: &mut [SrvRecord], rng: &mut StdRng) {
     services.sort_by_key(|service| (service.priority, service.weight));
     for at in 0..services.len() {
@@ -206,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn priority_comes_first_and_weight_is_a_share() {
+    fn records_are_ordered_by_priority_and_then_randomly_by_weight() {
         let (mut rng, mut first) = (rand::SeedableRng::seed_from_u64(7), [0; 4]);
         for _ in 0..4000 {
             let mut found =

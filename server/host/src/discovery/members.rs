@@ -3,8 +3,9 @@
 //! [`initial_members`](holdfast_settings::config::initial_members) has the rules of `--initial-cluster`.
 //!
 //! Laws:
-//!  1. A record describes this member if its host and port lead to an advertised peer URL. It gets
-//!     the member's name. The other records get numbers until their members report their names.
+//!  1. A record describes this member if its host and port resolve to an advertised peer URL. That
+//!     record gets the member's name. The other records are named by numbers until their members
+//!     report their names.
 //!  2. Every member derives the same URLs from the same records, whatever it can resolve. Otherwise
 //!     the members would found clusters with different ids.
 //!  3. If two records have the same host and port, the one for TLS counts.

@@ -6,8 +6,8 @@
 //!  /_etcd/registry/TOKEN/members/MEMBER-ID  name=url,name=url
 //! ```
 //!
-//! The keys, their order and the texts of errors are etcd's, so that members of both kinds can use
-//! one service.
+//! The keys, their order and the texts of errors are etcd's, so that members of etcd and of
+//! Holdfast can use one service.
 //!
 //! Laws:
 //!  1. The first members to register form the cluster, as many as its size. Later ones are refused.
@@ -48,7 +48,6 @@ enum Trouble {
     Final(String),
 }
 
-/// The registration of a member.
 struct Entry {
     key: Vec<u8>,
     urls: String,

@@ -1,6 +1,6 @@
 //! One budget for the resident memory of a member (`--memory-bytes`).
 //!
-//! The key index, answers, the log, kept lists and connections take what they need, up to limits
+//! The key index, answers, the log, cached lists and connections take what they need, up to limits
 //! that follow from the budget. The cache of values gets the rest: a thread compares the resident
 //! memory with the budget ten times a second, and changes the cache's limit. So the budget also
 //! covers memory that is not tracked, such as the allocator's overhead.
@@ -16,10 +16,10 @@
 //!     index counts with half of the budget at most.
 //!  3. Values that no checkpoint has saved get a quarter of the budget. Writers wait for the
 //!     checkpoint before that is used up (`core/src/node/checkpoints/unsaved.rs`).
-//!  4. While the process has less than an eighth of the budget, the thread looks once a second, which
-//!     saves an idle member's CPU time. The cache leaves room for the growth of that second.
-//!  5. The connections of clients get half of the budget, but only what the process has left beside its
-//!     cache (`net/src/grpc/ceiling.rs`). A larger memory for answers raises this ceiling.
+//!  4. While the process has less than an eighth of the budget, the thread checks only once a second,
+//!     which saves an idle member's CPU time. The cache leaves room for the growth during that second.
+//!  5. Client connections get half of the budget, but at most what the process leaves free, not counting
+//!     its cache (`net/src/grpc/ceiling.rs`). A larger memory for answers raises this ceiling.
 //!
 //! Price: the allocator returns freed memory after a second, or at once when the budget is exceeded by a
 //! quarter. So a sudden need can exceed the budget. For example, recovery reads a whole log file into memory. A small budget must not
@@ -44,10 +44,11 @@ use tracing::{info, warn};
 
 use super::memory;
 
-/// The least budget that is chosen if there is enough memory.
+/// The smallest default budget, if the machine has enough memory.
 const CHOSEN_MIN: usize = 512 << 20;
 
-/// About the memory of an idle connection with TLS, and the connections that any budget allows.
+/// The approximate memory of an idle TLS connection, and the number of connections that even the
+/// smallest budget allows.
 const CONNECTION_BYTES: usize = 16 << 10;
 const CONNECTIONS_MIN: usize = 4096;
 
@@ -55,7 +56,7 @@ const CONNECTIONS_MIN: usize = 4096;
 const PERIOD: Duration = Duration::from_millis(100);
 const SLOW_PERIOD: Duration = Duration::from_secs(1);
 
-/// About the most that the other uses of memory grow in a slow period.
+/// About the most that memory outside the cache grows between two checks at the slow rate.
 const SLOW_PERIOD_BYTES: usize = 1 << 30;
 
 /// A warning follows when the budget was exceeded for this many periods in a row.
@@ -71,9 +72,9 @@ impl Budget {
         config.memory_bytes.map_or_else(chosen, Budget)
     }
 
-    /// A quarter of the memory that this process may use. On a small machine [`CHOSEN_MIN`], but at
-    /// most half, because answers can exceed the budget for a moment. If the system does not say
-    /// how much there is, a small machine is assumed.
+    /// The default budget: a quarter of the memory that this process may use. A small machine gets
+    /// [`CHOSEN_MIN`], but at most half of its memory, because answers can briefly exceed the
+    /// budget. If the memory is unknown, a small machine is assumed.
     fn chosen(memory: Option<u64>) -> Budget {
         let Some(bytes) = memory else { return Budget(CHOSEN_MIN) };
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -119,10 +120,10 @@ impl Budget {
         Arc::new(ValueCache::new(self.0 / 4))
     }
 
-    /// The thread that drops unused values from such a cache.
+    /// Starts the thread that drops unused values from a cache of fixed size.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be started.
     pub fn age(cache: Arc<ValueCache>) -> std::io::Result<PeriodicThread> {
         PeriodicThread::spawn("holdfast-memory", ValueCache::AGEING_PERIOD, move || cache.age())
     }
@@ -130,7 +131,7 @@ impl Budget {
     /// The cache of a member that owns its process, and the thread that adjusts the cache's limit.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be started.
     pub fn adjusted_cache(
         self,
         answers: AnswerMemory,
@@ -185,7 +186,8 @@ impl Budget {
         if self.is_far_above(resident) { SLOW_PERIOD } else { PERIOD }
     }
 
-    /// The part of the resident memory that counts against the clients (law 2).
+    /// The resident memory that reduces the clients' share. The index counts with at most half of
+    /// the budget (law 2).
     fn counted(self, resident: usize, index_bytes: usize) -> usize {
         resident.saturating_sub(index_bytes.saturating_sub(self.0 / 2))
     }
@@ -194,16 +196,16 @@ impl Budget {
         (1..self.0 / 8).contains(&resident)
     }
 
-    /// The most that the cache may have beside these answers. A large answer takes its memory from the
-    /// budget before it is resident, so the cache can make room in time.
+    /// The most bytes of the cache while answers take this many. A large answer reserves its memory
+    /// before that is resident, so the cache can make room in time.
     fn beside(self, answers: usize) -> usize {
         let sixteenth = self.0 / 16;
         (14 * sixteenth).saturating_sub(answers).max(sixteenth)
     }
 
-    /// The next limit of a cache that has `cached` bytes. It shrinks by a part of the excess only,
-    /// because the memory that earlier periods have freed is still resident. It grows slowly near
-    /// the budget, so that it finds memory that the allocator holds unused.
+    /// The next limit of a cache that has `cached` bytes. The limit shrinks by only a part of the
+    /// excess, because memory that was freed earlier is still resident. Near the budget it grows
+    /// slowly, so that the cache can use memory that the allocator holds unused.
     fn cache_limit(self, resident: usize, cached: usize) -> usize {
         let sixteenth = self.0 / 16;
         let room = (14 * sixteenth).saturating_sub(resident);
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_gets_what_the_rest_leaves() {
+    fn the_cache_gets_the_part_of_the_budget_that_is_otherwise_unused() {
         let limit = |resident, cached| Budget(1600).cache_limit(resident, cached);
         assert_eq!(limit(500, 300), 1200);
         assert_eq!(limit(1450, 1000), 1001, "near the budget it grows slowly");

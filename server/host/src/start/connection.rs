@@ -22,13 +22,11 @@ use holdfast_settings::config::MemberUrl;
 use holdfast_tls::MemberTls;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Most accepted connections at a time.
 const ACCEPTED_MAX: usize = 64;
 
 /// The pause after the system has failed to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// The network between members, as a starting process uses it.
 pub(super) struct PeerNetwork<'a, R> {
     pub runtime: &'a R,
     pub tls: &'a MemberTls,
@@ -39,7 +37,6 @@ pub(super) struct PeerListener<R: Runtime> {
     pub has_tls: bool,
 }
 
-/// Why a dial has failed.
 #[derive(Debug)]
 pub(super) enum Unreached {
     /// There is no connection.

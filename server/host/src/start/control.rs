@@ -46,15 +46,14 @@ impl From<Fault> for Failure {
 /// What the owner wants from a member that is ready.
 #[derive(Debug)]
 pub(super) enum Request {
-    /// Serve gRPC on this connection.
     Serve(DuplexStream),
-    /// Tell the peers to which messages can be sent.
+    /// Report the peers to which the member can send messages.
     ConnectedPeers(oneshot::Sender<Vec<MemberId>>),
     /// Block the member's thread until the sender is dropped.
     Freeze(mpsc::Receiver<()>),
 }
 
-/// A fault of a test cluster's member. It ends when this value is dropped.
+/// Cuts a test cluster's member off from its peers, until this value is dropped.
 struct Isolation<'a>(&'a AtomicUsize);
 
 impl Drop for Isolation<'_> {
@@ -63,11 +62,10 @@ impl Drop for Isolation<'_> {
     }
 }
 
-/// The state that one run of a member shares with its owner.
 #[derive(Debug, Default)]
 pub struct Control {
     stop: watch::Sender<Option<Stop>>,
-    /// It is set when the member is ready.
+    /// Set when the member is ready.
     requests: SetOnce<UnboundedSender<Request>>,
     /// 0 until it is known. It changes if the member finds that it has lost its identity.
     id: AtomicU64,
@@ -141,7 +139,6 @@ impl Control {
         self.stop.borrow().is_some()
     }
 
-    /// Waits for any order to stop.
     pub(super) async fn stopping(&self) {
         self.ordered(Stop::Orderly).await;
     }

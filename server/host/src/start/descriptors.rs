@@ -26,15 +26,15 @@ const DISK: usize = 9;
 /// Two connections for each of six peers.
 const PEERS: usize = 12;
 
-/// The event loop of a further edge, and that of the archive or of the exporter of traces with its
-/// connections and files.
+/// The descriptors for the event loop of a further edge. `UPLOADER` has those of the archive or of
+/// the trace exporter: event loop, connections and files.
 const EDGE: usize = 3;
 const UPLOADER: usize = 8;
 
 /// The fewest client connections with which a member starts.
 const CLIENTS_MIN: usize = 3;
 
-/// A proxy's clients get the limit less this number, or half of a low limit.
+/// A proxy keeps this many descriptors from its clients, or half of the limit if that is low.
 const LEFT_TO_OTHERS: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,6 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// The shares of this process's limit.
     pub fn current() -> Shares {
         let limit = getrlimit(Resource::Nofile).current;
         Shares::of(limit.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX)))
@@ -98,7 +97,7 @@ impl Shares {
         })
     }
 
-    /// The descriptors left for clients if the flags need `configured`; `None` if too few are.
+    /// The descriptors left for clients if the flags need `configured`; `None` if too few are left.
     fn clients_beside(self, configured: usize) -> Option<usize> {
         // Files of `/proc`, certificates and the resolver's sockets are open for a moment.
         let brief = if self.limit < 128 { 0 } else { (self.limit / 64).min(LEFT_TO_OTHERS) };
@@ -120,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_the_other_parts_leave() {
+    fn clients_get_the_descriptors_that_the_other_parts_leave() {
         let clients = |limit| Shares::of(limit).clients_beside(2);
         assert_eq!([0, 54, 55].map(clients), [None, None, Some(3)]);
         assert_eq!([64, 256, 1024, 65_536].map(clients), [12, 186, 858, 63_354].map(Some));

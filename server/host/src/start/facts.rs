@@ -23,7 +23,6 @@ use holdfast_member::telemetry::observer::TurnTimes;
 use holdfast_settings::go_notation::size;
 use tracing::{debug, error, info, warn};
 
-/// The member that writes the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Own {
     pub cluster: ClusterId,
@@ -41,9 +40,9 @@ pub(super) fn log(own: Own, fact: &Fact) {
             "saved snapshot to disk"
         ),
         Fact::Reclaimed { bytes } => info!(bytes, "gave back what nobody can read any more"),
-        // These have lines that depend on earlier facts ([`Elections`], [`Compactions`]).
+        // [`Elections`] and [`Compactions`] log these facts, because their lines depend on earlier facts.
         Fact::CompactionFinished { .. } | Fact::LeaderChanged { .. } | Fact::BecameRole { .. } => {}
-        Fact::Found(_) => {} // [`Advised`] knows the member's flags
+        Fact::Found(_) => {} // [`Advised`] logs this fact
         Fact::Resolved(finding) => info!(finding = finding.message(), "a finding has ended"),
         Fact::AlarmRaised { member, kind, .. } => {
             warn!(member_id = %hex(member), alarm = kind.name(), "alarm raised");
@@ -92,7 +91,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
     }
 }
 
-/// The flags of a member that its advice names.
+/// The flags of a member that appear in its advice to the operator.
 pub(super) struct Advised {
     pub name: String,
     pub id: String,
@@ -101,7 +100,7 @@ pub(super) struct Advised {
 }
 
 impl Advised {
-    /// Logs a finding of a member that stays up.
+    /// Logs a problem that the member has found and that does not stop it.
     pub fn log(&self, Found { finding, seen, remedy, listed_name, .. }: &Found) {
         let Advised { name, id, data_dir, peer_urls } = self;
         let listed_name = listed_name.as_ref().unwrap_or(name);
@@ -115,7 +114,6 @@ impl Advised {
     }
 }
 
-/// Logs changes of the role and of the leader.
 #[derive(Default)]
 pub(super) struct Elections {
     role: Cell<Option<Role>>,
@@ -160,12 +158,11 @@ impl Elections {
     }
 }
 
-/// Logs the end of each compaction, with its duration. That is known only at the end of a turn.
+/// Logs the end of each compaction. Its duration is known only at the end of a turn.
 #[derive(Default)]
 pub(super) struct Compactions {
     /// The beginning of the turn in which the present compaction has begun.
     began: Cell<Option<Instant>>,
-    /// Whether a compaction has begun in this turn.
     has_begun: Cell<bool>,
     /// The compaction that has ended in this turn, and the size of the store.
     finished: Cell<Option<(Revision, u64)>>,

@@ -6,7 +6,7 @@
 //! vote again. If the cluster has a learner for it that has not started, as after `ctl member
 //! replace`, it joins as that learner.
 //!
-//! Leaves out the start with `--auto-replace` (`start/newcomer.rs`).
+//! `start/newcomer.rs` has the start with `--auto-replace`.
 //!
 //! Later starts do not ask, because the data then contain the member's identity.
 //!
@@ -45,7 +45,7 @@ pub use super::old_paths::{begin, join};
 /// The longest wait for each step of a peer's answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The same if the answer is not required.
+/// The longest wait for each step of an answer that is not required.
 const OPTIONAL_PATIENCE: Duration = Duration::from_millis(500);
 
 /// How long a member that founds a cluster alone waits for peers to dial it. Peers dial ten times a
@@ -143,7 +143,7 @@ pub(super) async fn begin_on(
 pub(super) async fn check_founder(config: &Config, runtime: &impl Runtime) -> Result<(), Cause> {
     let (members, advertised) = (&config.initial_cluster, &config.initial_advertise_peer);
     let own = members.iter().filter(|member| member.name == config.name);
-    // No address makes lists of different lengths equal.
+    // Lists of different lengths cannot match, so their names need not be resolved.
     let own = own.filter(|own| own.peer_urls.len() == advertised.len());
     let urls = own.flat_map(|own| own.peer_urls.iter().chain(advertised));
     let urls: Vec<&str> = urls.map(MemberUrl::as_str).collect();
@@ -169,8 +169,8 @@ fn successor<'a>(config: &Config, roster: &'a MemberList) -> Option<&'a Member> 
         .find(|known| has_urls(known, own))
 }
 
-/// Refuses a member that has started before. It has published its client URLs then. Without its
-/// data it could break the promises of its votes and acknowledgements.
+/// Refuses a member that has started before, which its published client URLs show. Without its data
+/// it could break the promises of its votes and acknowledgements.
 fn refuse_started(own: &Member, finding: Finding) -> Result<(), Cause> {
     match own.client_urls.is_empty() {
         true => Ok(()),
@@ -191,9 +191,9 @@ pub(super) fn wrong(text: impl std::fmt::Display) -> Cause {
 }
 
 /// Whether a peer dials these listeners for a member of this cluster. A member that founds a
-/// cluster alone has no peers to ask. But if it has done so before and the cluster has grown since,
-/// the others dial it. So it waits for them first. Members on one machine lose their data together,
-/// so the caller does not wait there.
+/// cluster alone has no peers to ask. But it may have founded the cluster before, and then lost its
+/// data. If the cluster has grown since, the other members dial this one, so it waits for them
+/// first. The caller skips the wait for members on one machine, which lose their data together.
 async fn is_dialled_by_peers<R: Runtime>(
     listeners: Vec<PeerListener<R>>,
     local: &LocalPeer,
@@ -222,7 +222,7 @@ async fn is_dialled_by_peers<R: Runtime>(
     tokio::select! {
         biased;
         () = wanted.notified() => true,
-        // The last connection may have been the wanted one.
+        // The last connection may have notified `wanted` just before the time ended.
         () = network.serve(listeners, network.runtime.sleep(SOUGHT), GREETING, greet) => {
             wanted.notified().now_or_never().is_some()
         }
@@ -257,8 +257,8 @@ fn find_own<'a>(config: &Config, roster: &'a MemberList) -> Result<&'a Member, S
     own.ok_or_else(|| unequal(format!("{} is not listed", config.name)))
 }
 
-/// The peer URLs that [`find_own`] must resolve: those of the members that only one of the two
-/// lists has by its text. No address makes lists of different lengths equal.
+/// The peer URLs that [`find_own`] must resolve: those of the members that have no textual match in
+/// the other list. Lists of different lengths cannot match, and need no resolution.
 fn unmatched_urls<'a>(config: &'a Config, roster: &'a MemberList) -> Vec<&'a str> {
     let listed = config.initial_cluster.iter().map(|member| &member.peer_urls);
     let listed: BTreeSet<BTreeSet<&str>> =
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_founder_is_sought_by_members_of_its_cluster_alone() {
+    async fn a_founder_counts_only_dials_from_members_of_its_own_cluster() {
         let local = |cluster, member| LocalPeer {
             cluster: ClusterId(cluster),
             member: MemberId(member),
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_started_member_does_not_begin_again() {
+    fn a_member_that_has_started_before_cannot_bootstrap_again() {
         let mut own = member(7, "http://127.0.0.1:2");
         assert_eq!(refuse_started(&own, Finding::LostData), Ok(()));
         own.client_urls = vec!["http://127.0.0.1:9".into()];

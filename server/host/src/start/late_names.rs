@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Runs `compare`, which resolves the names in `urls`. It may block.
 ///
 /// # Errors
-/// The error of the last comparison. A name that never had an address comes before it.
+/// The error of the last comparison. If a name was never resolved, the message begins with that name.
 pub(super) async fn compared<T>(
     runtime: &impl Runtime,
     urls: &[&str],
@@ -34,7 +34,7 @@ pub(super) async fn compared<T>(
             Err(flaw) => flaw,
         };
         let Some((url, error)) = urls.iter().find_map(|url| Some((url, failure(url)?))) else {
-            // The last name may have got its address after the comparison.
+            // Compares once more, because the last name may have become resolvable after the comparison.
             return compare();
         };
         if runtime.now() >= deadline {
@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    /// The result and the number of comparisons, if the comparison with this number succeeds.
+    /// Runs comparisons of which number `succeeding` succeeds. Returns the result, and how many were made.
     async fn attempts(url: &str, succeeding: u32) -> (Result<(), String>, u32) {
         let count = Cell::new(0);
         let compare = || {
@@ -73,8 +73,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_name_without_an_address_is_waited_for() {
-        // An address without a port fails without a question to a name server.
+    async fn a_comparison_is_retried_only_while_a_name_does_not_resolve() {
+        // An address without a port fails to resolve without a DNS query.
         assert_eq!(attempts("http://late", 3).await, (Ok(()), 3));
         for url in ["http://127.0.0.1:1", "unix:///run/etcd.sock"] {
             assert_eq!(attempts(url, 3).await, (Err("they differ".to_owned()), 2), "{url}");

@@ -42,10 +42,8 @@ use super::{Hosting, LOOK_PERIOD, addresses};
 /// thread is starting holds copies of all descriptors for a moment, and with them the lock.
 const LOCK_PATIENCE: Duration = Duration::from_millis(250);
 
-/// The machine on which a member starts.
 #[expect(async_fn_in_trait, reason = "the futures stay on their thread")]
 pub trait Machine: Copy + Send + 'static {
-    /// Its network, tasks and clock.
     type Runtime: Runtime;
     type Directory: Directory;
 
@@ -53,7 +51,7 @@ pub trait Machine: Copy + Send + 'static {
     /// to stop meanwhile.
     ///
     /// # Errors
-    /// The system gives no thread or no event loop.
+    /// A thread or an event loop cannot be created.
     async fn apart<T: Send + 'static>(
         self,
         config: &Config,
@@ -61,7 +59,7 @@ pub trait Machine: Copy + Send + 'static {
         work: impl AsyncFnOnce(Self::Runtime) -> T + Send + 'static,
     ) -> Result<Option<T>, Fault>;
 
-    /// Waits until a data directory that has changed is at rest, or the member is told to stop.
+    /// Waits until the data directory has stopped changing, or the member is told to stop.
     ///
     /// # Errors
     /// Those of [`Machine::apart`].
@@ -110,7 +108,7 @@ pub trait Directory: Send + 'static {
     /// Closes the directory. It is empty when it is next opened.
     ///
     /// # Errors
-    /// The system cannot note the decision.
+    /// The decision cannot be written to the disk.
     fn give_up_files(self) -> Result<(), Fault>;
 
     /// Makes each later opening fail with this reason.
@@ -120,15 +118,13 @@ pub trait Directory: Send + 'static {
     fn mark_unusable(&self, why: &Fault) -> io::Result<()>;
 }
 
-/// The machine on which this process runs.
 #[derive(Clone, Copy)]
 pub(super) struct RealMachine(pub Hosting);
 
-/// A data directory in the file system.
 pub(super) struct RealDirectory {
     folders: DataDir,
     disk: Arc<FileDisk>,
-    /// Whether it had a superblock when it was opened.
+    /// Whether the directory had a superblock when it was opened.
     had_state: bool,
 }
 
@@ -151,7 +147,7 @@ impl Machine for RealMachine {
             () = control.stopping(), if self.0.owns_process => return Ok(None),
             answer = answered => answer.expect("the thread answers unless it has panicked"),
         };
-        // The answer is the last thing that the thread does.
+        // The join is short, because the thread ends right after its answer.
         drop(thread.join());
         done.map(Some)
     }

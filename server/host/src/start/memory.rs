@@ -1,17 +1,17 @@
 //! Finds out how much memory this process may use: the machine's, or less if a control group limits
 //! it.
 //!
-//! `/proc/self/cgroup` names the process's groups. `/proc/self/mountinfo` says where the kernel
-//! shows their files, and from which group on: a container sees its own group at the top. Both
-//! versions of control groups are read, since some systems run them side by side. Leaves out swap,
-//! and limits on the number of processors.
+//! `/proc/self/cgroup` names the process's groups. `/proc/self/mountinfo` says where their files
+//! are mounted, and which group is the root of the mount: in a container, its own group. Both
+//! versions of control groups are read, since some systems run them side by side. Swap and limits
+//! on the number of processors are ignored.
 //!
 //! Laws:
-//!  1. Limits are nested: the smallest one of a group and of the groups around it applies.
+//!  1. Limits are nested: the smallest limit of a group and its ancestors applies.
 //!  2. A missing or unreadable file sets no limit.
 //!
-//! Worked example: in `/docker/a`, mounted from `/docker/a` on at `/sys/fs/cgroup/memory`, the
-//! limit is in `/sys/fs/cgroup/memory/memory.limit_in_bytes`.
+//! Worked example: the process is in the group `/docker/a`, which is mounted at
+//! `/sys/fs/cgroup/memory`. The limit is in `/sys/fs/cgroup/memory/memory.limit_in_bytes`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,8 +70,8 @@ impl<'a> Mount<'a> {
         fits.then_some(group)
     }
 
-    /// The limits of a group and of all groups around it in this mount. If the group is outside of
-    /// the mount, it is the container's own, under the name that the host gives it.
+    /// The limits of a group and of its ancestors in this mount. A group outside of the mount is
+    /// the container's own group, under the name that the host gives it.
     fn limits(&self, root: &Path, group: &str) -> Vec<u64> {
         let below = Path::new(group).strip_prefix(self.top).unwrap_or(Path::new(""));
         let top = Path::new(self.place);
@@ -102,8 +102,7 @@ impl<'a> Mount<'a> {
     }
 }
 
-/// The line in `memory.stat` with the smallest limit of a group and those around it, in version
-/// one.
+/// The line in `memory.stat` with the smallest limit of a group and its ancestors, in cgroup v1.
 const AROUND: &str = "hierarchical_memory_limit ";
 
 fn machine(meminfo: &str) -> Option<u64> {
@@ -148,11 +147,11 @@ mod tests {
 
     const V2: &str = "25 20 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
 
-    /// The limit in version one if there is none.
+    /// The value that cgroup v1 shows if there is no limit.
     const UNLIMITED: &str = "9223372036854771712\n";
 
     #[test]
-    fn without_a_limit_there_is_the_machine_s_memory() {
+    fn without_a_cgroup_limit_all_memory_of_the_machine_is_available() {
         assert_eq!(with("no-groups", &[]), Some(16 * GIB));
         let unlimited = [
             ("proc/self/cgroup", "9:memory:/a\n0::/a\n"),
@@ -213,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_may_be_mounted() {
+    fn both_cgroup_versions_may_be_mounted() {
         let unified = "40 25 0:30 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n";
         let hybrid = [
             ("proc/self/cgroup", "4:memory:/a\n0::/a\n"),

@@ -1,11 +1,12 @@
 //! Finds the identity of a member without usable data, with `--auto-replace`.
 //!
-//! The process asks its peers four times a second, and listens at its own peer URLs meanwhile.
-//! [`Newcomer`] decides from the answers and the calls whether it founds a cluster, joins one, or
-//! claims the place of a member. Nothing is written here, so the process may be killed at any time.
+//! The process asks its peers four times a second, and listens at its own peer URLs meanwhile. From
+//! the answers and the incoming connections, [`Newcomer`] decides whether the process founds a
+//! cluster, joins one, or *claims* a member (asks to replace it). Nothing is written here, so the
+//! process may be killed at any time.
 //!
-//! It asks the members of `--initial-cluster`, the members that these list, and the members that
-//! dial it. So the flags may be from the time before the cluster has grown.
+//! The process asks the members of `--initial-cluster`, the members that these list, and the
+//! members that dial it. So the flags may be from the time before the cluster has grown.
 //!
 //! A removed member with its old data and the state `existing` waits for a learner with its peer
 //! URLs, and joins as that learner. With the state `new`, its start ends. With either state, it
@@ -45,29 +46,30 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// founders of a cluster are silent while they create their files.
 const FOUNDING: Duration = Duration::from_secs(10);
 
-/// How long the call of a peer counts.
+/// How long an incoming connection from a peer is remembered.
 const CALL_LIFE: Duration = Duration::from_secs(3);
 
 /// The pause between two log lines about the wait.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// Most URLs that are asked beside those of the flags, and most remembered calls.
+/// The most URLs that are asked beside those of the flags, and the most remembered incoming connections.
 const PEERS_MAX: usize = 64;
 
 /// What the files in the data directory say about this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Past {
-    /// It has never run there.
+    /// The member has never run in this directory.
     Empty,
     /// There is a log without a state. Recovery tells whether it is from an interrupted first start.
     Unclear,
     Lost,
-    /// It was removed. It returns only if the cluster has a later member with its name and its peer
-    /// URLs, and the peers dial that member here. An unused learner is joined, and any other is claimed.
+    /// The member was removed. It returns only if the peers dial its address for a later member
+    /// with its name and peer URLs. If that one is an unused learner, it joins as that learner.
+    /// Otherwise it asks to replace it.
     Removed,
 }
 
-/// The calls of peers: when each member was last wanted, and the URLs of the callers.
+/// The incoming connections of peers: when each member was last dialled for, and the URLs of the callers.
 #[derive(Default)]
 struct Calls {
     wanted: BTreeMap<(ClusterId, MemberId), Instant>,
@@ -81,8 +83,8 @@ struct Search<'a, R> {
     calls: RefCell<Calls>,
 }
 
-/// Waits until this member has an identity. `None` if it has files, and no peer that could take it
-/// back, or if it was removed for good and its flags say that the cluster is new.
+/// Waits until this member has an identity. Returns `None` in two cases: the member has files, but no peer
+/// that could take it back; or it was removed for good, and its flags say that the cluster is new.
 ///
 /// # Errors
 /// The member cannot listen at a peer URL.
@@ -237,7 +239,7 @@ impl<R: Runtime> Search<'_, R> {
         let members = survey.listings.iter().flat_map(|listing| &listing.members);
         let named = members.flat_map(|member| &member.peer_urls).chain(&calls.urls);
         let named = named.collect::<BTreeSet<_>>().into_iter().take(PEERS_MAX).cloned().collect();
-        // Peers that have fallen silent are asked again.
+        // If no peer has answered, the old URLs stay and are asked again.
         if !survey.listings.is_empty() || listed.is_empty() {
             *listed = named;
         }
@@ -252,7 +254,8 @@ impl<R: Runtime> Search<'_, R> {
         receive(&mut stream, |bytes| frame.receive(bytes)).await
     }
 
-    /// Notes a call, or answers a question. A process that has files does not say that it is empty.
+    /// Handles a peer's connection: records a dial, or answers a question. A process with files
+    /// never says that it is empty.
     async fn answer(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<()> {
         let mut frame = FirstFrame::of_caller();
         match receive(&mut stream, |bytes| frame.receive(bytes)).await.ok()? {

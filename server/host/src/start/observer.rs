@@ -21,7 +21,6 @@ use tracing::warn;
 use super::control::Control;
 use super::facts;
 
-/// The observer of a member on a real machine.
 pub(super) struct MemberObserver {
     own: facts::Own,
     advised: facts::Advised,

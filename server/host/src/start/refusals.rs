@@ -1,9 +1,9 @@
-//! Helps a member whose start is refused: the archive may have what its log has lost, and otherwise
-//! the refusal names the command that helps.
+//! Handles a refused start: repairs the log from the archive if possible, and otherwise adds advice
+//! to the error.
 //!
 //! The archive is asked only after a refusal. So it never delays a start that succeeds.
 //!
-//! Law: no advice deletes data, and only damage brings the advice to replace, salvage or restore.
+//! Law: no advice deletes data. The advice to replace, salvage or restore is given only for damage.
 //!
 //! Worked example: a lone member has lost entry 93, and its start is refused. The archive has the
 //! entry, so the log is made anew, and a second start succeeds.
@@ -50,7 +50,7 @@ pub(super) async fn run_with_help(
             () = control.stopping(), if machine.0.owns_process => return Ok(()),
             answer = answered => answer.expect("the thread answers unless it has panicked"),
         };
-        // The answer is the last thing that the thread does.
+        // The join is short, because the thread ends right after its answer.
         drop(thread.join());
         match refilled {
             Ok((timeline, count)) => {
@@ -75,7 +75,7 @@ pub(super) async fn run_with_help(
     ended
 }
 
-/// What helps with a fault of this kind. `None` if its cause says enough.
+/// The advice for a fault of this kind. `None` if the fault's message is enough.
 fn advice(kind: FaultKind, config: &Config, id: Option<MemberId>) -> Option<String> {
     let (name, dir) = (&config.name, &config.data_dir.display().to_string());
     let id = if let FaultKind::AlreadyStarted(_, known) = kind { Some(known) } else { id };

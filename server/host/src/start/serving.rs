@@ -1,4 +1,4 @@
-//! Lets a started member serve its clients, and stops it in order.
+//! Lets a started member serve its clients, and stops it gracefully.
 //!
 //! Worked example: a leader is told to stop. It hands over the leadership, its clients get their last
 //! answers, and it saves a checkpoint. So its next start replays no log.
@@ -27,7 +27,7 @@ const DRAIN: Duration = Duration::from_secs(6);
 /// log.
 const SAVE: Duration = Duration::from_secs(5);
 
-/// The longest wait for one small write. A full disk may refuse it.
+/// The longest wait for the small write that records the end of the log. A full disk may refuse it.
 const NOTE_LOG_END: Duration = Duration::from_secs(1);
 
 /// The edges of a member beside the one on the driver's thread.
@@ -73,7 +73,6 @@ pub async fn serve_until_stopped<R: Runtime>(
     member.fault.take().map_or(Ok(()), |fault| Err(Failure::Halted(fault)))
 }
 
-/// Waits for a fault of the driver or of an edge.
 async fn halted<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) -> Fault {
     tokio::select! {
         biased;
@@ -88,7 +87,7 @@ async fn halted<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) -> Fa
 fn serve_owner<R: Runtime>(member: &Member<R>, control: Arc<Control>) {
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime.clone())));
     *options = member.config.connections.clone();
-    // The other end is in this process, and cannot vanish without closing the connection.
+    // No keepalive is needed: the other end is in this process, and cannot vanish without closing.
     options.keepalive = None;
     let (services, streams) = (member.services.clone(), member.streams.clone());
     member.peers.isolate_while(control.isolations.clone());

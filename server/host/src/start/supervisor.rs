@@ -43,29 +43,27 @@ use crate::features::archive;
 
 #[derive(Debug)]
 pub enum Ended {
-    /// By this signal. The member has stopped in an orderly way.
+    /// This signal has arrived, and the member has stopped gracefully.
     Signal(i32),
-    /// By a fault, after which the member's work cannot be trusted.
+    /// A fault has occurred, after which the member's work cannot be trusted.
     Fault(Fault),
 }
 
 pub struct ProcessConfig {
     pub member: MemberConfig,
-    /// `--disk-driver`.
     pub disk_driver: DiskBackend,
     pub reuse_port: bool,
     /// `--listen-metrics-urls`, as `host:port`, with `https://` before it for TLS.
     pub listen_metrics: Vec<String>,
     pub http: HttpFlags,
     pub metrics: Rc<Metrics>,
-    /// `--archive-url` and the flags that belong to it.
     pub archive: Option<ArchiveFlags>,
 }
 
 /// Runs `task` on an event loop. The task gets every signal that this process receives from now on.
 ///
 /// # Errors
-/// Those of `task`. Or the system gives no event loop, or does not deliver signals.
+/// The errors of `task`. Or the event loop or the signal handlers cannot be set up.
 pub fn run(task: impl AsyncFnOnce(Signals) -> Result<Ended, Fault>) -> Result<Ended, Fault> {
     LocalSet::new().block_on(&event_loop()?, async { task(Signals::listen()?).await })
 }
@@ -73,7 +71,7 @@ pub fn run(task: impl AsyncFnOnce(Signals) -> Result<Ended, Fault>) -> Result<En
 /// The event loop for the thread of a member's driver.
 ///
 /// # Errors
-/// The system gives none.
+/// The event loop cannot be created.
 #[doc(hidden)]
 pub fn event_loop() -> Result<Runtime, Fault> {
     crate::event_loop::new()
@@ -84,12 +82,11 @@ pub fn event_loop() -> Result<Runtime, Fault> {
 pub(super) fn on_own_event_loop<T>(work: impl Future<Output = T>) -> Result<T, Fault> {
     let event_loop = event_loop()?;
     let done = LocalSet::new().block_on(&event_loop, work);
-    // The system's resolver may still look up a name, and may take long.
+    // The wait is limited, because the system's resolver may still be busy with a slow lookup.
     event_loop.shutdown_timeout(Duration::from_millis(100));
     Ok(done)
 }
 
-/// Starts a thread for `work`. The receiver gets the result.
 pub(super) fn on_start_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<(JoinHandle<()>, oneshot::Receiver<T>), Fault> {
@@ -185,7 +182,7 @@ fn open_archive(
     opened.map_err(|cause| Fault::of(FaultKind::Setting, "cannot open the archive", url, cause))
 }
 
-/// Opens the folder for the member's temporary files. Without flags, the disk's directory serves.
+/// Opens the folder for the member's temporary files: `--data-dir`, or without flags the disk's directory.
 fn open_data_dir(disk: &FileDisk, flags: Option<&Config>) -> Result<Arc<OpenFolder>, Fault> {
     let path = flags.map_or(disk.directory().path(), |flags| &flags.data_dir);
     let refused =

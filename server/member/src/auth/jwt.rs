@@ -51,7 +51,6 @@ pub struct Claims {
     pub expires: u64,
 }
 
-/// A signing method with its key.
 #[derive(Clone, Debug)]
 pub struct Signer {
     method: Method,
@@ -192,7 +191,7 @@ impl Read {
 fn claims(body: &Value) -> Option<Read> {
     let time = |name: &str| match body.get(name) {
         None | Some(Value::Null) => Some(None),
-        // etcd takes the time 0 for none.
+        // In etcd, the time 0 means that none is set.
         Some(value) => value.as_f64().map(|time| Some(time).filter(|time| *time != 0.0)),
     };
     let expires = time("exp")?;

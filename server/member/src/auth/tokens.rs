@@ -24,7 +24,6 @@ use holdfast_core::time::Instant;
 
 use super::vault::Vault;
 
-/// The tokens that a member knows.
 #[derive(Clone, Debug)]
 pub struct SimpleTokens {
     ttl: Duration,
@@ -34,7 +33,7 @@ pub struct SimpleTokens {
 }
 
 impl SimpleTokens {
-    /// No tokens, with a time to live and the largest number of tokens.
+    /// An empty table for at most `most` tokens.
     pub fn new(ttl: Duration, most: usize) -> SimpleTokens {
         SimpleTokens { ttl, most: most.max(1), users: BTreeMap::new(), ends: BTreeSet::new() }
     }
@@ -150,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_use_prolongs_and_nothing_else_does() {
+    fn only_a_use_extends_the_life_of_a_token() {
         let mut tokens = SimpleTokens::new(Duration::from_secs(10), 8);
         tokens.follow(at(0), &[assigned("bob", "a.1"), assigned("bob", "b.2")]);
         assert_eq!(tokens.user(at(9), "a.1"), Some("bob".into()));
@@ -161,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_takes_them_away() {
+    fn log_entries_revoke_tokens() {
         let mut tokens = SimpleTokens::new(Duration::from_secs(10), 8);
         let all = [assigned("bob", "a.1"), assigned("ann", "b.2"), assigned("bob", "c.3")];
         tokens.follow(at(0), &all);
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_the_first_to_end_goes() {
+    fn at_the_limit_the_token_that_expires_first_is_dropped() {
         let mut tokens = SimpleTokens::new(Duration::from_secs(10), 2);
         tokens.follow(at(0), &[assigned("a", "a.1")]);
         tokens.follow(at(1), &[assigned("b", "b.2")]);
@@ -187,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_names_its_entry() {
+    fn a_token_ends_with_the_index_of_its_log_entry() {
         for (token, index) in [
             ("abc.17", Some(17)),
             (".17", Some(17)),
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_letters_and_differ() {
+    fn drawn_tokens_consist_of_letters_and_differ() {
         let mut vault = InlineVault::new(1);
         let names: Vec<String> = (0..20).map(|_| draw(&mut vault)).collect();
         assert!(names.iter().all(|name| name.len() == 16));

@@ -5,8 +5,7 @@
 //! ([`ThreadVault`]). The simulator uses an [`InlineVault`], whose results can be repeated.
 //!
 //! Laws:
-//!  1. Each piece of work gets one answer, under its number, in any order, unless it is forgotten
-//!     first.
+//!  1. Each job gets one answer under its number, unless it is forgotten first. Answers come in any order.
 //!  2. The caller limits the amount of work that is under way.
 //!
 //! Worked example: the edge calls `submit(7, Work::Verify { .. })`. Later it is woken, and `reap`
@@ -41,7 +40,6 @@ pub enum Work {
         salt: [u8; 16],
     },
     Verify {
-        /// The password that the client has sent.
         password: Secret,
         hash: Secret,
     },
@@ -69,10 +67,10 @@ pub trait Vault {
 
     fn unix_seconds(&self) -> u64;
 
-    /// Starts a piece of work under a number.
+    /// Starts a job under a number.
     fn submit(&mut self, now: Instant, number: u64, work: Work);
 
-    /// Discards the result of a piece of work. The work is skipped if it has not begun.
+    /// Discards the result of a job. The job is skipped if it has not begun.
     fn forget(&mut self, number: u64);
 
     /// Appends the results of finished work to `done`.
@@ -105,25 +103,24 @@ pub fn hash(password: &Secret, cost: u32, salt: [u8; 16]) -> Secret {
     let parts = bcrypt::hash_with_salt(&password.0, cost, salt);
     // Only a wrong cost causes an error, and the cost was checked before.
     let parts = parts.expect("a cost between 4 and 31 is one of bcrypt's");
-    // etcd's prefix; the algorithm is the same.
+    // The hash gets the prefix that etcd writes. The algorithm is the same.
     parts.format_for_version(bcrypt::Version::TwoA).as_str().into()
 }
 
-/// Does the submitted work in one thread.
 pub struct ThreadVault {
     random: SystemRandom,
     /// The numbers of work that was forgotten before its result was taken.
     forgotten: Arc<Mutex<BTreeSet<u64>>>,
     done: Receiver<(u64, Done)>,
-    /// The last field, because the thread gives up its backlog when `done` is dropped.
+    /// This field must be dropped last, because the thread abandons its backlog when `done` is dropped.
     thread: OnDemandThread<(u64, Work)>,
 }
 
 impl ThreadVault {
-    /// The thread runs while it has work, and calls `wake` after each piece.
+    /// The thread runs while it has work, and calls `wake` after each job.
     ///
     /// # Errors
-    /// None. If the system gives no thread later, the edge's thread does the work.
+    /// None. If the thread cannot be started later, the edge's thread does the work.
     pub fn start(wake: impl Fn() + Send + 'static) -> std::io::Result<ThreadVault> {
         let (finished, done) = channel();
         let forgotten = Arc::<Mutex<BTreeSet<u64>>>::default();
@@ -285,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_secret_is_printed() {
+    fn debug_output_contains_no_secret() {
         let work = Work::Verify { password: "hunter2".into(), hash: "$2a$04$abc".into() };
         let printed = format!("{work:?}");
         assert!(!printed.contains("hunter2") && !printed.contains("abc"), "{printed}");
     }
 
     #[test]
-    fn a_thread_answers_each_piece_of_work_under_its_number() {
+    fn the_thread_answers_each_job_under_its_number() {
         let (rung, bell) = channel();
         let mut vault =
             ThreadVault::start(move || rung.send(()).expect("the test waits")).expect("a thread");
@@ -314,13 +311,13 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_work_is_left_out() {
+    fn forgotten_work_is_skipped() {
         let (rung, bell) = channel();
         let mut vault =
             ThreadVault::start(move || rung.send(()).expect("the test waits")).expect("a thread");
         let work = |cost| Work::Hash { password: "x".into(), cost, salt: [1; 16] };
         vault.submit(Instant(0), 0, work(9));
-        vault.submit(Instant(0), 1, work(31)); // which takes a day
+        vault.submit(Instant(0), 1, work(31)); // this hash would take a day
         vault.forget(1);
         vault.submit(Instant(0), 2, work(4));
         let mut done = Vec::new();
@@ -333,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replayable_vault_keeps_passwords_apart() {
+    fn the_inline_vault_accepts_only_the_right_password() {
         let mut vault = InlineVault::new(3);
         let reap = |vault: &mut InlineVault| {
             let mut done = Vec::new();

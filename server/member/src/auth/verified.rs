@@ -1,8 +1,8 @@
 //! Remembers the signed tokens that were verified, because checking a signature costs more than a get.
 //!
 //! Laws:
-//!  1. At most [`TOKENS_MAX`] tokens are remembered. A further one replaces a random other one. So more
-//!     clients than that make only some calls slower.
+//!  1. At most [`TOKENS_MAX`] tokens are remembered. A further token replaces a random one. So with
+//!     more clients than that, only some calls get slower.
 //!  2. Expired tokens are never returned, and are dropped by the first new token after [`SWEEP_SECONDS`].
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(crate) struct VerifiedTokens {
     swept_at: u64,
 }
 
-/// A token ends with its signature. So this key is random, whoever logs in and whenever.
+/// The last bytes of a token. They are part of its signature, and so are evenly distributed.
 fn key_of(token: &str) -> u64 {
     token.bytes().rev().take(8).fold(0, |key, byte| key << 8 | u64::from(byte))
 }
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenth_more_tokens_than_fit_leave_most_of_them_remembered() {
+    fn most_tokens_stay_remembered_when_the_limit_is_exceeded_by_a_tenth() {
         let (mut tokens, count) = (VerifiedTokens::default(), TOKENS_MAX + TOKENS_MAX / 10);
         assert_eq!(checks(&mut tokens, count, 1000), count);
         assert!(checks(&mut tokens, count, 1000) < count / 4);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_with_the_signature_of_a_remembered_one_is_verified() {
+    fn a_token_that_copies_a_remembered_signature_is_still_checked() {
         let mut tokens = VerifiedTokens::default();
         let claims = Claims { user: b"alice"[..].into(), revision: 1, expires: 0 };
         assert!(tokens.valid("alice.signature", 1, || Some(claims)).is_some());

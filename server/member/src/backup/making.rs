@@ -1,14 +1,13 @@
 //! Makes a snapshot's file piece by piece.
 //!
-//! Leaves out the format of the file (`holdfast-etcdfile`), and the thread that does the steps
-//! ([`super`]).
+//! `holdfast-etcdfile` has the format of the file, and [`super`] has the thread that does the steps.
 //!
 //! Laws:
 //!  1. Each piece says how many bytes of the file follow it. The length is known before the first
 //!     byte, because a first pass over the records counts what the second one writes.
 //!  2. The checksum comes in a piece of its own, and only after the whole file. So a snapshot that
 //!     was cut off never looks whole.
-//!  3. At a damaged value a snapshot with patience waits for the repair, and continues there.
+//!  3. At a damaged value, a snapshot waits up to its `patience` for the repair, and continues there.
 //!
 //! Price: every record is read twice.
 //!
@@ -35,7 +34,6 @@ use crate::edge::{REPAIR_RETRY, RepairWait};
 /// Maximum number of bytes in a piece (etcd's number).
 const PIECE_BYTES: usize = 32 << 10;
 
-/// A part of the file.
 pub struct Piece {
     pub blob: Bytes,
     /// Bytes of the file that follow, without the checksum.
@@ -44,7 +42,6 @@ pub struct Piece {
     pub is_last: bool,
 }
 
-/// A snapshot that is being made.
 pub struct Making {
     snapshot: Snapshot,
     stage: Stage,
@@ -56,7 +53,6 @@ pub struct Making {
     patience: Duration,
     wait: RepairWait,
     now: Instant,
-    /// Nothing is read before this time.
     retry_at: Instant,
 }
 

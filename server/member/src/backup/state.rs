@@ -27,7 +27,8 @@ pub fn of(view: &dyn View) -> State {
         let (mut lease, left) =
             (Lease { id: row.id.0, ttl: row.ttl, ..Lease::default() }, row.left);
         match rules {
-            // Only an etcd with the gate LeaseCheckpoint notes times in a mixed cluster.
+            // In a cluster founded by etcd, only an etcd with the feature gate LeaseCheckpoint
+            // records remaining TTLs.
             Rules::Etcd(_) => lease.remaining_ttl = left.unwrap_or(0),
             Rules::Holdfast => lease.noted_ttl = left.unwrap_or(0),
         }

@@ -41,7 +41,6 @@ fn snapshot(keys: i64) -> Snapshot {
     engine.publish()
 }
 
-/// Receives all messages of a snapshot.
 fn all(mut backup: Backup) -> Vec<Bytes> {
     let mut messages = Vec::new();
     loop {
@@ -58,7 +57,7 @@ fn all(mut backup: Backup) -> Vec<Bytes> {
 }
 
 #[test]
-fn a_thread_sends_what_the_edge_sends() {
+fn a_thread_and_the_edge_make_the_same_snapshot() {
     let snapshot = snapshot(300);
     let here = all(Backup::begin(snapshot.clone(), None, Duration::ZERO).expect("it begins"));
     let woken = Arc::new(AtomicUsize::new(0));
@@ -87,7 +86,7 @@ fn a_thread_sends_what_the_edge_sends() {
 }
 
 #[test]
-fn a_thread_ends_with_its_client() {
+fn the_thread_ends_when_its_client_is_gone() {
     // The thread wakes its edge once for each piece, and owns the only sender.
     let (woken, wakes) = channel();
     let wake: ThreadWake = Arc::new(move || woken.send(()).unwrap_or_default());
@@ -100,7 +99,7 @@ fn a_thread_ends_with_its_client() {
 }
 
 #[test]
-fn the_permit_for_a_thread_returns() {
-    // Only one at a time, because the other tests of the process need theirs.
+fn the_permit_for_a_thread_is_released_on_drop() {
+    // Takes one permit at a time, because other tests in this process need permits, too.
     (0..2 * THREADS_MAX).for_each(|_| assert!(Permit::take().is_some()));
 }

@@ -28,21 +28,19 @@ use super::fetches::Asker;
 /// On a small file system the archive may still keep this much of the log (law 2).
 const SHARE_BYTES_MIN: u64 = 256 << 20;
 
-/// What the driver does for the archive.
 #[derive(Default)]
 pub(super) struct Archiving {
-    /// The entries up to this one are archived, and the most bytes to keep for later ones. `None`
-    /// on a member without an archive.
+    /// The last archived entry, and the most bytes of log to keep for later entries. `None` on a
+    /// member without an archive.
     hold: Option<(Index, u64)>,
     delayed: Option<DelayedPurge>,
     pub(super) read: Option<Result<Vec<Entry>, Fault>>,
 }
 
-/// A purge that is not complete yet.
 #[derive(Clone, Copy)]
 struct DelayedPurge {
     ordered: Index,
-    /// The entries up to this one go even if the archive lacks them (law 2).
+    /// The entries up to this one are purged even if the archive lacks them (law 2).
     least: Index,
 }
 
@@ -81,7 +79,7 @@ impl Driver {
         self.archiving.hold.map_or(upto, |(archived, _)| archived.min(upto))
     }
 
-    /// Carries out as much of the core's order as the archive allows.
+    /// Purges the log up to `ordered`, except for the entries that the archive still needs.
     pub(super) fn purge(&mut self, ordered: Index) {
         let least = match self.archiving.hold {
             Some((archived, bytes_max)) if archived < ordered => {
@@ -94,7 +92,7 @@ impl Driver {
         self.continue_purge();
     }
 
-    /// Purges what was delayed, as far as the archive has caught up, or the disk is full.
+    /// Continues the delayed purge, as far as the archive has caught up. On a full disk, purges all of it.
     pub(super) fn continue_purge(&mut self) {
         let Some(DelayedPurge { ordered, least }) = self.archiving.delayed else { return };
         match self.archiving.hold.map(|(archived, _)| archived.max(least)) {
@@ -103,7 +101,6 @@ impl Driver {
         }
     }
 
-    /// Purges all that was delayed.
     pub(super) fn finish_purge(&mut self) {
         if let Some(DelayedPurge { ordered, .. }) = self.archiving.delayed.take() {
             self.wal.purge(ordered, &mut self.ops);
@@ -111,8 +108,8 @@ impl Driver {
     }
 }
 
-/// The last entry that must go, so that the later ones of `segments` obey law 2. Each segment is
-/// given by its last entry and its size.
+/// The last entry that must be purged, so that the remaining `segments` fit the archive's share of
+/// the disk (law 2). Each segment is given by its last entry and its size.
 fn least_purge(segments: &[(Index, u64)], bytes_max: u64, space: Option<DiskSpace>) -> Index {
     let mut kept: u64 = segments.iter().map(|(_, bytes)| bytes).sum();
     let share = space.map_or(SHARE_BYTES_MIN, |DiskSpace { free, total }| {

@@ -1,7 +1,7 @@
 //! Reads old log entries on a thread of the disk, so that the driver never waits.
 //!
-//! Law: a read whose entries the log has given up meanwhile is no damage. It returns no entries,
-//! and Raft then sends a snapshot.
+//! Law: if the log drops the entries during a read, that does not count as damage. The read returns
+//! no entries, and Raft then sends a snapshot.
 //!
 //! Worked example: the core asks for the entries 5 to 9. A disk operation reads them, and its
 //! completion becomes `Input::Fetched`.
@@ -27,7 +27,6 @@ pub(super) struct Fetches {
     under_way: BTreeMap<Token, Fetch>,
 }
 
-/// Who waits for the entries.
 pub(super) enum Asker {
     /// The core, with the number of its `Effect::Fetch`.
     Core {

@@ -16,13 +16,13 @@ use holdfast_core::id::MemberId;
 use holdfast_core::message::PeerHello;
 use holdfast_storage::engine::Formats;
 
-/// The formats that the other members read.
 pub(super) struct PeerFormats {
     own: MemberId,
-    /// The other members. `None` while this member is not one of them: a new member replays tables
-    /// of the past, which may lack some of the present members.
+    /// The other members. `None` until this member is in the list itself: a new member replays old
+    /// member lists, which may lack some of the present members.
     peers: Option<Vec<MemberId>>,
-    /// What each peer has said when it connected last. It may connect before it is a member.
+    /// The formats that each peer announced when it last connected. A peer may connect before it is
+    /// a member.
     told: BTreeMap<MemberId, Formats>,
     /// Peers that have had to wait for a snapshot since they connected.
     waiting: BTreeSet<MemberId>,
@@ -54,7 +54,7 @@ impl PeerFormats {
         told.all(|formats| formats.is_some()).then_some(Formats::Newest)
     }
 
-    /// Notes that a peer cannot read the snapshot that it needs. Returns whether that is new.
+    /// Notes that a peer cannot read the snapshot that it needs. Returns false if that was known already.
     pub(super) fn begins_to_wait(&mut self, peer: MemberId) -> bool {
         self.waiting.insert(peer)
     }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_formats_need_the_word_of_every_peer() {
+    fn the_newest_formats_are_written_only_when_every_peer_reads_them() {
         let mut formats = PeerFormats::new(MemberId(1));
         assert_eq!(formats.common(), None);
         formats.peers = Some(vec![MemberId(2), MemberId(3)]);

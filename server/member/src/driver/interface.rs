@@ -13,7 +13,7 @@
 //! Worked example: the turn that takes a put returns the order to write the log. Its completion is
 //! an input of a later turn, which returns a publication and a reply.
 //!
-//! Leaves out how the results reach the edges ([`crate::router`]).
+//! [`crate::router`] delivers the results to the edges.
 
 use holdfast_core::api::auth::TokenChange;
 use holdfast_core::api::membership::{Membership, PeerRefusal};
@@ -33,33 +33,50 @@ use holdfast_storage::snapshot::Snapshot;
 /// core need no variant here: they go through [`Driver::step`](super::Driver::step).
 #[derive(Debug)]
 pub enum DriverInput {
-    /// A request from an edge of this member.
     Request(Request),
-    /// A message from a peer.
-    Message { from: MemberId, message: Message },
+    Message {
+        from: MemberId,
+        message: Message,
+    },
     /// A connection to a peer has opened, and its handshake was checked.
-    Connected { peer: MemberId, hello: PeerHello },
+    Connected {
+        peer: MemberId,
+        hello: PeerHello,
+    },
     /// The connection over which this member sends to a peer is closed.
-    Disconnected { peer: MemberId },
-    /// The route of a peer's messages has changed. It holds for all later messages.
-    Routed { peer: MemberId, route: Route },
-    /// A peer's process has ended: its connections are closed, and no new one comes about.
-    Ended { peer: MemberId },
+    Disconnected {
+        peer: MemberId,
+    },
+    /// The route of a peer's messages has changed. The new route applies to all later messages.
+    Routed {
+        peer: MemberId,
+        route: Route,
+    },
+    /// A peer's process has ended: its connections are closed, and reconnecting fails.
+    Ended {
+        peer: MemberId,
+    },
     /// Bytes of a long message from a peer are arriving. Its later messages wait behind that one.
-    Arriving { peer: MemberId },
+    Arriving {
+        peer: MemberId,
+    },
     /// A message from an edge of this member to a peer. It may be lost.
-    Tell { to: MemberId, message: Message },
-    /// A disk operation has ended.
+    Tell {
+        to: MemberId,
+        message: Message,
+    },
     Completed(Completion),
     /// A peer has introduced itself, whether this member has accepted it or not.
     Met(Introduction),
-    /// A peer has refused this member. The core weighs that against the other peers.
-    Refused { peer: MemberId, why: PeerRefusal },
+    /// A peer has refused this member. The core compares that with the answers of the other peers.
+    Refused {
+        peer: MemberId,
+        why: PeerRefusal,
+    },
     /// The cluster refuses this member for good, and the caller is certain of that.
     Expelled(PeerRefusal),
 }
 
-/// An order to the disk or to the connections between the members.
 #[derive(Debug)]
 pub enum DriverOrder {
     /// Perform a disk operation. Its result returns as [`DriverInput::Completed`].
@@ -85,7 +102,6 @@ pub struct Publication {
     pub restored: bool,
 }
 
-/// An answer to a request of an edge.
 #[derive(Debug)]
 pub struct Reply {
     /// The request's id. It names the edge, too.
@@ -106,7 +122,6 @@ pub struct TurnOutput {
     pub facts: Vec<Fact>,
     /// The applied entries, each with the revision after it. Empty on a member without an archive.
     pub applied: Vec<(Entry, Revision)>,
-    /// The core's status at the end of the turn.
     pub status: Status,
 }
 

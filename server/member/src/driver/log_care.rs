@@ -1,6 +1,7 @@
-//! Looks after a running log: keeps its virtual tail on the disk, and notices lost files of the
-//! log and of the state. Each look at the files also brings `data/peers` up to date. More often, it
-//! asks whether the paths still name the member's folders ([`Disk::misplacement`]).
+//! Looks after a running log. Saves its *virtual tail* (the last entry that the member may have
+//! acknowledged and lost), and detects lost files of the log and of the state. Each check of the
+//! files also updates `data/peers`. A more frequent check detects *misplaced* folders, whose paths
+//! lead elsewhere ([`Disk::misplacement`]).
 //!
 //! Recovery saves a virtual tail that it finds itself. A leader may name a later one
 //! (`core/src/raft/older_copy.rs`), which this file saves.
@@ -31,32 +32,32 @@ use super::{Driver, RETRY};
 /// The token of this file's disk operations.
 pub(super) const TOKEN: Token = Token { owner: Owner::Check, number: u64::MAX };
 
-/// The time between two looks at the files.
+/// The time between two checks of the files.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
-/// The pause between two looks at the folders. Writes are acknowledged for so long after a folder has
-/// lost its path. It is less than [`RETRY`], so that an idle driver looks whenever it wakes.
+/// The time between two checks of the folders. Writes are still acknowledged for this long after a folder
+/// has lost its path. It is less than [`RETRY`], so that an idle driver checks whenever it wakes.
 const FOLDER_PAUSE: Duration = Duration::from_millis(400);
 
 pub(super) struct LogCare {
-    /// The virtual tail that a start would find. A tail at the default position stands for files
-    /// whose tail the log has reached.
+    /// The virtual tail (last lost entry) that a start would find on the disk. The default position
+    /// means that the files name a tail that the log has already reached.
     saved: Option<Position>,
     /// The wanted content of `data/peers`.
     peers: KnownPeers,
-    /// Its content at the last look.
+    /// The content of `data/peers` at the last check.
     saved_peers: Option<KnownPeers>,
     running: Option<Operation>,
     /// The earliest time for the next operation, after a failure.
     next_attempt: Instant,
     next_check: Instant,
     next_look: Instant,
-    /// The result of the last look at the folders.
+    /// Why the paths did not lead to the member's folders at the last check, if so.
     misplacement: Option<String>,
-    /// The operations that wait (law 2). Their owners limit their number.
+    /// The disk operations that wait while a folder is misplaced (law 2). Their owners limit their number.
     held: Vec<(Token, DiskOp)>,
-    /// The checks of the files are numbered from 1: the last one that has begun, that has ended, and that
-    /// has not shown a whole log.
+    /// Checks of the files are numbered from 1. These fields hold the last check that has begun,
+    /// the last that has ended, and the last that did not find the log intact.
     begun: u64,
     ended: u64,
     in_doubt: u64,
@@ -64,11 +65,10 @@ pub(super) struct LogCare {
 
 enum Operation {
     Saving(Option<Position>),
-    /// Gives the misplacement, and the state of the files if that was due.
+    /// Receives the result of the check of the folders, and that of the files if it was due.
     Checking(Receiver<(Option<String>, Option<Checked>)>),
 }
 
-/// The result of a look at the files.
 struct Checked {
     log: FileCheck,
     missing_of_state: Vec<FileName>,
@@ -94,7 +94,7 @@ impl LogCare {
         }
     }
 
-    /// Takes those of the new operations away that must wait (law 2).
+    /// Removes from `ops` the operations that must wait while a folder is misplaced (law 2).
     pub(super) fn hold_back(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         let must_wait = |(token, op): &mut (Token, DiskOp)| match token.owner {
             Owner::Wal => !matches!(op, DiskOp::Write { .. }),
@@ -110,8 +110,8 @@ impl LogCare {
         self.misplacement.is_some()
     }
 
-    /// Whether this check of the files, or a later one, has found a loss or has left out the witness.
-    /// `None` until it has ended.
+    /// Whether this check of the files, or a later one, has found a loss or has skipped the file
+    /// `wal/end`. `None` until this check has ended.
     pub(super) fn leaves_doubt(&self, check: u64) -> Option<bool> {
         (self.ended >= check).then_some(self.in_doubt >= check)
     }
@@ -127,7 +127,7 @@ impl LogCare {
     }
 }
 
-/// Those of the files of one folder that the disk does not list.
+/// Those of `files` that are missing on the disk. All must be in one folder.
 fn missing(disk: &dyn Disk, mut files: Vec<FileName>) -> Vec<FileName> {
     let Some(Ok(listed)) = files.first().map(|file| disk.list(file.folder())) else {
         return Vec::new();
@@ -174,7 +174,7 @@ impl Driver {
                 let checked = wanted.map(|(mut log, needed, peers)| {
                     log.perform(&*disk);
                     let missing_of_state = missing(&*disk, needed);
-                    // After an error, the next look tries again.
+                    // After an error, the next check tries again.
                     let kept = peers.keep(&*disk).ok();
                     let (saved_peers, has_repaired_peers) =
                         (kept.map(|_| peers), kept == Some(true));
@@ -209,7 +209,7 @@ impl Driver {
                 }
                 if self.log_care.misplacement != misplacement {
                     self.log_care.misplacement.clone_from(&misplacement);
-                    // They are held again if a folder is still misplaced.
+                    // The held operations are held again if a folder is still misplaced.
                     self.ops.splice(..0, self.log_care.held.drain(..));
                     self.step(now, Input::Folder { misplacement });
                 }
@@ -222,7 +222,7 @@ impl Driver {
         self.log_care.saved_peers = checked.saved_peers;
         self.engine.files_missing(&checked.missing_of_state);
         self.log_care.ended = self.log_care.begun;
-        // A check leaves out a witness that is being written.
+        // A check skips the witness (the file `wal/end`) while that is being written.
         if !self.wal.is_witness_at_rest() {
             self.log_care.in_doubt = self.log_care.begun;
         }

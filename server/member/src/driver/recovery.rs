@@ -34,7 +34,6 @@ pub struct BootConfig {
     /// The kernel's boot id. It distinguishes a killed process from a power failure.
     pub boot_id: u128,
     pub limits: Limits,
-    /// Seeds the node and the engine.
     pub seed: u64,
     /// The members that a new cluster starts with. Ignored if there is data. A member of a cluster of etcd
     /// starts without any, because etcd's log adds them.
@@ -87,7 +86,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
             if is_removed { Err(node::removed(config.member)) } else { Ok(()) }
         })?
     } else {
-        // The log comes first. So a superblock without a log always means that the log is lost.
+        // The log is created first. So a superblock without a log always means that the log is lost.
         let log = first_log(&*disk, wal_identity, config.wal)?;
         (create(disk.clone(), identity, config)?, log, Losses::default())
     };
@@ -123,7 +122,8 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })
 }
 
-/// Makes a whole log of a copy, as a start with `--force-new-cluster` does, for a tool that reads the copy.
+/// Repairs the log in a copied data directory, as a start with `--force-new-cluster` does, so that
+/// a tool can read the copy.
 ///
 /// # Errors
 /// The copy lacks a file of its state, or the disk fails.
@@ -146,15 +146,15 @@ fn list_data(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
     disk.list("data").map_err(|error| Fault::disk("cannot open the data directory", "data", error))
 }
 
-/// Whether a start was refused because the member has lost its term and vote, or its birth. It can
-/// return only under a new id.
+/// Whether a start was refused because the member has lost its term and vote, or its birth (random
+/// id of the data directory). It can return only under a new id.
 #[doc(hidden)]
 pub fn has_lost_identity(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::LostVote | FaultKind::LostBirth)
 }
 
-/// The log of a member without a superblock: a new one, or that of an interrupted first start. If
-/// the log was used, the member has lost its superblock, and a new one would make the log useless.
+/// The log of a member without a superblock: a new one, or that of an interrupted first start. A used log
+/// is refused: the member has then lost its superblock, and a new superblock would make the log useless.
 fn first_log(
     disk: &dyn Disk,
     identity: WalIdentity,

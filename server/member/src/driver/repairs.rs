@@ -26,19 +26,19 @@ use holdfast_storage::wal::RecoveryNote;
 use super::fetches::Asker;
 use super::{Driver, DriverOrder, RETRY};
 
-/// The longest time from a start to the first pass.
 const FIRST_PASS: Duration = Duration::from_secs(600);
 
-/// The driver's part of the repairs.
 pub(super) struct Repairs {
     peers: BTreeSet<MemberId>,
-    /// Findings of recovery that are not reported yet.
+    /// Facts from recovery that are not reported yet.
     found: Vec<Fact>,
-    /// Recovery has found a virtual tail, and the log has not reached it.
+    /// Recovery has found that entries were lost, and the log has not regained them yet.
     has_lost_entries: bool,
-    /// The log is damaged up to this entry, and the damaged places until a checkpoint covers them.
+    /// The last damaged entry of the log, and the damaged places. Both stay until a checkpoint
+    /// covers them.
     log: (Index, Vec<String>),
-    /// The damaged places as last reported, whether values were missing, and whether any data were.
+    /// The last report: the number of damaged places, whether values were missing, and whether any
+    /// data were missing.
     reported: (usize, bool, bool),
     pass: Pass,
     next_pass: Instant,
@@ -85,7 +85,7 @@ impl Repairs {
         !self.log.1.is_empty()
     }
 
-    /// Whether the start has found a file with a virtual tail.
+    /// Whether the start has found a file that records lost entries.
     pub(super) fn has_lost_entries(&self) -> bool {
         self.has_lost_entries
     }
@@ -131,7 +131,8 @@ impl Driver {
         }
     }
 
-    /// Names the revision of a copy once its log is applied, and notes its first leader. Called in each turn.
+    /// After a start from a copy: notes when the member has a leader, and logs the revision once
+    /// the log is applied. Called in each turn.
     pub(super) fn follow_copy(&mut self) {
         if self.wal.is_copy() && !self.node.is_copy() {
             self.wal.forget_copy(&mut self.ops);
@@ -146,7 +147,7 @@ impl Driver {
         }
     }
 
-    /// Entries of the log up to `upto` cannot be read.
+    /// Records that entries of the log up to `upto` cannot be read.
     pub(super) fn log_damaged(&mut self, upto: Index, fault: Fault) {
         let (known, places) = &mut self.repairs.log;
         if upto > *known && places.is_empty() {
@@ -156,7 +157,7 @@ impl Driver {
         *known = upto.max(*known);
     }
 
-    /// A file of the log is cut, gone or overwritten.
+    /// Handles a file of the log that is truncated, deleted or overwritten.
     pub(super) fn log_lost(&mut self, fault: Fault) {
         self.repairs.log.0 = self.wal.last().index;
         self.repairs.log.1.push(fault.place.clone());
@@ -223,7 +224,8 @@ impl Driver {
         }
     }
 
-    /// The scrubber's read of the log has ended. It has no entries if they are damaged or dropped.
+    /// Handles the end of the scrubber's read of the log. `entries` is empty if they are damaged or
+    /// dropped.
     pub(super) fn log_scrubbed(&mut self, entries: &[Entry]) {
         if let Pass::Log { next, is_reading, .. } = &mut self.repairs.pass {
             *next = entries.last().map_or(*next, |entry| entry.at.index).next();

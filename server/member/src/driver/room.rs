@@ -6,8 +6,8 @@
 //!  2. The member asks for that only if the snapshot then fits, and `data/peers` is up to date. On a full
 //!     disk the snapshot must also be smaller than the state, or the disk would stay full.
 //!  3. Entries are dropped only if the snapshot then fits, and the archive does not need them.
-//!  4. No snapshot is taken while the log has no room for its restart, because the former state is
-//!     removed only after that.
+//!  4. No snapshot is accepted while the log has no room to record that it continues from the
+//!     snapshot. The former state is removed only after that record.
 //!
 //! Worked example: the key index is damaged, a snapshot needs 300 MiB, and 220 MiB are free. The log
 //! has 256 MiB of entries that the checkpoint includes. The member drops them, and takes the next
@@ -27,13 +27,13 @@ const WARNING_PAUSE: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub(super) struct Room {
-    /// The size of the last snapshot that a peer has offered.
     offered_bytes: u64,
     next_warning: Instant,
 }
 
 impl Driver {
-    /// Notes the size of an offered snapshot. Returns whether law 4 declines the offer.
+    /// Notes the size of an offered snapshot. Returns true, and declines the offer, if the log
+    /// cannot grow (law 4).
     pub(super) fn declines(&mut self, now: Instant, from: MemberId, transfer: &Transfer) -> bool {
         let Transfer::Offer { number, files, .. } = transfer else { return false };
         self.room.offered_bytes = files.iter().fold(0, |sum, (_, len)| len.saturating_add(sum));
@@ -48,8 +48,9 @@ impl Driver {
 
     /// The snapshot of `from` needs `needed` more bytes on the disk, and `free` bytes are free.
     pub(super) fn lacks_room(&mut self, now: Instant, from: MemberId, needed: u64, free: u64) {
-        // Each checkpoint shortens the log, but a member without a state makes none. The snapshot
-        // includes these entries. They stay if that would not help, because a salvage can use them.
+        // Only a checkpoint shortens the log, and a member without a state makes none. So the
+        // entries that the snapshot includes are dropped here, but only if that makes enough room:
+        // a salvage could use them.
         let upto = self.archived_upto(self.engine.checkpoint().0.at.index);
         let freed = if self.disk.is_log_apart() { 0 } else { self.wal.freed_by_purge(upto) };
         if self.node.lacks_state() && free < needed && needed <= free.saturating_add(freed) {
@@ -84,8 +85,8 @@ impl Driver {
         }
     }
 
-    /// Carries out the leader's permission, if the engine can do that now. Otherwise the member asks
-    /// again after the next offer.
+    /// Deletes the state, as the leader has permitted, if the engine can do that now. Otherwise the
+    /// member asks again after the next offer.
     pub(super) fn discard_state(&mut self) {
         if self.log_care.are_peers_saved() && self.engine.discard_state(&mut self.ops) {
             self.known.push_front(Input::StateDiscarded);

@@ -1,7 +1,7 @@
 //! Checks the sender of each peer message, before the core or the storage engine sees the message.
 //!
-//! Leaves out the handshake, which refuses removed peers and other histories ([`crate::peers`]). A
-//! sender names its own id, so only TLS keeps out a process that poses as a member.
+//! The handshake has already refused removed peers and those of other histories ([`crate::peers`]).
+//! A sender names its own id, so only TLS keeps out a process that poses as a member.
 //!
 //! Laws:
 //!  1. A *member* is a peer that the state, the checkpoint or an entry of the log lists, and that the
@@ -11,8 +11,8 @@
 //!  3. Such a peer is told where the log ends, but gets no entry. A member with a damaged log needs that
 //!     answer from every voter.
 //!
-//! Worked example: n4 was added while n3 was down. n3 drops a question of n4 for records, and takes its
-//! appends. One of them adds n4, and n3 answers the next question.
+//! Worked example: n4 was added while n3 was down. n3 drops n4's request for records, but accepts
+//! its appends. One of them adds n4, and n3 answers the next request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,7 +39,8 @@ pub(super) struct Senders {
 }
 
 impl Senders {
-    /// The members that a starting member finds on its disk. `state` has those of its state.
+    /// The members that a starting member finds on its disk. `state` is the membership in its
+    /// applied state.
     pub fn at_start(state: &Membership, node: &Node, engine: &Engine, disk: &dyn Disk) -> Senders {
         let (mut senders, (saved, _)) = (Senders::default(), engine.checkpoint());
         senders.members.extend(saved.voters.iter().chain(&saved.learners));
@@ -52,14 +53,14 @@ impl Senders {
         senders
     }
 
-    /// Takes the members of a newer state. The log may have added others already.
+    /// Adds the members of a newer state. The log may have added others already.
     pub fn set_membership(&mut self, state: &Membership) {
         self.members.extend(state.members.keys());
         self.members.retain(|member| !state.removed.contains(member));
     }
 
-    /// Takes an entry of the log. It need not be committed: a member that cannot apply its log must
-    /// still know its peers.
+    /// Notes the member that a log entry adds. The entry need not be committed: a member that
+    /// cannot apply its log must still know its peers.
     pub fn appended(&mut self, entry: &Entry) {
         if entry.kind != EntryKind::Normal
             && let Ok(command) = codec::decode_change(&entry.data)
@@ -74,8 +75,8 @@ impl Senders {
         (self.members.contains(&from) || is_open(&message)).then_some(message)
     }
 
-    /// Takes the entries out of an answer to a peer that is no member (law 3). The answer ends the peer's
-    /// series of questions, so that the peer can go on to ask a member for its state.
+    /// Removes the entries from an answer to a peer that is not a member (law 3). The answer ends
+    /// the peer's series of requests, so that the peer can go on to ask a member for its state.
     #[inline]
     pub fn withhold(&self, to: MemberId, message: &mut Message) {
         if let Message::Repair(Repair::Entries { answer, .. }) = message
@@ -97,7 +98,8 @@ impl Senders {
     }
 }
 
-/// Laws 2 and 3. Each kind is named, so that a new kind does not compile without a decision.
+/// Whether a peer that is not a member may send this message (laws 2 and 3). The match has no
+/// wildcard, so that a new kind of message needs a decision.
 fn is_open(message: &Message) -> bool {
     match message {
         Message::Raft(raft) => match raft.kind {
@@ -118,7 +120,8 @@ fn is_open(message: &Message) -> bool {
         },
         // A member with a full disk may lack the entry that adds its leader.
         Message::Space(SpaceNote::Spared | SpaceNote::Needed) => true,
-        // The core takes reports and requests only from members, and answers only from its leader.
+        // The core checks the sender itself: reports and requests must come from members, answers
+        // from the leader.
         Message::Health(_) => true,
         Message::Repair(Repair::AskEntries { .. }) | Message::Summary(_) => true,
         // The entries that add the sender may be among those that this member has lost.
@@ -156,7 +159,8 @@ mod tests {
 
     use super::*;
 
-    /// The messages that a kind of frame carries, each with whether it passes unchanged from anybody.
+    /// The messages that a kind of frame carries, each with whether it is accepted unchanged from
+    /// any peer.
     fn messages(kind: Kind) -> Vec<(Message, bool)> {
         let (number, revision, at) = (1, Revision(1), RevSub::default());
         let closed = |message| vec![(message, false)];

@@ -1,6 +1,6 @@
 //! Lets a member wait longer after each snapshot that it has failed to send to a peer.
 //!
-//! Raft begins the next transfer as soon as it hears of the failure. So the driver reports it late.
+//! Raft begins the next transfer as soon as it hears of a failure. So the driver delays that report.
 //!
 //! Law: the first two failures in a row are reported at once. The third waits [`FIRST_PAUSE`], and each
 //! further one twice as long, up to [`PAUSE_MAX`]. A success or a new connection begins the count anew.
@@ -28,7 +28,7 @@ impl ShipmentPauses {
         self.0.entry(to).and_modify(|(_, due)| *due = None);
     }
 
-    /// A transfer has ended. Returns whether that is to be reported now.
+    /// Notes the end of a transfer. Returns whether Raft is to be told now.
     pub(super) fn ended(&mut self, now: Instant, to: MemberId, is_complete: bool) -> bool {
         let (failures, due) = self.0.entry(to).or_default();
         *failures = if is_complete { 0 } else { failures.saturating_add(1) };
@@ -37,14 +37,14 @@ impl ShipmentPauses {
         due.is_none()
     }
 
-    /// The cause of the failures with a peer may be gone.
+    /// Ends the backoff for a peer, because the cause of its failures may be gone.
     pub(super) fn hurry_for(&mut self, peer: MemberId) {
         self.0
             .entry(peer)
             .and_modify(|(failures, due)| (*failures, *due) = (0, due.map(|_| Instant(0))));
     }
 
-    /// The same for all peers.
+    /// Ends the backoff for all peers.
     pub(super) fn hurry(&mut self) {
         self.0
             .keys()

@@ -1,7 +1,8 @@
-//! The last step of an orderly stop: the witness notes the end of the log, and the files are checked.
+//! The last step of an orderly stop: the witness (the file `wal/end`) records the end of the log,
+//! and the files are checked.
 //!
-//! Somebody may have deleted or overwritten a file of the log since the last check. The member is then the
-//! last place that has its entries, its term and its vote.
+//! Somebody may have deleted or overwritten a file of the log since the last check. The entries,
+//! the term and the vote then exist only in the member's memory.
 //!
 //! Law: the step ends only when a check that began after the last repair has found all files whole.
 //!
@@ -12,15 +13,14 @@ use holdfast_core::time::Instant;
 
 use super::Driver;
 
-/// The progress of the step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogEnd {
     #[default]
     Open,
     Wanted,
-    /// The witness is being written for this batch.
+    /// The file `wal/end` is being written, to record this batch as the end of the log.
     Noting(u64),
-    /// The check with this number is awaited, or what it has found is being repaired.
+    /// The step waits for the check with this number, or for the repair of what that check has found.
     Checking(u64),
     Noted,
 }
@@ -37,7 +37,7 @@ impl LogEnd {
             LogEnd::Noting(batch) if is_at_rest && driver.wal.is_witnessed(batch) => {
                 LogEnd::Checking(driver.check_files(now))
             }
-            // Nothing is written to a folder that has lost its path.
+            // Nothing is written to a folder that is no longer at its path.
             LogEnd::Checking(_) if driver.log_care.is_misplaced() => LogEnd::Noted,
             LogEnd::Checking(number) => match driver.log_care.leaves_doubt(number) {
                 None => self,

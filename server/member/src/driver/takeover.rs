@@ -2,8 +2,9 @@
 //!
 //! Law: the log keeps the entries after such a snapshot while it is sent, and for [`CATCH_UP`] longer.
 //!
-//! Worked example: Raft wants a snapshot for n2, which has not greeted as a member of Holdfast. The caller
-//! takes a [`Shipment`] of the state at 90@5, and reports its end a minute later. Entry 91 is still there.
+//! Worked example: Raft wants a snapshot for n2, which has not identified itself as Holdfast. The
+//! caller takes a [`Shipment`] of the state at 90@5, and reports its end a minute later. The log
+//! still has entry 91.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,6 @@ pub struct Shipment {
     pub state: Snapshot,
 }
 
-/// The snapshots for members of etcd.
 #[derive(Default)]
 pub(super) struct EtcdShipments {
     wanted: Vec<Shipment>,
@@ -43,7 +43,7 @@ impl Driver {
         std::mem::take(&mut self.etcd_shipments.wanted)
     }
 
-    /// Reports the end of such a transfer, between two turns.
+    /// Reports the end of a snapshot transfer to an etcd. Call it between two turns.
     #[doc(hidden)]
     pub fn shipped_to_etcd(&mut self, now: Instant, to: MemberId, complete: bool) {
         let until = if complete { now + CATCH_UP } else { now };

@@ -6,8 +6,9 @@
 //! Laws:
 //!  1. While authentication is off, tokens and certificates are ignored.
 //!  2. A simple token is checked only after this member has applied the entry that assigned it.
-//!  3. A fenced member cannot write a login to the log, and its passwords may be outdated. So the token of
-//!     such a login holds only at this edge, and ends with the fence or with a change of users.
+//!  3. A fenced member cannot write a login to the log, and its passwords may be outdated. So the
+//!     token of such a login is valid only at this edge, and only until the member is no longer
+//!     fenced or the users change.
 //!
 //! Worked example: the token `abc….17` arrives at a member that has applied entry 15. Its call
 //! waits. Once entry 17 is applied, the token is bob's, or is invalid.
@@ -33,11 +34,10 @@ const RESCUERS_MAX: usize = 64;
 /// The most bytes of a user's name in reports.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The tokens that an edge accepts, and the permissions of their users.
 pub(super) struct Access {
     guard: Guard,
     pub tokens: Tokens,
-    /// The tokens of law 3.
+    /// The tokens of logins at a fenced member, which only this edge accepts (law 3).
     rescuers: SimpleTokens,
     rules: Rules,
     /// Random bytes, the wall clock, and slow cryptography.
@@ -54,14 +54,14 @@ pub(super) enum Tokens {
 
 /// How a user whose password was right gets a token.
 pub(super) enum Issue {
-    /// A simple token. The log entry assigns it, and this is its first part.
+    /// A simple token, which the log entry assigns. The string is the token's random part.
     Named(String),
-    /// A signed token. It is signed after the log entry.
+    /// A signed token. It is signed after the login's log entry is applied.
     Signed(Signer),
 }
 
 impl Access {
-    /// Starts with the tables of `view`.
+    /// Starts with the users and roles in `view`.
     pub(super) fn new(options: &AuthOptions, view: &dyn View, vault: Box<dyn Vault>) -> Access {
         let tokens = match &options.tokens {
             TokenOptions::Simple { ttl } => {
@@ -132,8 +132,8 @@ impl Access {
         }
     }
 
-    /// The caller's name for reports, if it is known without a check. A certificate has a name
-    /// while authentication is off, too.
+    /// The caller's name for reports, if it is known without a check. A certificate gives a name
+    /// even while authentication is off.
     pub(super) fn name_of(&self, by: &Credential) -> Bytes {
         let name = match (by, &self.tokens) {
             (Credential::Certificate(name), _) => Some(name.as_bytes()),

@@ -1,11 +1,11 @@
 //! The open calls of an edge: each state in which a call can be, and how it ends.
 //!
-//! A call can wait for these. Each line names the part that keeps the call, and ends with the
-//! latest time at which the wait is over:
+//! The list shows what a call can wait for, the part that holds the call meanwhile, and when the
+//! wait ends at the latest:
 //!
 //!  * the log entry that assigns its token ([`Waits`]): after the request timeout. Then the token
 //!    is checked by the state that this member has.
-//!  * its turn among the writes of all clients ([`Admission`]): after the request timeout.
+//!  * its admission among the writes of all clients ([`Admission`]): after the request timeout.
 //!  * the next request for a read index ([`Requests`]): when the next turn begins.
 //!  * the driver's answer to its request ([`Requests`]): an election timeout after the deadline of
 //!    the request.
@@ -14,7 +14,7 @@
 //!  * the end of a compaction on this member ([`Waits`]): with the compaction, however long it
 //!    takes.
 //!  * another member to lead ([`Waits`]): after the request timeout.
-//!  * the hash of a password, or a signed token ([`PasswordJobs`]): when the vault is done.
+//!  * the hash of a password, or a signed token ([`PasswordJobs`]): when that is computed.
 //!  * its turn to read, or the rest of a long read ([`Reads`]): when the read is complete.
 //!  * memory for its answer ([`Reads`]): after the request timeout.
 //!
@@ -28,11 +28,11 @@
 //!  1. A call is in one state at a time. The code that takes it out of a state answers it, or puts
 //!     it into its next state.
 //!  2. No cancelled call continues, because a [`Continuation`] removes the cancelled calls when it
-//!     is made. The request of a cancelled call stays, without a purpose, and still counts, because
-//!     the driver works on it. A call that waits for an entry leaves an empty place until this entry
-//!     is applied. A read that has begun is only marked, because another thread may have it. A
-//!     login keeps its purpose: see law 4 of [`super::login`].
-//!  3. A write that need not wait for its turn enters no ordered map. A read that is answered at once
+//!     is made. The request of a cancelled call stays and still counts, because the driver works on
+//!     it. A call that waits for an entry leaves a placeholder until this entry is applied. A read
+//!     that has begun is only marked, because another thread may have it. A login that was proposed
+//!     may be proposed again: see law 4 of [`super::login`].
+//!  3. A write that is admitted at once enters no ordered map. A read that is answered at once
 //!     enters no list.
 //!
 //! Worked example: a client asks a follower for the keys of a lease, and the call waits for the
@@ -76,7 +76,7 @@ use waits::Waits;
 
 /// All calls of an edge, from their queries until their answers are taken.
 pub(super) struct Calls {
-    /// The edge's own work sends requests, too.
+    /// The requests to the driver, both for calls and for the edge's own work.
     pub requests: Requests,
     admission: Admission,
     waits: Waits,
@@ -105,13 +105,13 @@ impl Calls {
         self.reads.tick(now);
     }
 
-    /// Notes that a call is cancelled. It is not searched for now, because a connection can end
-    /// with thousands of calls.
+    /// Notes that a call is cancelled. Its removal comes later, because a connection can end with
+    /// thousands of calls.
     pub fn cancel(&mut self, call: StreamId) {
         self.cancelled.insert(call);
     }
 
-    /// A snapshot from a peer has replaced the state.
+    /// Notes that a snapshot from a peer has replaced the state.
     pub fn restored(&mut self) {
         self.reads.restored();
     }
@@ -121,7 +121,7 @@ impl Calls {
         self.reads.preload(preload, source);
     }
 
-    /// Lets the readers load the history that watchers wait for.
+    /// Lets the readers load the past events that watchers wait for.
     pub fn load_events(&mut self, hub: &mut Hub, source: &Source) {
         self.reads.exchange_loads(hub, source);
     }
@@ -136,8 +136,8 @@ impl Calls {
         self.reads.stream_budget()
     }
 
-    /// When a call has work without a turn of the driver. The deadlines of requests are not
-    /// included, because the driver normally answers them in time.
+    /// The next time at which a call has work, even if the driver has none. The deadlines of
+    /// requests are not included, because the driver normally answers them in time.
     pub fn deadline(&self) -> Instant {
         if self.reads.is_busy() || self.requests.has_unsent() {
             return Instant(0);
@@ -145,7 +145,6 @@ impl Calls {
         self.reads.deadline().min(self.waits.deadline()).min(self.admission.deadline())
     }
 
-    /// Takes the node's newest status.
     pub fn observe(&mut self, now: Instant, status: &Status) {
         self.admission.observe(now, status);
     }
@@ -155,22 +154,18 @@ impl Calls {
         self.waits.awaits_entry() || self.admission.has_waiting()
     }
 
-    /// Whether a request of this stream waits for its token.
     pub fn holds_watch_request(&self, stream: WatchStreamId) -> bool {
         self.waits.entry_of_stream(stream).is_some()
     }
 
-    /// The delays of writes, for metrics.
     pub fn delays(&self) -> Delays {
         self.admission.delays()
     }
 
-    /// Takes the newest answer if it refuses this call for overload.
     pub fn take_overloaded(&mut self, call: StreamId) -> bool {
         self.answers.take_overloaded(call)
     }
 
-    /// Number of complete answers that were not taken.
     pub fn answers_len(&self) -> usize {
         self.answers.len()
     }
@@ -204,7 +199,7 @@ impl Calls {
         self.reads.forget(&cancelled);
     }
 
-    /// Passes a write that was admitted to the driver.
+    /// Passes an admitted write to the driver.
     fn send_write(&mut self, write: Write, charge: Charge, inbox: &mut Vec<DriverInput>) {
         let Write { call, identity, op, .. } = write;
         self.requests.send(identity, Ask::Propose(op), RequestPurpose::Write(call), inbox);

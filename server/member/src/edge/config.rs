@@ -10,7 +10,6 @@ use holdfast_core::watch::HubOptions;
 use super::{HashChecks, WriteMemory};
 use crate::auth::AuthOptions;
 
-/// The member of an edge, and the edge's bounds.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
     pub member: MemberId,
@@ -24,9 +23,7 @@ pub struct EdgeConfig {
     /// The quota that Status reports, in bytes.
     pub quota: i64,
     pub auto_compaction: Option<AutoCompaction>,
-    /// The hashes to compare with other members.
     pub hash_checks: HashChecks,
-    /// The hashes of the member's last compactions.
     pub compaction_hashes: CompactionHashes,
     pub auth: AuthOptions,
     /// The memory for answers, shared by all edges of the member.

@@ -1,7 +1,7 @@
-//! The helpers that work beside an edge: the vault for passwords and the readers for long reads.
+//! The helpers of an edge: the vault, which hashes passwords, and the readers, which do long reads.
 //!
-//! Worked example: `HelperThreads::start(|| bell.ring())` prepares their threads, which ring when a
-//! result is ready. The edge's thread turns them into [`Helpers`].
+//! Worked example: `HelperThreads::start(|| bell.ring())` prepares the helper threads, which call
+//! the closure when a result is ready. The edge's thread turns them into [`Helpers`].
 
 use std::io;
 use std::sync::Arc;
@@ -14,11 +14,10 @@ use crate::auth::vault::{InlineVault, ThreadVault, Vault};
 /// Wakes an edge from any thread.
 pub type ThreadWake = Arc<dyn Fn() + Send + Sync>;
 
-/// An edge gives its slow work to these.
+/// The workers that do an edge's slow work.
 pub struct Helpers {
     /// Password hashes and random bytes.
     pub vault: Box<dyn Vault>,
-    /// Long reads.
     pub readers: Box<dyn Readers>,
     /// Lets services start threads for long work. `None` where runs must be repeatable.
     pub wake: Option<ThreadWake>,
@@ -41,10 +40,11 @@ pub struct HelperThreads {
 }
 
 impl HelperThreads {
-    /// Prepares the helper threads of an edge, which they wake by `wake`. Each starts when it gets work.
+    /// Prepares the helper threads of an edge. Each starts when it gets work, and calls `wake` to
+    /// wake the edge.
     ///
     /// # Errors
-    /// None. If the system gives no thread later, the edge's thread does the work.
+    /// None. If a thread cannot be started later, the edge's thread does the work.
     pub fn start(wake: impl Fn() + Clone + Send + Sync + 'static) -> io::Result<HelperThreads> {
         let vault = ThreadVault::start(wake.clone())?;
         let readers = ThreadReaders::start(wake.clone())?;

@@ -2,9 +2,8 @@
 //! [`Inspector`], and answers the questions of peers.
 //!
 //! Laws:
-//!  1. Hashes are computed one after the other, each from the snapshot that was newest when the
-//!     hash was requested. The budget for this is an eighth of the edge's budget for reads in a
-//!     turn, in addition to it.
+//!  1. Hashes are computed one after the other, each from the snapshot that was newest when the hash was
+//!     requested. Hashes have an extra budget in each turn: an eighth of the edge's budget for reads.
 //!  2. The number of waiting hashes is bounded: one of the member's own, and one for each peer. The
 //!     warnings for the operator are bounded, too.
 //!  3. If a peer repeats its question while the hash is being computed, the hash is not begun
@@ -48,14 +47,14 @@ use super::calls::{RequestPurpose, Requests};
 use super::state::MemberState;
 use crate::driver::DriverInput;
 
-/// The hashes that are compared with other members' periodically. By default none are. The check
+/// How often hashes are compared with those of other members. By default they never are. The check
 /// before a member serves is separate ([`super::Edge::check_initially`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HashChecks {
     /// `--corrupt-check-time`: how often the leader compares the hash of the newest revision.
     pub every: Option<Duration>,
-    /// `--compact-hash-check-time` with the gate CompactHashCheck: how often the leader compares
-    /// the hashes of the last compactions.
+    /// `--compact-hash-check-time` with the feature gate CompactHashCheck: how often the leader
+    /// compares the hashes of the last compactions.
     pub compactions_every: Option<Duration>,
 }
 
@@ -76,11 +75,11 @@ pub(super) struct Inspection {
     warnings: Vec<String>,
     concluded: Option<Result<(), String>>,
     wants_initial: bool,
-    /// When the hashes go on after damage, and how often the own hash has waited for a repair.
+    /// When hashing resumes after damage, and how many times this member's own hash has waited for
+    /// a repair.
     pause: (Instant, u32),
 }
 
-/// A hash that waits or is being computed.
 #[derive(Debug)]
 struct Job {
     purpose: Purpose,
@@ -94,7 +93,6 @@ enum Purpose {
     Peer(MemberId, HashAsk),
 }
 
-/// Maximum number of warnings for the operator that wait to be taken.
 const WARNINGS_MAX: usize = 16;
 
 /// The member's own hash waits for the repair of a value, because a start may depend on the hash.
@@ -126,7 +124,7 @@ impl Inspection {
         }
     }
 
-    /// When there is work without a turn of the driver.
+    /// The next time at which the inspection has work, even if the driver has none.
     pub(super) fn deadline(&self) -> Instant {
         if !self.orders.is_empty() || self.wants_initial {
             return Instant(0);
@@ -140,7 +138,6 @@ impl Inspection {
         self.wants_initial = true;
     }
 
-    /// The result of the initial check, once it is complete.
     pub(super) fn take_conclusion(&mut self) -> Option<Result<(), String>> {
         self.concluded.take()
     }
@@ -149,7 +146,6 @@ impl Inspection {
         std::mem::take(&mut self.warnings)
     }
 
-    /// Number of hashes that wait or are being computed.
     #[cfg(test)]
     pub(super) fn jobs_len(&self) -> usize {
         self.jobs.len()
@@ -169,7 +165,8 @@ impl Inspection {
             inspector.begin_initial();
         }
         if now >= inspector.deadline() {
-            // The initial check may begin before the first status.
+            // The rules are checked, too, because the initial check may begin before the first
+            // status arrives.
             let checks =
                 state.status().may_accuse || Rules::of(state.snapshot()) == Rules::Holdfast;
             let members = if checks { machine::members(state.snapshot()) } else { Vec::new() };
@@ -240,7 +237,7 @@ impl Inspection {
         if !machine::alarms(state.snapshot()).contains(&Alarm { member, kind }) {
             let raise = AlarmOp::Raise { member, kind, automatic: true };
             let ask = Ask::Propose(Op::Alarm(raise));
-            // Nobody waits for the answer. If the request is lost, the next check finds the same.
+            // Nobody waits for the answer. If the request is lost, the next check raises the alarm again.
             requests.send_unawaited(Identity::SYSTEM, ask, inbox);
         }
     }
@@ -332,7 +329,7 @@ impl Inspection {
                         && self.pause.1 < PAUSES_MAX =>
                 {
                     self.pause = (now + REPAIR_PAUSE, self.pause.1 + 1);
-                    // A peer's records may lack history that only an older snapshot can read.
+                    // A repair from a peer may lack old revisions that only an older snapshot can read.
                     let history =
                         |of: &Snapshot| (of.mark().compacted, machine::compaction_cursor(of));
                     // A file that was replaced may stay unreadable for the snapshots that still have it.
@@ -366,7 +363,6 @@ impl Inspection {
     }
 }
 
-/// The message that answers a peer's question.
 fn hash_answer(
     to: MemberId,
     ask: HashAsk,

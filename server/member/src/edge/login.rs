@@ -1,5 +1,5 @@
-//! Calls with passwords. The vault hashes or compares the password, and the log entry is proposed
-//! without it.
+//! Calls with passwords. The vault (password worker) hashes or compares the password, and the log
+//! entry is proposed without it.
 //!
 //! ```text
 //! Authenticate        read index → compare → propose → (sign) → answer
@@ -8,13 +8,13 @@
 //! ```
 //!
 //! Laws:
-//!  1. Passwords leave this file only into the vault.
+//!  1. This file passes passwords only to the vault.
 //!  2. The entry of a login names the auth revision that the password was compared at. If the users
 //!     have changed when the entry is applied, the password is compared again with the current
 //!     hash, until the call's time is over. etcd repeats a login in the same way.
 //!  3. The number of jobs in the vault is bounded. More calls are refused.
-//!  4. A login that is cancelled after its entry was proposed is still proposed again by law 2, if
-//!     the password's hash is the same. Nobody gets its answer.
+//!  4. A login that is cancelled after its entry was proposed is still retried as in law 2, if the
+//!     password's hash is unchanged. Nobody gets its answer.
 //!
 //! Worked example: bob's password is right at auth revision 7. A role changes, so the entry is
 //! refused as old. bob's hash is still the same, so the login is proposed again for revision 8
@@ -74,7 +74,7 @@ impl Checked {
     }
 }
 
-/// The next step of a call after the vault has done its work.
+/// The next step of a call after its hash, comparison or signature is computed.
 #[derive(Debug)]
 enum Job {
     /// Propose a user with this password.
@@ -86,7 +86,7 @@ enum Job {
     Token(StreamId, Header, u64),
 }
 
-/// The jobs that the vault works on.
+/// The hashes, comparisons and signatures that are being computed.
 #[derive(Debug)]
 pub(super) struct PasswordJobs {
     under_way: BTreeMap<u64, Job>,
@@ -128,12 +128,12 @@ pub(super) struct PasswordHandler<'a> {
 }
 
 impl PasswordHandler<'_> {
-    /// Lets the vault hash the password of a new user.
+    /// Starts hashing the password of a new user.
     pub(super) fn add_user(&mut self, caller: Caller, name: String, password: Secret) {
         self.hash(password, Job::NewUser(caller, name));
     }
 
-    /// Lets the vault hash the new password of a user.
+    /// Starts hashing the new password of a user.
     pub(super) fn change_password(&mut self, caller: Caller, name: String, password: Secret) {
         self.hash(password, Job::NewPassword(caller, name));
     }
@@ -150,8 +150,8 @@ impl PasswordHandler<'_> {
         }
     }
 
-    /// Continues the call whose job the vault has done. Returns the write that the call makes
-    /// next, if the job has hashed its password.
+    /// Continues the call whose job is done. If the job has hashed a password, returns the call's
+    /// next write.
     pub(super) fn finish(
         &mut self,
         number: u64,
@@ -183,8 +183,8 @@ impl PasswordHandler<'_> {
         None
     }
 
-    /// Takes the driver's reply to a login. Returns it if it is the call's answer: a simple token
-    /// needs no signature.
+    /// Takes the driver's reply to a login. Returns the reply if it can answer the call, as for a
+    /// simple token.
     pub(super) fn logged_in(
         &mut self,
         checked: Checked,

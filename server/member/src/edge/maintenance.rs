@@ -22,7 +22,7 @@ pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
     errors.extend(status.fence.map(|finding| format!("fenced: {}", finding.message())));
     errors.extend(status.withdrawal.map(|withdrawal| withdrawal.message()));
     errors.extend(machine::alarms(snapshot).iter().map(Alarm::to_string));
-    // Compaction frees space at once, so a defragmentation has nothing to return.
+    // Both sizes are equal: compaction frees space at once, so a defragmentation would gain nothing.
     StatusAnswer { status, db_size: stored, db_size_in_use: stored, quota, errors }
 }
 

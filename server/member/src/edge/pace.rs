@@ -1,9 +1,9 @@
 //! Slows RangeStreams down while the edge's thread is busy, so that other calls keep their latency.
 //!
 //! The edge's thread writes every byte of a stream to its socket, and that costs more than reading
-//! it. Thirty streams would take all of its time. So the thread that reads their pieces rests after
-//! each, for longer while the edge's thread has too little idle time. Without the kernel's
-//! scheduler statistics it never rests.
+//! it. Thirty streams would take all of its time. So the reading thread rests after each piece. The
+//! rest grows while the edge's thread has too little idle time. Without the kernel's scheduler
+//! statistics, the reading thread never rests.
 //!
 //! Law: the reading thread works for at least a quarter of its time. A slower stream might not end before the
 //! next compaction, and its client would begin again.
@@ -22,7 +22,7 @@ use holdfast_core::time::Instant;
 /// The share of its time that the edge's thread may be busy while streams run at full speed.
 const BUSY_PERCENT_MAX: u128 = 75;
 
-/// The shortest time over which that share is measured.
+/// The shortest time over which the busy share of the edge's thread is measured.
 const WINDOW: Duration = Duration::from_millis(40);
 
 /// The longest rest: as a time, and in percent of the time that the piece has taken.
@@ -39,7 +39,7 @@ impl Rest {
         (piece * self.0.load(Ordering::Relaxed) as u32 / 100).min(REST_MAX)
     }
 
-    /// Takes how long the edge's thread was busy within a time.
+    /// Adjusts the rest, given that the edge's thread was busy for `busy` out of `time`.
     fn adjust(&self, busy: Duration, time: Duration) {
         let percent = self.0.load(Ordering::Relaxed);
         let percent = match busy.as_nanos() * 100 > time.as_nanos() * BUSY_PERCENT_MAX {

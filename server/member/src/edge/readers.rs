@@ -9,11 +9,11 @@
 //!  1. Each read returns once: complete, failed, or because it must wait for memory or a repair. A cancelled
 //!     read may return earlier and without a result. The readers free its partial answer, because
 //!     that can take milliseconds that the edge's thread must not spend.
-//!  2. The reads take turns, some bounded pieces each, so that a short one need not wait for the end of
-//!     a long one ([`turns`]).
+//!  2. The reads take turns, a bounded number of pieces each, so that a short read need not wait
+//!     for the end of a long one ([`turns`]).
 //!  3. The caller of `submit` bounds the number of reads under way.
-//!  4. The pieces of RangeStreams are read one after the other, on a thread of their own, and
-//!     more slowly while the edge is busy ([`super::pace`]). So are the slices of a compaction's hash.
+//!  4. The pieces of RangeStreams are read one after the other, on a thread of their own, and more slowly
+//!     while the edge is busy ([`super::pace`]). The hashes of compactions are computed in the same way.
 //!
 //! The price: a read is handed over twice, and each handover takes up to a scheduler's tick if all
 //! cores are busy. That is why the edge does the first piece itself.
@@ -55,18 +55,17 @@ pub struct Reading {
     pub(super) source: Source,
     /// The answer if the read waits too long for memory.
     pub(super) late: Rejection,
-    /// When that happens. `None` until the read first waits for memory.
+    /// When the wait for memory times out. `None` until the read first waits for memory.
     pub(super) deadline: Option<Instant>,
     /// The last damaged place that this read has met, and the deadline for its repair.
     pub(super) damage: Option<(String, Instant)>,
     pub(super) state: State,
     /// Set by the edge when the call is cancelled.
     pub(super) is_unwanted: Arc<AtomicBool>,
-    /// Whether it is a piece of a RangeStream, or a slice of a compaction's hash (law 4).
+    /// Whether the read is a piece of a RangeStream, or a part of a compaction's hash (law 4).
     pub(super) is_bulk: bool,
 }
 
-/// The state of a read, with the remaining work.
 #[derive(Debug)]
 pub(super) enum State {
     Going(ReadWork),
@@ -79,12 +78,11 @@ pub(super) enum State {
     PieceRead(Box<Piece>),
     /// The previous pairs for the events from this revision on are loaded.
     Preloaded(Revision),
-    /// The next history of a watch stream is loaded.
+    /// The next past events of a watch stream are loaded.
     EventsLoaded(EventLoad),
-    /// A slice of a compaction's hash has ended.
+    /// A part of a compaction's hash is computed.
     Hashed(Box<HashSlice>),
     Failed(ReadError),
-    /// The call was cancelled.
     Dropped,
 }
 
@@ -167,14 +165,13 @@ pub trait Readers {
     }
 }
 
-/// Keys of a piece. It takes at most a millisecond, or longer if it reads from the disk.
+/// The most keys of a piece. A piece takes at most a millisecond, unless it reads from the disk.
 const PIECE_KEYS: usize = 4096;
 
 /// Bytes of a piece. The read asks for memory between pieces, so each read may exceed its memory by
 /// this much.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// The two threads for the long reads of an edge.
 pub struct ThreadReaders {
     reads: OnDemandThread<Box<Reading>>,
     bulk: OnDemandThread<Box<Reading>>,
@@ -189,7 +186,7 @@ impl ThreadReaders {
     /// The threads run while they have reads, and call `wake` after each read that returns.
     ///
     /// # Errors
-    /// None. If the system gives no thread later, the edge's thread does the reads.
+    /// None. If a thread cannot be started later, the edge's thread does the reads.
     pub fn start(wake: impl Fn() + Send + Sync + 'static) -> std::io::Result<ThreadReaders> {
         let (give, back) = channel();
         let give: Give = Arc::new(move |reading| give.send(reading).map(|()| wake()).is_ok());
@@ -203,7 +200,7 @@ impl ThreadReaders {
     }
 }
 
-/// The loop of law 2. It ends when no read is left, or when the edge is gone.
+/// Does pieces of all reads in rotation (law 2). Ends when no read is left, or when the edge is gone.
 fn take_turns(first: Box<Reading>, orders: &Receiver<Box<Reading>>, give: &Give) {
     let (mut turns, mut first) = (Turns::default(), Some(first));
     loop {
@@ -227,7 +224,7 @@ fn take_turns(first: Box<Reading>, orders: &Receiver<Box<Reading>>, give: &Give)
     }
 }
 
-/// Does one read of law 4.
+/// Does one bulk read, and then pauses if the edge is busy (law 4).
 fn read_and_rest(mut reading: Box<Reading>, give: &Give, rest: &Rest) {
     let began = std::time::Instant::now();
     while reading.goes_on(Budget::new(PIECE_KEYS, PIECE_BYTES)) {}

@@ -16,18 +16,19 @@
 //!     wait behind it. So the oldest read of the member continues as soon as it may, without busy
 //!     waiting. Reads that need little memory never enter this queue. Large answers have a queue of
 //!     their own, because they have their own part of the memory.
-//!  5. A read that has waited there for the time of a request is refused, and its memory is
-//!     returned. The answer of a write that was applied before is a timeout, not a refusal: its
-//!     caller must not take the write for undone.
+//!  5. A read that has waited in that queue for the request timeout is refused, and its memory is
+//!     returned. A write that was already applied gets a timeout instead, so that its caller does
+//!     not assume that it has failed.
 //!  6. Reads of one key each are checked for permission on arrival, and are then gathered and
 //!     answered together: at most [`POINTS`], and always before the next state is published and
 //!     before the turn ends.
-//!  7. A read that meets damage is tried again every [`RETRY_PERIOD`], where it has stopped. It waits
-//!     for each damaged place for half the time of a request, so that a client with the usual deadline
-//!     still gets the error. The answer of an applied write is a timeout then, as in law 5.
-//!  8. A long answer to a client has unread pairs, and leaves its snapshot for the services. They ask for
-//!     its pieces when the stream has room. A stalled client may hold all memory for answers, so a piece
-//!     never waits for that memory. The bytes of a piece count against the connections' ceiling instead.
+//!  7. A read that meets damage is retried every [`RETRY_PERIOD`], where it has stopped. It waits for each
+//!     damaged place for half the request timeout, so that a client with the usual deadline still gets the
+//!     error. The answer of an applied write is a timeout then, as in law 5.
+//!  8. A long answer is returned before its pairs are read, together with its snapshot. The
+//!     services ask for its pieces when the stream has room. A stalled client may hold all memory
+//!     for answers, so a piece never waits for that memory. The bytes of a piece count against the
+//!     connections' memory ceiling instead.
 //!
 //! Worked example: a list of a million keys does its first piece here and continues outside. A get
 //! that arrives meanwhile is answered.
@@ -80,10 +81,10 @@ pub(super) struct PendingRead {
 
 #[derive(Clone, Debug)]
 pub(super) enum Read {
-    /// Whether a password is right. The edge does this itself, once the state is new enough.
+    /// A check of a password. The edge makes it itself, once the state is new enough.
     Login(Login),
     Range(Range),
-    /// A piece of a RangeStream. It is counted only if it is the last one.
+    /// A piece of a RangeStream. Only the last piece has the count of keys.
     Piece(Range),
     Txn(Txn),
     Members,
@@ -124,7 +125,7 @@ pub(super) struct Reads {
     points: Vec<(StreamId, Range)>,
     /// Reads that wait because the turn's budget was spent.
     queued: VecDeque<Queued>,
-    /// Continue long reads outside of the edge.
+    /// The workers that continue long reads outside of the edge.
     readers: Box<dyn Readers>,
     /// The cancel flag of each read that the readers have, by its call.
     in_readers: BTreeMap<StreamId, Arc<AtomicBool>>,
@@ -135,7 +136,6 @@ pub(super) struct Reads {
     waiting_for_memory: BTreeMap<u64, Reading>,
     /// Reads that wait for a repair (law 7).
     waiting_for_repair: Vec<Reading>,
-    /// When the waiting reads are tried next.
     retry_at: Instant,
     memory: AnswerMemory,
     /// Only keeps the buffers of pieces for reuse (law 8).
@@ -161,7 +161,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// An edge's reads, none yet. `readers` continue long reads.
+    /// `readers` continue the long reads.
     pub(super) fn new(config: &EdgeConfig, readers: Box<dyn Readers>) -> Reads {
         let limits = &config.limits;
         let are_compared = config.hash_checks.compactions_every.is_some();
@@ -183,7 +183,8 @@ impl Reads {
             pieces: Vec::new(),
             lists: ListCache::new(limits.list_cache_bytes, limits.list_piece_bytes),
             ages_at: Instant::NEVER,
-            // Kept pieces are copies of cached values. They pay only while lists follow each other closely.
+            // The cached pieces of lists are copies of cached values. They help only if lists
+            // follow each other closely.
             ageing_period: limits.ageing_period / 10,
             memory_timeout: limits.request_timeout,
             now: Instant(0),
@@ -210,7 +211,6 @@ impl Reads {
         !self.queued.is_empty()
     }
 
-    /// Number of reads that are not answered.
     pub(super) fn len(&self) -> usize {
         self.points.len()
             + self.queued.len()
@@ -219,13 +219,12 @@ impl Reads {
             + self.waiting_for_repair.len()
     }
 
-    /// Whether reads wait for memory or for a repair.
     fn has_waiting(&self) -> bool {
         !self.waiting_for_memory.is_empty() || !self.waiting_for_repair.is_empty()
     }
 
-    /// Tells the watch hub which loads from the disk are complete. Then submits the loads of history
-    /// that its streams wait for to the reader threads.
+    /// Tells the watch hub which loads from the disk are complete. Then submits the loads of past
+    /// events that its streams wait for to the reader threads.
     pub(super) fn exchange_loads(&mut self, hub: &mut Hub, source: &Source) {
         self.preloaded.drain(..).for_each(|from| hub.preloaded(from));
         self.loaded_histories.drain(..).for_each(|load| hub.events_loaded(load));
@@ -234,12 +233,11 @@ impl Reads {
         }
     }
 
-    /// The budget of watches and other long streams.
     pub(super) fn stream_budget(&mut self) -> &mut Budget {
         self.slice.watches()
     }
 
-    /// Takes a read (law 1).
+    /// Answers a new read at once if possible, and otherwise queues it (law 1).
     pub(super) fn read(
         &mut self,
         pending: PendingRead,
@@ -288,13 +286,12 @@ impl Reads {
         self.submit(Reading { deadline: Some(Instant::NEVER), ..reading });
     }
 
-    /// The memory of a range's or a transaction's answer.
+    /// The memory reservation for the answer to a range or a transaction.
     fn hold(&self, call: StreamId) -> Hold {
         let hold = self.memory.hold();
         if (self.takes_pieces)(call) { hold.in_pieces_above(self.whole_bytes_max) } else { hold }
     }
 
-    /// Lets the readers continue the read of a call.
     fn submit(&mut self, reading: Reading) {
         self.in_readers.insert(reading.call, reading.is_unwanted.clone());
         self.readers.submit(self.now, Box::new(reading));
@@ -315,7 +312,7 @@ impl Reads {
         self.hasher.begin(self.now, source.snapshot.clone(), revision, before);
     }
 
-    /// The state was replaced, so cached lists of the old one are invalid.
+    /// Drops the cached lists, because the state was replaced.
     pub(super) fn restored(&mut self) {
         self.lists = self.lists.anew();
         self.hasher.limit(self.now);
@@ -479,7 +476,7 @@ impl Reads {
         };
         let work = match read {
             Read::Range(range) if point::is_newest(&range) => {
-                // Two keys: the row in the index and the pair.
+                // The read costs two keys of the budget: the row in the index, and the pair.
                 self.slice.reads().spend(2, 0);
                 self.points.push((call, range));
                 if self.points.len() >= POINTS {
@@ -570,14 +567,15 @@ impl Reads {
             Ok(scan) => scan.with_memory(Some(self.hold(call))),
             Err(rejection) => return self.refuse(call, rejection, answers),
         };
-        // A stream would push the pieces of all other lists out of their cache.
+        // A stream bypasses the cache of lists, because it would evict the pieces of all other lists.
         let scan = if is_bulk { scan.without_count() } else { scan.with_lists(&self.lists) };
         let late = Rejection::NoAnswerMemory;
         let reading = Reading::new(call, source.clone(), ReadWork::Range(scan), late);
         self.advance(Reading { is_bulk, ..reading }, answers);
     }
 
-    /// Begins a HashKV. At the revision of a compaction, the answer is the hash from before it.
+    /// Begins a HashKV. At the revision of a compaction, the answer is the hash from before that
+    /// compaction.
     fn hash_kv(
         &mut self,
         call: StreamId,
@@ -650,7 +648,7 @@ impl Reads {
                 answers.answer(reading.call, reading.source.header, body);
             }
             State::PieceRead(piece) => self.pieces.push((reading.call, *piece)),
-            // The caller of an applied write must not take it for refused (law 5).
+            // The caller of an applied write must not think that the write was refused (law 5).
             State::Failed(ReadError::Rejection(Rejection::NoAnswerMemory)) => {
                 answers.refuse(reading.call, reading.late);
             }
@@ -662,7 +660,7 @@ impl Reads {
         }
     }
 
-    /// Puts a read into the queue for memory. Its time runs from its first wait.
+    /// Puts a read into the queue for memory. Its timeout counts from its first wait.
     fn starve(&mut self, ticket: u64, mut reading: Reading) {
         reading.deadline.get_or_insert(self.now + self.memory_timeout);
         self.plan_retry();
@@ -677,7 +675,7 @@ impl Reads {
     }
 }
 
-/// Stands for the call of a read that has none. No stream gets this id.
+/// The placeholder id for a read without a call. No stream gets this id.
 const NO_CALL: StreamId = StreamId(u64::MAX);
 
 /// Maximum number of reads of single keys that are answered together.
@@ -704,7 +702,7 @@ fn permitted(
     access.permit(&source.snapshot, by, act).map(|()| None)
 }
 
-/// A member that cannot read its own data reports that, and never answers as if there were none.
+/// A member that cannot read its own data returns an error, and never an empty result.
 fn refusal(error: ReadError) -> Rejection {
     match error {
         ReadError::Rejection(rejection) => rejection,

@@ -1,6 +1,6 @@
 //! How long a watch or a backup waits for the repair of damaged values.
 //!
-//! Law: the wait begins anew at each damaged place, as that of a range does.
+//! Law: the timeout starts again at each damaged place, as it does for a range read.
 //!
 //! Worked example: with a patience of 3.5 s, a backup meets one damaged block at 0 s and another at
 //! 3 s. It fails at 6.5 s if the second block is still damaged.
@@ -18,7 +18,7 @@ pub(crate) const REPAIR_RETRY: Duration = Duration::from_millis(20);
 pub(crate) struct RepairWait(Option<(String, Instant)>);
 
 impl RepairWait {
-    /// A read has failed with `fault`. Returns whether it is to be tried again.
+    /// Returns whether a read that has failed with `fault` is to be retried.
     pub(crate) fn goes_on(&mut self, fault: &Fault, now: Instant, patience: Duration) -> bool {
         self.0.take_if(|(place, _)| *place != fault.place);
         let (_, since) = self.0.get_or_insert_with(|| (fault.place.clone(), now));

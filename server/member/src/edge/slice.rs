@@ -2,9 +2,8 @@
 //! watches.
 //!
 //! The first edge shares the driver's thread, so the sum of all its reading between two turns is
-//! bounded.
-//! Half of it is for new reads, a quarter for reads under way, and a quarter for watches. Each may
-//! also use what the one before has left. Leaves out what is read.
+//! bounded. Half of the budget is for new reads, a quarter for reads under way, and a quarter for
+//! watches. Each group may also use what the previous group has left.
 //!
 //! Law: each of the three can read at least one key in every turn, so none starves the others.
 //!
@@ -24,7 +23,6 @@ pub(super) struct Slice {
 }
 
 impl Slice {
-    /// Divides the budget of a turn.
     pub(super) fn new(whole: Budget) -> Slice {
         Slice { reads: whole.divided(2), watches: whole.divided(4), whole }
     }
@@ -42,7 +40,6 @@ impl Slice {
         self.whole.divided(16)
     }
 
-    /// Begins the share of the reads under way.
     pub(super) fn begin_continued_reads(&mut self) {
         self.reads = Slice::with_rest(self.reads, self.whole.divided(4));
     }
@@ -53,8 +50,8 @@ impl Slice {
         self.reads = self.whole.divided(2);
     }
 
-    /// A share plus the rest of the one before. If that one was overspent by its last value,
-    /// nothing is deducted, because of the law.
+    /// A share plus the unused rest of the previous share. If the previous share was overspent,
+    /// nothing is deducted, so that each group can still read a key.
     fn with_rest(rest: Budget, share: Budget) -> Budget {
         if rest.is_spent() { share } else { share.plus(rest) }
     }
@@ -65,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_passed_on_and_nobody_is_left_without() {
+    fn unused_budget_is_passed_on_and_no_share_is_empty() {
         let mut slice = Slice::new(Budget::new(2048, 8192));
         slice.reads().spend(600, 0);
         slice.begin_continued_reads();

@@ -14,7 +14,6 @@ use holdfast_storage::snapshot::Snapshot;
 
 use super::reads::Source;
 
-/// The member's state as the driver has last reported it.
 pub(super) struct MemberState {
     source: Source,
     status: Status,
@@ -23,7 +22,7 @@ pub(super) struct MemberState {
 }
 
 impl MemberState {
-    /// Clients compare this member's hashes with those of the other members.
+    /// Whose hashes this member's must match, because clients compare the hashes of all members.
     pub fn audience(&self) -> Audience {
         if self.status().is_beside_etcd { Audience::Etcd } else { Audience::Holdfast }
     }

@@ -256,7 +256,7 @@ fn kvs(answer: &Answer) -> &RangeAnswer {
 }
 
 #[test]
-fn a_small_read_is_answered_at_once_and_stands_in_no_queue() {
+fn a_small_read_is_answered_at_once_without_being_queued() {
     let mut rig = Rig::new(10, 512);
     rig.ask(1, get(3));
     assert!(rig.edge.deadline() > rig.now);
@@ -312,7 +312,7 @@ fn reads_that_wait_begin_in_order_and_on_the_newest_snapshot() {
 }
 
 #[test]
-fn the_pairs_before_a_removal_are_read_in_pieces_from_the_replys_snapshot() {
+fn previous_pairs_of_a_delete_are_read_in_pieces_from_the_snapshot_of_its_reply() {
     let mut rig = Rig::new(300, 64);
     let delete = DeleteRange { keys: all(), prev_kv: true };
     rig.write(1, Query::Write(Write::DeleteRange(delete.clone())), Op::DeleteRange(delete));
@@ -332,7 +332,7 @@ fn the_pairs_before_a_removal_are_read_in_pieces_from_the_replys_snapshot() {
 }
 
 #[test]
-fn transactions_go_step_by_step() {
+fn the_reads_of_a_transaction_are_spread_over_many_turns() {
     let mut rig = Rig::new(300, 64);
     let target = CompareTarget::Value(Bytes::from_static(b"value"));
     let compare = Compare { keys: all(), result: CompareResult::Equal, target };
@@ -392,7 +392,7 @@ fn a_leader_lists_leases_in_the_order_that_its_clock_gives() {
     rig.edge.turned(Status { role: Role::Leader, ..Status::default() }, &[]);
     let by_clock: Arc<[LeaseId]> = (1..=40).map(|id| LeaseId(id * 17 % 41)).collect();
     let by_id: Arc<[LeaseId]> = (1..=40).map(LeaseId).collect();
-    // An order from a moment at which lease 41 was not revoked and lease 40 not granted.
+    // The leader's order is from a moment when lease 41 was not yet revoked, and lease 40 not yet granted.
     let other_moment = by_clock.iter().copied().filter(|id| id.0 != 40);
     let other_moment: Arc<[LeaseId]> = [LeaseId(41)].into_iter().chain(other_moment).collect();
     let newest_last: Arc<[LeaseId]> =
@@ -441,7 +441,7 @@ fn resuming_watchers_share_a_turn_and_none_starves() {
 }
 
 #[test]
-fn the_keys_of_a_lease_wait_for_what_the_leader_has_applied() {
+fn the_keys_of_a_lease_are_read_only_after_catching_up_with_the_leader() {
     let mut rig = Rig::new(0, 2048);
     let id = LeaseId(7);
     rig.apply(Op::LeaseGrant { id, ttl: 60 });
@@ -459,7 +459,7 @@ fn the_keys_of_a_lease_wait_for_what_the_leader_has_applied() {
     rig.apply(put(1));
     rig.publish();
     assert!(rig.answers().is_empty(), "one entry is missing yet");
-    // The first call's time is over.
+    // The first call times out.
     rig.now = rig.now + Limits::default().request_timeout - Duration::from_secs(2);
     let late = rig.taken();
     assert_eq!(late, [(StreamId(1), Err(Rejection::Timeout))]);
@@ -502,7 +502,7 @@ fn linearizable_get(number: usize) -> Query {
 }
 
 #[test]
-fn what_the_driver_never_answers_is_refused_late() {
+fn a_request_that_the_driver_never_answers_times_out() {
     let mut rig = Rig::new(1, 2048);
     rig.ask(1, put_query(0));
     rig.ask(2, linearizable_get(0));
@@ -523,7 +523,7 @@ fn what_the_driver_never_answers_is_refused_late() {
 }
 
 #[test]
-fn a_hand_over_that_its_heir_never_takes_is_refused_late() {
+fn move_leader_times_out_if_the_target_never_becomes_leader() {
     let heir = MemberId(2);
     let mut rig = Rig::among(&[MEMBER, heir], Limits::default(), HashChecks::default());
     let led_by = |leader, role| Status { leader: Some(leader), role, ..Status::default() };
@@ -546,7 +546,7 @@ fn a_hand_over_that_its_heir_never_takes_is_refused_late() {
 }
 
 #[test]
-fn more_than_may_wait_is_refused() {
+fn calls_beyond_the_limit_of_waiting_calls_are_refused() {
     let limits = Limits { pending_commands_max: 4, edge_slice_keys: 8, ..Limits::default() };
     let mut rig = Rig::with_limits(100, limits);
     let refused = |rig: &mut Rig| {
@@ -577,7 +577,7 @@ fn more_than_may_wait_is_refused() {
 }
 
 #[test]
-fn what_is_cancelled_before_its_read_index_comes_is_not_read() {
+fn a_read_that_is_cancelled_before_its_read_index_arrives_is_skipped() {
     let mut rig = Rig::new(300, 64);
     rig.ask(1, Query::Range(Range::of(all())));
     let index = rig.asked();
@@ -589,7 +589,7 @@ fn what_is_cancelled_before_its_read_index_comes_is_not_read() {
 }
 
 #[test]
-fn a_cancelled_call_is_not_answered_and_leaves_nothing() {
+fn a_cancelled_call_is_not_answered_and_leaves_no_state_behind() {
     let mut rig = Rig::new(300, 64);
     rig.ask(1, list());
     rig.ask(2, put_query(0));

@@ -1,9 +1,9 @@
-//! The watch streams of an edge: creates their watchers, and passes each publication to the [`Hub`].
+//! The watch streams of an edge: creates their watchers, and passes each published state to the [`Hub`].
 //!
 //! Laws:
 //!  1. A new watcher needs the permission to read its keys.
-//!  2. A watcher that meets a damaged value waits for the repair as long as a range does. Then it is
-//!     cancelled with a reason. It never gets an event from behind the damage.
+//!  2. A watcher that meets a damaged value waits for the repair as long as a range does. Then it
+//!     is cancelled with a reason. It never gets an event that follows the damaged one.
 //!
 //! Leaves out which watcher gets which event (the hub), and requests that wait for their token
 //! ([`super::calls`]).
@@ -30,12 +30,12 @@ use super::repair_wait::{REPAIR_RETRY, RepairWait};
 use super::state::MemberState;
 use crate::auth::Credential;
 
-/// The hub of an edge, with the rules that tie it to permissions and snapshots.
+/// The edge's hub (its table of watchers), combined with permission checks and snapshots.
 pub(super) struct Watches {
     pub hub: Hub,
     /// The streams whose last poll has met damage.
     damaged: BTreeMap<WatchStreamId, RepairWait>,
-    /// When they are polled again.
+    /// When the streams in `damaged` are polled again.
     retry_at: Instant,
     patience: Duration,
 }
@@ -47,7 +47,8 @@ impl Watches {
         Watches { hub, damaged: BTreeMap::new(), retry_at: Instant::NEVER, patience }
     }
 
-    /// Appends the next responses of a stream to `out` (law 2).
+    /// Appends the next responses of a stream to `out`. At a damaged value, the stream waits for
+    /// the repair (law 2).
     ///
     /// # Errors
     /// The state cannot be read, and no repair can help.
@@ -83,7 +84,7 @@ impl Watches {
         }
     }
 
-    /// When there is work without a turn of the driver.
+    /// The next time at which the watches have work, even if the driver has no turn.
     pub fn deadline(&self) -> Instant {
         self.hub.deadline().min(self.retry_at)
     }
@@ -93,8 +94,8 @@ impl Watches {
         self.hub.close(stream);
     }
 
-    /// Takes a request whose caller can be identified. As in etcd, a negative start revision is
-    /// refused before the permission is checked, and everything else after.
+    /// Handles a request whose caller can be identified. As in etcd, a negative start revision is
+    /// refused before the permission check. All other checks follow the permission check.
     pub fn request(
         &mut self,
         stream: WatchStreamId,
@@ -132,9 +133,9 @@ impl Watches {
         self.hub.preload(previous.mark().revision, newest)
     }
 
-    /// After a compaction, gives the hub a state that still has the compacted changes. Only a
-    /// checkpoint removes records. So that is the new state, unless the edge has skipped a
-    /// checkpoint since the `previous` one.
+    /// After a compaction, gives the hub a snapshot that still has the compacted changes. Only a
+    /// checkpoint removes records. So the newest snapshot is used, unless a checkpoint lies between
+    /// it and `previous`.
     pub fn keep_state(&mut self, previous: Snapshot, state: &MemberState) {
         let (newest, first) = (state.snapshot(), previous.mark().compacted);
         if newest.mark().compacted > first {

@@ -32,7 +32,6 @@ use holdfast_storage::snapshot::Snapshot;
 
 use super::maintenance::hashes::HashSlice;
 
-/// The remaining work for an answer.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost each get an allocation")]
 pub(super) enum ReadWork {
@@ -43,13 +42,13 @@ pub(super) enum ReadWork {
     Piece(Box<PieceWork>),
     /// Previous pairs for watchers. No call waits for them.
     Preload(Preload),
-    /// History for watchers. No call waits for it.
+    /// Past events for watchers. No call waits for them.
     History(EventLoad),
     HashKv(HashKv, Audience),
     Hash(HashAll),
     /// The hash of a compaction, for a call. It is read from a snapshot of its own.
     CompactionHash(UnfinishedHash, Audience),
-    /// A part of such a hash in the background. No call waits for it.
+    /// A part of a compaction's hash, computed in the background. No call waits for it.
     HashSlice(Box<HashSlice>),
     /// The leases. Before they are listed, `attached` checks that the caller may read all keys that
     /// are attached to leases.
@@ -69,7 +68,7 @@ pub(super) enum ReadWork {
     },
 }
 
-/// The read of a piece, from a state of its own.
+/// The read of one piece of a long message, from the state in `view`.
 pub(super) struct PieceWork {
     pub read: PieceRead,
     pub asked: Unread,
@@ -86,10 +85,10 @@ impl fmt::Debug for PieceWork {
 /// The leader's order is from another moment, so it may lack some of them or have others.
 #[derive(Debug)]
 pub(super) enum LeasesLeft {
-    /// The leader's order, the number of its leases that were looked up, and those of them that are
+    /// The lease ids in the leader's order, how many of them were looked up, and the ids that are
     /// in the answer.
     InOrder(Arc<[LeaseId]>, usize, HashSet<LeaseId>),
-    /// The leases of the snapshot from this id on, except for these.
+    /// The snapshot's leases from the given id on, except for those in the set.
     ById(LeaseId, HashSet<LeaseId>),
     Nothing,
 }
@@ -151,7 +150,7 @@ pub(super) struct Lease {
 }
 
 impl ReadWork {
-    /// The read's ticket for memory, if its last step has stopped for lack of memory.
+    /// The read's ticket in the queue for memory, if its last step has stopped for lack of memory.
     pub fn starved(&self) -> Option<u64> {
         match self {
             ReadWork::Range(scan) => scan.starved(),
@@ -252,7 +251,6 @@ impl ReadWork {
     }
 }
 
-/// Initial capacity of a list of leases or of a lease's keys.
 const LIST_BYTES: usize = 512;
 
 /// Checks the permissions for attached keys. Returns true when all were checked.

@@ -1,10 +1,11 @@
 //! The open connections that peers have dialled. One of them may carry this member's messages, too.
 //!
-//! Leaves out when that happens (`dialler.rs`).
+//! `dialler.rs` decides when such a connection is used for sending.
 //!
-//! Law: a caller gets messages only if it knows protocol 10, and its Hello says that it is no clone. A peer that
-//! this member would dial only with TLS gets them only over TLS. A member's process must name one of its listed
-//! URLs, because a copy of its disk on another machine would otherwise take its place without a dial.
+//! Law: a caller (a peer that has dialled) gets messages only if it knows protocol 10, and its
+//! Hello says that it is no clone. A peer that this member would dial only with TLS gets them only
+//! over TLS. The caller must also name one of its URLs in the member list. Otherwise a copy of its
+//! disk on another machine could take its place without being dialled.
 //!
 //! Worked example: the disk of n2 starts under another name, and dials n1 while n2 is down. Its Hello says that it
 //! may be a clone. n1 answers its pings, and sends it nothing else.
@@ -31,9 +32,9 @@ pub(super) struct Caller {
     /// Why this member must not send messages over this connection: the peer runs an earlier release,
     /// the peer may be a clone, or the connection lacks the TLS that the peer's URLs demand.
     lack: Option<&'static str>,
-    /// The addresses that its Hello names.
+    /// The addresses in the caller's Hello.
     named: Vec<String>,
-    /// When it has last sent bytes, before it was chosen.
+    /// When the caller last sent bytes. Not updated once its connection is chosen for sending.
     pub heard_at: Cell<Instant>,
     chosen: Notify,
     ended: Notify,
@@ -41,7 +42,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Why it must get no messages over this connection. `member update` may change that.
+    /// Why the caller must get no messages over this connection. `member update` may change that.
     pub fn obstacle(&self, queue: &Queue) -> Option<&'static str> {
         let listed = &queue.places.borrow().listed;
         let is_listed = listed.is_empty() || listed.iter().any(|place| self.named.contains(place));
@@ -98,7 +99,7 @@ impl<'a> Call<'a> {
         Call { peers, peer, queue, caller }
     }
 
-    /// Notes the bytes of a read, and of the answer to it.
+    /// Records the bytes received in one read, and the bytes sent in reply.
     pub fn note_traffic(&self, now: Instant, received: usize, sent: usize) {
         self.queue.tally.received_bytes.add(received as u64);
         self.queue.tally.sent_bytes.add(sent as u64);
@@ -108,7 +109,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns when the connection is to carry this member's messages.
+    /// Waits until the connection is chosen to carry this member's messages.
     pub async fn chosen(call: Option<&'a Call<'a>>) -> &'a Call<'a> {
         let Some(call) = call else { return std::future::pending().await };
         call.caller.chosen.notified().await;

@@ -1,7 +1,9 @@
-//! Remembers the address of a *twin*: a second process with a peer's id, such as a clone of its machine.
+//! Remembers the address of a *clone*: a second process with a peer's id, such as one on a copy of
+//! the peer's machine.
 //!
-//! A twin is *proven* when the peer answers while the twin runs. The twin may start again while the peer is down,
-//! and would then look like the peer at a new address. So its address stays refused until the member list has it.
+//! A clone is *proven* when the real peer answers while the clone runs. The clone may restart while
+//! the peer is down, and would then look like the peer at a new address. So the clone's address
+//! stays refused until the member list has it.
 
 use holdfast_core::id::Incarnation;
 use holdfast_net::peer::Refusal;
@@ -10,8 +12,8 @@ const PROVEN: Refusal = Refusal::Twin { is_proven: true };
 
 #[derive(Default)]
 pub(super) struct Clones {
-    /// The run and the URLs of the last twin. They are noted before the proof, because a twin gives the peer's
-    /// URLs in place of its own once any member has refused it as proven.
+    /// The incarnation and the URLs of the last suspected clone. They are recorded early, because a
+    /// clone advertises the real peer's URLs once any member has refused it as a proven clone.
     suspect: Option<(Incarnation, Vec<String>)>,
     proven_urls: Option<Vec<String>>,
 }

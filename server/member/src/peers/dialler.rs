@@ -6,10 +6,10 @@
 //!     could displace an original that can be dialled.
 //!  2. The peer is not dialled while its own connection is in use. So messages never change from one open
 //!     connection to another, and no second process can answer.
-//!  3. The peer's process has ended if the address refuses connections at which the peer was lost, and the
-//!     connections that the peer has dialled are closed, too. If the peer's own connection was in use, the
-//!     process has ended if it has closed that connection and does not dial again at once. The core gets
-//!     all messages of the peer before that report.
+//!  3. The peer's process counts as ended if its last address refuses connections, and all
+//!     connections that the peer has dialled are closed. If this member was sending over the peer's
+//!     connection, the process counts as ended if it closes that connection and does not redial at
+//!     once. The core gets all messages of the peer before it is told of the end.
 //!
 //! Price: behind a firewall that drops packets, a member that has just started sends its first message after
 //! six seconds.
@@ -36,12 +36,12 @@ use crate::driver::DriverInput;
 /// ends, its port may take connections for a moment longer.
 const RETRY_SOON_MS: [u64; 6] = [0, 1, 4, 10, 20, 40];
 
-/// The time after which a dial without an answer may be given up for a caller. Also the longest wait for
-/// a caller to return.
+/// The timeout of an unanswered dial while a connection dialled by the peer is available. Also the
+/// longest wait for the peer to redial.
 const HURRY: Duration = Duration::from_secs(1);
 
-/// The rounds that must fail while a peer calls. The first one may have begun before the call, or may have
-/// left from an address that the certificate lacks.
+/// How many rounds of dials must fail before the peer's own connection is used. The first round may have
+/// begun before the peer dialled, or may have used a source address that the certificate lacks.
 const MISSES: u8 = 2;
 
 pub(super) struct Dialler<R> {
@@ -55,13 +55,13 @@ pub(super) struct Dialler<R> {
     lost_at: Option<Instant>,
     /// The pauses before the next attempts.
     pauses: std::slice::Iter<'static, u64>,
-    /// The places that are dialled next from the address that this member advertises.
+    /// The peer's addresses whose next dial uses this member's advertised address as its source.
     from_own: BTreeSet<String>,
     /// Why the last dial has failed.
     error: String,
     /// Whether a whole round has failed since the last dialled connection.
     has_failed: bool,
-    /// The failed rounds in a row that have ended with a caller.
+    /// The number of consecutive failed rounds at whose end a connection dialled by the peer was open.
     misses: u8,
 }
 
@@ -107,7 +107,8 @@ impl<R: Runtime> Dialler<R> {
             self.runtime.sleep(Duration::from_millis(*pause)).await;
             let is_recent = self.lost_at.is_some_and(|at| self.runtime.now().since(at) < RETRY);
             if let Some(place) = self.lost.as_ref().filter(|_| is_recent) {
-                // The others may be out of reach, so that trying them takes seconds.
+                // Retry only the lost address. The other addresses may be unreachable, and take
+                // seconds to try.
                 places = vec![place.clone()];
             }
         }
@@ -139,22 +140,24 @@ impl<R: Runtime> Dialler<R> {
         let (begun, link) = (runtime.now(), peers.link(Role::Dialer, Some(peer)));
         Talk::new(peers, runtime, peer, &self.queue, link).run(stream).await;
         let (was_open, now) = (peers.hang_up(peer, &self.queue), runtime.now());
-        // A source that has worked is kept. After a failure the other one is tried.
+        // Keep a source address that has worked. After a failure, alternate between the default and
+        // the advertised one.
         self.from_own.extend((was_open == source.is_some()).then(|| place.to_owned()));
         if !was_open {
             return Err(Unreached::Otherwise("the handshake has failed".into()));
         }
         self.queue.places.borrow_mut().reached = Some(place.to_owned());
         (self.lost, self.lost_at) = (Some(place.to_owned()), Some(now));
-        // A peer may close each connection after the greeting.
+        // Retry quickly only if the connection has lasted, because a peer may close each one after
+        // the handshake.
         if now.since(begun) >= RETRY {
             self.pauses = RETRY_SOON_MS.iter();
         }
         Ok(())
     }
 
-    /// Returns when a caller should not wait for a silent dial any longer. An unknown process must wait until
-    /// one round has had its whole time.
+    /// Returns when an unanswered dial should be given up in favour of a connection that the peer has
+    /// dialled. If that connection is from an unknown process, a whole round of dials must fail first.
     async fn lose_patience(&self) {
         let is_known =
             |caller: &Caller| self.queue.last_run.get() == Some(caller.hello.incarnation);
@@ -167,8 +170,9 @@ impl<R: Runtime> Dialler<R> {
         }
     }
 
-    /// The newest caller, if possible one that may get messages. The connections of a process that has ended
-    /// may stay open for a while, so a caller counts only if it has sent something since the last loss.
+    /// The newest connection that the peer has dialled, preferring those that may carry messages.
+    /// Connections of a dead process may stay open for a while, so only those count that have
+    /// received bytes since the last connection loss.
     fn caller(&self) -> Option<Rc<Caller>> {
         let (callers, admission) = (self.queue.callers.borrow(), self.peers.admission.borrow());
         let living = callers.iter().filter(|caller| {
@@ -178,7 +182,8 @@ impl<R: Runtime> Dialler<R> {
         living.max_by_key(|caller| caller.obstacle(&self.queue).is_none()).cloned()
     }
 
-    /// After a failed round: sends over the peer's own connection if law 1 allows that, until it ends.
+    /// After a failed round of dials, sends over the peer's own connection until it ends, if enough
+    /// rounds have failed (law 1).
     async fn fall_back(&mut self) {
         let caller = self.caller();
         self.has_failed = true;
@@ -206,7 +211,8 @@ impl<R: Runtime> Dialler<R> {
         }
     }
 
-    /// Waits until the process of an ended connection dials again. Reports if it has ended (law 3).
+    /// Waits until the peer's process redials after its connection has ended. Tells the core if the
+    /// process has ended (law 3).
     async fn await_return(&self, before: &Caller, end: End) -> Option<Rc<Caller>> {
         let has_returned = |caller: &Rc<Caller>| {
             caller.obstacle(&self.queue).is_none()
@@ -221,7 +227,7 @@ impl<R: Runtime> Dialler<R> {
                 self.queue.has_dialled.notified().await;
             }
         };
-        // The news of the loss, TCP, TLS and the Hello take up to four round trips.
+        // Noticing the loss, the TCP and TLS handshakes and the Hello take up to four round trips.
         let patience = HURRY.min(RETRY + self.queue.tally.last_round_trip.get() * 4);
         let next = tokio::select! {
             biased;

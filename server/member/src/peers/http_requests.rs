@@ -1,4 +1,4 @@
-//! Passes HTTP/1 requests at a peer URL to the server of its pages.
+//! Passes HTTP/1 requests that arrive at a peer URL to the HTTP handler.
 //!
 //! Laws: (1) with TLS, a request arrives only after the same handshake and checks as a member's
 //! greeting; (2) its connection counts among those whose other end has not identified itself, and
@@ -17,16 +17,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::strangers::Stranger;
 use super::{ONE_TOO_MANY, Peers, SILENCE};
 
-/// A connection of any kind.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 /// Serves HTTP/1 at the peer URLs.
 pub trait PeerHttpHandler {
-    /// Answers one request. `first` has the bytes that were already read. The result is a warning
-    /// for the log, if the request does not belong here.
-    /// Calls `identified` if the other end is an etcd of this cluster. The limits of law 2 end then.
+    /// Answers one request. `first` has the bytes that were already read. Returns a warning for the
+    /// log if the request does not belong here. Calls `identified` if the other end is an etcd of
+    /// this cluster, which lifts the limits for unidentified connections (law 2).
     fn serve<'a>(
         &'a self,
         io: &'a mut dyn Duplex,
@@ -36,15 +35,15 @@ pub trait PeerHttpHandler {
 }
 
 impl Peers {
-    /// Sets the server of pages. Without one, each HTTP request is refused.
+    /// Sets the HTTP handler. Without one, each HTTP request is refused.
     #[doc(hidden)]
     pub fn set_http(&self, http_requests: Box<dyn PeerHttpHandler>) {
         // Called once. A second call would have no effect.
         let _ = self.http_requests.set(http_requests);
     }
 
-    /// Whether the first read of a connection begins a request for a page. A method may arrive in
-    /// parts.
+    /// Whether the first bytes of a connection begin an HTTP request. The method's name may still
+    /// be incomplete.
     pub(super) fn is_http(&self, first: &[u8]) -> bool {
         let is_http = match sniff(first) {
             Sniffed::Http1 => true,

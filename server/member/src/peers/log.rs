@@ -4,8 +4,8 @@
 //! Laws:
 //!  1. A peer is *active* from its first answer to a ping. Its Hello is not enough, because a refusal
 //!     may follow. A script would then take a removed member for a present one.
-//!  2. A dialled connection is tried again all the time. So each reason for its failure is logged once,
-//!     until the peer is active again.
+//!  2. A failed dial is retried all the time. So each reason for a failure is logged once, until
+//!     the peer is active again.
 //!  3. Warnings about accepted connections have a rate limit, because anyone who reaches the port can
 //!     cause them.
 //!
@@ -23,8 +23,8 @@ use tracing::{info, warn};
 use super::{Peers, Queue, SILENCE};
 use crate::identity::Hex;
 
-/// Warnings about accepted connections are limited to one a second. This many seconds' worth may
-/// come at once.
+/// Warnings about accepted connections are limited to one a second. A burst may use up this much
+/// time in advance.
 const COMPLAINTS_BURST: Duration = Duration::from_secs(10);
 
 /// Most reasons that are remembered for one peer. The oldest one is forgotten first.
@@ -99,7 +99,6 @@ impl Peers {
         }
     }
 
-    /// Warns of the error that has ended a dialled connection.
     pub(super) fn log_dialled_error(&self, peer: MemberId, error: &LinkError) {
         if self.complain(peer, &error.to_string())
             && let LinkError::RefusedBy(Refusal::Cluster(other)) = error
@@ -116,7 +115,6 @@ impl Peers {
         }
     }
 
-    /// Warns of the error that has ended an accepted connection.
     pub(super) fn log_accepted_error(
         &self,
         runtime: &impl Runtime,
@@ -137,7 +135,7 @@ impl Peers {
         self.complain_limited(runtime, peer, &error.to_string());
     }
 
-    /// Warns about a dialled connection, by law 2. Returns whether the reason is new.
+    /// Warns about a dialled connection, once for each reason (law 2). Returns whether the reason is new.
     pub(super) fn complain(&self, peer: MemberId, why: &str) -> bool {
         let mut complained = self.complained.borrow_mut();
         let reasons = complained.entry(peer).or_default();
@@ -150,7 +148,8 @@ impl Peers {
         true
     }
 
-    /// Warns about an accepted connection, by law 3. `peer` is the id that the other end claims.
+    /// Warns about an accepted connection, within the rate limit (law 3). `peer` is the id that the
+    /// other end claims.
     pub(super) fn complain_limited(
         &self,
         runtime: &impl Runtime,

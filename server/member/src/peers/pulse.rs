@@ -1,7 +1,7 @@
 //! Keeps a slow connection from counting as silent while its bytes arrive.
 //!
-//! Pings and heartbeats wait behind all earlier messages of their connection. So the receiving end
-//! gives the signs of life that these would have caused.
+//! Pings and heartbeats are queued behind all earlier messages of their connection. So the receiver
+//! acts as if they had arrived: it sends pongs, and tells its driver that the peer is alive.
 //!
 //! Laws:
 //!  1. A connection on which messages arrive gets a Pong at least every [`PONG_EVERY`].
@@ -27,7 +27,7 @@ const NOTICE_EVERY: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub(super) struct Pulse {
     answered: Option<Instant>,
-    /// The first read of the incomplete message, or the last notice about it.
+    /// When the incomplete message began to arrive, or when the driver was last told of it.
     noticed: Option<Instant>,
 }
 
@@ -44,7 +44,7 @@ impl Pulse {
         self.notice(now, link, events, peers);
     }
 
-    /// Law 1.
+    /// Sends a pong if nothing was sent for too long (law 1).
     fn answer(&mut self, now: Instant, link: &mut Link) {
         if link.output_len() == 0 && self.answered.is_some_and(|at| now.since(at) >= PONG_EVERY) {
             link.pong();
@@ -54,7 +54,7 @@ impl Pulse {
         }
     }
 
-    /// Law 2.
+    /// Tells the driver periodically that a message is still arriving (law 2).
     fn notice(&mut self, now: Instant, link: &Link, events: &[LinkEvent], peers: &Peers) {
         let Some(peer) = link.peer().filter(|_| events.is_empty()) else {
             self.noticed = None;

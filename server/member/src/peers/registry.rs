@@ -3,9 +3,9 @@
 //! Leaves out the connections themselves.
 //!
 //! Laws:
-//!  1. A member in the replicated state is dialled at its peer URLs there, then at those that it
-//!     names itself, then where it was reached last. Only directly after a loss, the last place
-//!     comes first. A removed member is not dialled. New URLs do not end a connection that works.
+//!  1. A member in the replicated state is dialled at its listed peer URLs, then at the URLs that it names
+//!     itself, then at the address that worked last. Directly after a connection is lost, that last
+//!     address comes first. A removed member is not dialled. New URLs do not end a connection that works.
 //!  2. A peer that the state does not list is dialled at the URLs that it names, until the state
 //!     says that it was removed. There are at most [`REMOTES_MAX`] of these peers.
 //!  3. [`Admission`](holdfast_core::fencing::admission::Admission) decides which peers are refused.
@@ -34,7 +34,8 @@ use crate::takeover::EtcdLinks;
 /// Maximum number of connected peers that the state does not list.
 const REMOTES_MAX: usize = 16;
 
-/// Maximum number of claims that wait for a turn. A process repeats its claim.
+/// Maximum number of claims (requests to replace a member) that wait for a turn. Senders retry
+/// dropped ones.
 const CLAIMS_MAX: usize = 16;
 
 impl Peers {
@@ -57,12 +58,12 @@ impl Peers {
         self.set_membership(membership);
     }
 
-    /// Judges peers by these members from now on.
+    /// Sets the members against which peers are checked for admission.
     pub(crate) fn set_membership(&self, membership: Membership) {
         self.admission.borrow_mut().set_membership(membership);
     }
 
-    /// Takes the cluster's first members from a state, if the member has started without its own.
+    /// Reads the cluster's initial members from `state`, if this member has started without that list.
     pub(crate) fn adopt_genesis(&self, state: &dyn holdfast_core::store::View) {
         if self.genesis.borrow().is_empty() {
             self.genesis
@@ -70,13 +71,13 @@ impl Peers {
         }
     }
 
-    /// Judges peers by these facts from now on.
+    /// Sets the facts from the log against which peers are checked for admission.
     pub(crate) fn set_log_facts(&self, facts: &LogFacts) {
         self.admission.borrow_mut().set_log_facts(facts);
     }
 
-    /// Adds members that were reported by others, with their URLs. The state of a member that is
-    /// just beginning may be older.
+    /// Adds members that other members have reported, with their URLs. The state of a new member
+    /// may be older than these reports.
     pub fn introduce<R: Runtime>(self: &Rc<Peers>, runtime: &R, members: &[Member]) {
         let own = self.local.borrow().member;
         for member in members.iter().filter(|member| member.id != own) {
@@ -100,7 +101,6 @@ impl Peers {
         self.etcd.get().map(|links| &**links)
     }
 
-    /// Whether any peer may be an etcd.
     pub(super) fn has_etcd(&self) -> bool {
         self.queues.borrow().keys().any(|peer| self.etcd_for(*peer).is_some())
     }
@@ -116,7 +116,6 @@ impl Peers {
         self.etcd().filter(|links| links.may_be_etcd(peer) && !is_own())
     }
 
-    /// This member's end of a new connection.
     pub(super) fn link(&self, role: Role, expect: Option<MemberId>) -> Link {
         let (admission, mut local) = (self.admission.borrow(), self.local.borrow().clone());
         local.urls = admission.listed_urls().map_or(local.urls, <[_]>::to_vec);
@@ -143,13 +142,13 @@ impl Peers {
         })
     }
 
-    /// Whether the other end has dialled, and is not the process that counts as its member.
+    /// Whether the other end has dialled, and is a clone: a second process under a member's id.
     pub(super) fn is_clone(&self, link: &Link) -> bool {
         let caller = link.peer().filter(|_| link.role() == Role::Acceptor);
         caller.is_some_and(|peer| self.admission.borrow().is_clone(peer, link.peer_run()))
     }
 
-    /// Adds to `objection` the refusal of an address at which a clone of the peer has run (`twins.rs`).
+    /// Returns `objection`, or else a refusal if a clone of the peer has run at these URLs (`clones.rs`).
     pub(super) fn remember_clones(
         &self,
         objection: Option<Refusal>,
@@ -184,7 +183,8 @@ impl Peers {
         self.tell(DriverInput::Refused { peer, why });
     }
 
-    /// Notes where a peer can be dialled that has connected. Refuses it if there is no room for it.
+    /// Records the URLs of a peer that has connected. Refuses an unknown peer that names no URL, or
+    /// exceeds the limit for unlisted peers.
     pub(super) fn welcome<R: Runtime>(
         self: &Rc<Peers>,
         runtime: &R,
@@ -202,7 +202,7 @@ impl Peers {
         None
     }
 
-    /// Answers a process that has no data, and keeps its claim if it makes one.
+    /// Answers a process that has no data. If it asks to replace a member, queues that request.
     pub(super) fn answer_inquiry(&self, link: &mut Link, has_certificate: bool) {
         let Some(question) = link.question() else { return link.tell_roster(&self.roster()) };
         let (cluster, mut claims) = (self.local.borrow().cluster, self.claims.borrow_mut());
@@ -215,7 +215,6 @@ impl Peers {
         link.tell_listing(&self.admission.borrow().listing(cluster, self.genesis.borrow().clone()));
     }
 
-    /// Takes the claims that have arrived since the last call.
     pub(crate) fn take_claims(&self) -> Vec<Claim> {
         self.claims.take()
     }

@@ -65,7 +65,7 @@ impl Peers {
         self.reach(runtime, peer, place, None).await.ok()
     }
 
-    /// The source address of law 3 for a connection to `place`.
+    /// This member's advertised address, as the source address of a connection to `place` (law 3).
     pub(super) fn own_address(&self, place: &str) -> Option<IpAddr> {
         let local = self.local.borrow();
         let addresses = local.urls.iter().map(|url| address_of(url).parse::<SocketAddr>());
@@ -114,7 +114,6 @@ impl Peers {
     }
 }
 
-/// The protection of an accepted connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Security {
     Plain,
@@ -123,12 +122,10 @@ pub(super) enum Security {
     Certified,
 }
 
-/// Why there is no connection to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Unreached {
-    /// The address refuses connections.
     Refused,
-    /// It does not answer, or TLS has failed.
+    /// The address does not answer, or TLS has failed.
     Otherwise(String),
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Strangers {
     pub max: Cell<usize>,
 }
 
-/// One of these connections. It counts until it is dropped.
+/// A connection whose other end has not identified itself. It counts until it is dropped.
 pub(super) struct Stranger<'a> {
     all: &'a Strangers,
     displaced: Rc<Notify>,
@@ -33,7 +33,6 @@ impl Strangers {
         self.open.borrow().len()
     }
 
-    /// Counts a new connection.
     pub fn enter(&self) -> Stranger<'_> {
         let (mut open, displaced) = (self.open.borrow_mut(), Rc::new(Notify::new()));
         if open.len() >= self.max.get() {
@@ -45,7 +44,6 @@ impl Strangers {
 }
 
 impl Stranger<'_> {
-    /// Returns when the connection must be closed.
     pub async fn displaced(&self) {
         self.displaced.notified().await;
     }

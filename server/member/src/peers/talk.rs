@@ -4,8 +4,8 @@
 //!  1. Reading goes on while a write waits. Otherwise two members that send much over one connection
 //!     would wait for each other.
 //!  2. A process that may be a clone takes no message over a connection that it has dialled.
-//!  3. A process dials again when that doubt begins or ends, unless the peer has dialled it. The peer
-//!     learns of the change from the new Hello.
+//!  3. A process redials when it begins or ceases to suspect that it is a clone, unless the peer
+//!     has dialled it. The peer learns of the change from the new Hello.
 //!
 //! Worked example: n1 sends to n3 over the connection of n3. n2 tells n3 that another process runs under
 //! its id. n3 closes the connection, and says in its next Hello that it may be a clone.
@@ -24,7 +24,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use super::pulse::Pulse;
 use super::{FELL_SILENT, Peers, Queue, READ_BYTES, SILENCE, WRITE_BYTES, write};
 
-/// The period of pings.
 const PING_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum number of bytes in one read, while the other end sends no messages.
@@ -33,7 +32,6 @@ const ANSWER_BYTES: usize = 16 << 10;
 const UNDIALLED: &str = "the peer cannot dial this member, and sends over the connection that this member \
                          has dialled; check this member's peer URLs and the firewalls";
 
-/// How a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     /// The other end has closed or reset it.
@@ -50,7 +48,7 @@ pub(super) struct Talk<'a, R> {
     link: Link,
     buffer: Vec<u8>,
     pulse: Pulse,
-    /// Since when the other end owes an answer: first to the handshake, then to a ping.
+    /// Since when this member has waited for an answer: first to the handshake, then to a ping.
     asked: Option<Instant>,
 }
 
@@ -114,12 +112,11 @@ impl<'a, R: Runtime> Talk<'a, R> {
         }
     }
 
-    /// Moves the queued messages into the output of the link.
     fn encode_queued(&mut self) {
         for message in self.queue.messages.borrow_mut().drain(..) {
             match self.link.send(&message) {
-                // `TooOld`: the peer knows no comparison of hashes, or no repair. It is treated like
-                // one that is not connected.
+                // `TooOld`: the peer's release lacks this message (hash comparison or repair). The
+                // message is dropped, as for a disconnected peer.
                 Ok(()) | Err(SendError::TooOld) => {}
                 Err(SendError::TooLarge | SendError::NotOpen) => {
                     self.peers
@@ -145,7 +142,8 @@ impl<'a, R: Runtime> Talk<'a, R> {
         }
     }
 
-    /// Law 1. The answers to pings wait in the link meanwhile, so their size is limited.
+    /// Keeps reading while a write is blocked (law 1). Stops if too many answers to pings pile up
+    /// in the link's output.
     async fn keep_reading(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> End {
         while self.link.output_len() < WRITE_BYTES {
             let read = reader.read(&mut self.buffer).await;
@@ -156,7 +154,6 @@ impl<'a, R: Runtime> Talk<'a, R> {
         std::future::pending().await
     }
 
-    /// Handles the result of a read into the buffer.
     fn take(&mut self, read: io::Result<usize>) -> Result<(), End> {
         let Talk { peers, peer, queue, .. } = *self;
         let read = match read {
@@ -175,7 +172,7 @@ impl<'a, R: Runtime> Talk<'a, R> {
         let mut events = Vec::new();
         self.link.receive(&self.buffer[..read], &mut events);
         if self.link.is_shared() && self.may_be_clone() {
-            return Err(End::GivenUp); // law 2
+            return Err(End::GivenUp); // law 2: a possible clone takes no messages here
         }
         if self.link.is_shared() || self.link.role() == Role::Acceptor {
             self.pulse.note_read(self.runtime.now(), &mut self.link, &events, peers);
@@ -201,7 +198,7 @@ impl<'a, R: Runtime> Talk<'a, R> {
                     let cluster = self.peers.local.borrow().cluster;
                     return Err(LinkError::Refused { why, cluster, peer });
                 }
-                // Its answer shows that the peer has accepted this member.
+                // The answer to this ping shows that the peer has accepted this member.
                 self.link.ping();
                 self.queue.tally.pinged(self.runtime.now());
                 self.peers.connect_to(peer, self.queue, hello);
@@ -226,7 +223,7 @@ impl<'a, R: Runtime> Talk<'a, R> {
         }
     }
 
-    /// Law 3.
+    /// Whether this process must redial, because `may_be_clone` has changed since its Hello (law 3).
     fn is_hello_outdated(&self) -> bool {
         self.link.role() == Role::Dialer
             && self.queue.route.get() != Route::Usual

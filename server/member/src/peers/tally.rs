@@ -2,9 +2,9 @@
 //!
 //! They are plain cells of the driver's thread, which the connections update.
 //!
-//! Worked example: the leader sends m2 a checkpoint of 3 files. Its offer begins a shipment. m2
+//! Worked example: the leader offers m2 a checkpoint of 3 files, which begins a transfer. m2
 //! reports the number of the next file that it needs. When that is 3, m2 has all files, 0 to 2, and
-//! the shipment counts as done.
+//! the transfer counts as done.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -54,12 +54,10 @@ impl Default for PeerTally {
 }
 
 impl PeerTally {
-    /// Counts a ping that was sent.
     pub fn pinged(&self, now: Instant) {
         self.pinged.set(Some(now));
     }
 
-    /// Counts the answer to a ping.
     pub fn ponged(&self, now: Instant) {
         if let Some(since) = self.pinged.take() {
             self.last_round_trip.set(now.since(since));
@@ -67,19 +65,19 @@ impl PeerTally {
         }
     }
 
-    /// Takes a message that this member sends about a snapshot. Returns the snapshot that this
-    /// member receives, once it is complete.
+    /// Counts a snapshot message that this member sends. Returns the snapshot if this member has
+    /// now received all of it.
     pub fn told(&self, now: Instant, transfer: &Transfer) -> Option<Shipped> {
         self.note(now, transfer, &self.sending, &self.receiving)
     }
 
-    /// Takes a message about a snapshot from the peer. Returns the snapshot that the peer receives,
-    /// once it is complete.
+    /// Counts a snapshot message from the peer. Returns the snapshot if the peer has now received
+    /// all of it.
     pub fn heard(&self, now: Instant, transfer: &Transfer) -> Option<Shipped> {
         self.note(now, transfer, &self.receiving, &self.sending)
     }
 
-    /// The sender of an offer sends the snapshot, and the sender of `Have` receives it.
+    /// Counts a snapshot message. An offer comes from the snapshot's sender, and `Have` from its receiver.
     fn note(
         &self,
         now: Instant,
@@ -104,7 +102,6 @@ impl PeerTally {
     }
 }
 
-/// A snapshot that was transferred completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shipped {
     /// Its last entry.
@@ -182,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_counted_on_both_sides_once() {
+    fn a_snapshot_is_counted_once_by_its_sender_and_once_by_its_receiver() {
         let offer = |number| {
             let files = vec![("a".to_owned(), 1), ("b".to_owned(), 1)];
             Transfer::Offer { number, meta: SnapshotMeta::default(), term: Term(1), files }

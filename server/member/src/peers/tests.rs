@@ -147,7 +147,7 @@ async fn greet(far: &mut DuplexStream) {
 }
 
 #[test]
-fn two_members_stay_connected_while_nobody_has_anything_to_say() {
+fn two_idle_members_stay_connected() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
         let (one, two) = (peers(1, &complaints), peers(2, &complaints));
@@ -231,7 +231,7 @@ fn a_full_pipe_without_a_reader_is_given_up() {
 }
 
 #[test]
-fn strangers_who_do_not_say_who_they_are_are_sent_away_and_are_not_many() {
+fn unidentified_connections_time_out_and_are_limited_in_number() {
     on_pipes(async |pipes| {
         let complaints: Rc<Complaints> = Rc::default();
         let one = peers(1, &complaints);
@@ -290,7 +290,7 @@ async fn speak_as(pipes: &Pipes, one: &Rc<Peers>, as_whom: LocalPeer) -> Option<
 }
 
 #[test]
-fn the_removed_and_the_reborn_are_told_so_and_the_unknown_is_taken_in() {
+fn removed_peers_and_peers_that_lost_data_are_refused_and_unlisted_ones_accepted() {
     on_pipes(async |pipes| {
         let complaints: Rc<Complaints> = Rc::default();
         let one = peers(1, &complaints);
@@ -309,7 +309,8 @@ fn the_removed_and_the_reborn_are_told_so_and_the_unknown_is_taken_in() {
         assert_eq!(speak_as(&pipes, &one, local(4)).await, None);
         pipes.sleep(Duration::from_millis(300)).await;
         assert_eq!(pipes.ready.borrow().len(), before);
-        // Its birth is remembered, although the state does not have it yet.
+        // The peer's birth (id of its data directory) is remembered, although the state does not
+        // have it yet.
         let mut reborn = local(4);
         reborn.hello.birth = 78;
         assert_eq!(speak_as(&pipes, &one, reborn).await, Some(Refusal::OtherBirth));
@@ -320,7 +321,7 @@ fn the_removed_and_the_reborn_are_told_so_and_the_unknown_is_taken_in() {
 }
 
 #[test]
-fn a_removed_peer_that_only_pings_is_told_so() {
+fn a_removed_peer_that_only_pings_is_told_that_it_was_removed() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
         one.update(&pipes, members(&[1, 2]));
@@ -433,7 +434,7 @@ fn a_peer_that_refuses_after_its_hello_is_never_active_and_is_logged_once() {
 }
 
 #[test]
-fn a_member_is_looked_for_where_it_should_be_and_where_it_was() {
+fn a_member_is_dialled_at_its_last_address_if_its_listed_url_fails() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
         let one = peers(1, &complaints);
@@ -464,7 +465,7 @@ fn a_member_is_looked_for_where_it_should_be_and_where_it_was() {
 }
 
 #[test]
-fn a_member_is_dialled_where_it_says_that_it_is() {
+fn a_member_is_dialled_at_the_url_that_it_advertises() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
         let one = peers(1, &complaints);
@@ -485,7 +486,7 @@ fn a_member_is_dialled_where_it_says_that_it_is() {
 }
 
 #[test]
-fn the_core_learns_which_peer_says_removed() {
+fn the_core_learns_which_peer_has_refused_this_member_as_removed() {
     on_pipes(async |pipes| {
         let complaints = Rc::default();
         let one = peers(1, &complaints);
@@ -508,7 +509,7 @@ fn the_core_learns_which_peer_says_removed() {
 }
 
 #[test]
-fn the_address_of_a_twin_stays_refused_if_another_peer_has_proven_it_first() {
+fn the_address_of_a_clone_stays_refused_if_another_peer_detected_the_clone_first() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
         one.update(&pipes, members(&[1, 2]));

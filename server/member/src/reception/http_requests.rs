@@ -1,8 +1,7 @@
-//! Brings the requests for pages on HTTP/2 connections to the [`HttpHandler`], which runs on the driver's
-//! thread.
+//! Passes HTTP/2 requests that are not gRPC to the [`HttpHandler`], which runs on the driver's thread.
 //!
-//! Laws: (1) a connection that has asked for a page before the member is ready gets no answer of the
-//! services until then; (2) a connection to a port without gRPC is closed when it is idle.
+//! Laws: (1) a connection that was admitted early for an HTTP request gets no gRPC answer until the
+//! member is ready; (2) a connection to a port without gRPC is closed when it is idle.
 //!
 //! Worked example: a further edge serves a proxy's connection. It answers the puts itself, and sends
 //! `GET /health` through the [`HttpRelay`].
@@ -23,11 +22,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::{HttpHandler, Readiness};
 use crate::config::STREAM_BYTES_MAX;
 
-/// A connection to a port without gRPC is closed after such a period without a request. Scrapers
-/// come once a minute.
+/// The idle timeout of a connection to a port without gRPC. Scrapers come once a minute.
 const IDLE: Duration = Duration::from_secs(300);
 
-/// The queue from the further edges to the gate. Each connection limits its own requests.
+/// The queue from the further edges to the HTTP handler. Each connection limits its own requests.
 pub(crate) struct HttpRelay {
     pub sender: UnboundedSender<HttpRequest>,
     receiver: Cell<Option<UnboundedReceiver<HttpRequest>>>,
@@ -77,7 +75,7 @@ impl Services for WhenReady {
     }
 }
 
-/// Answers a request for a page on a port that serves only gRPC.
+/// Refuses an HTTP request on a port that serves only gRPC.
 pub(super) async fn refuse(request: HttpRequest) {
     let kind = (b"content-type".to_vec(), b"text/plain; charset=utf-8".to_vec());
     let Ok(writer) = request.answer.begin(415, vec![kind]).await else { return };
@@ -86,7 +84,6 @@ pub(super) async fn refuse(request: HttpRequest) {
     }
 }
 
-/// The services of a connection without calls.
 struct NoServices;
 
 impl Services for NoServices {

@@ -3,8 +3,8 @@
 //! Laws:
 //!  1. A connection is closed at once if its kind has reached its limit. Its client can then try
 //!     another member, instead of waiting in the listener's queue.
-//!  2. The disk comes first: while it cannot fill its reserve of descriptors, every new connection is
-//!     closed.
+//!  2. The disk has priority: while it cannot fill its reserve of file descriptors, every new
+//!     connection is closed.
 //!  3. The log gets at most one line in [`WARNING_PAUSE`] for each listener.
 //!
 //! Worked example: 900 clients may be connected, and 1,000 connect. The last 100 are closed, and the
@@ -19,10 +19,8 @@ use holdfast_storage::disk::{Disk, lacks_descriptors};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
-/// The shortest time between two warnings.
 const WARNING_PAUSE: Duration = Duration::from_secs(30);
 
-/// The pause after an error of the listener.
 const RETRY: Duration = Duration::from_millis(50);
 
 const AT_LIMIT: &str = "the limit of connections is reached";
@@ -40,7 +38,7 @@ pub struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// Each connection takes one of `places`. `disk` is the member's.
+    /// Each connection takes one permit of `places`. `disk` is the member's disk.
     pub fn new(
         kind: &'static str,
         places: Arc<Semaphore>,
@@ -49,7 +47,7 @@ impl ConnectionLimit {
         ConnectionLimit { kind, disk, places, refused: 0, next_warning: Instant(0) }
     }
 
-    /// The next connection that may stay. Keep its permit as long as it is open.
+    /// Returns the next connection within the limit. Keep its permit as long as it is open.
     pub async fn accept<R: Runtime>(
         &mut self,
         runtime: &R,

@@ -32,8 +32,9 @@ impl Readiness {
         self.is_ready.get()
     }
 
-    /// Takes the status after a turn. A member that is fenced or has withdrawn refuses calls, so that its
-    /// operator learns the reason. But clients shall not choose it.
+    /// Updates the readiness from the status after a turn. A member that is fenced or cannot follow
+    /// the log answers calls with a refusal, so that its operator learns the reason. But clients
+    /// should not choose that member.
     pub fn follow(&self, status: &Status) {
         let is_withdrawn = status.refusal().is_some();
         if self.is_withdrawn.replace(is_withdrawn) != is_withdrawn {
@@ -41,7 +42,7 @@ impl Readiness {
         }
     }
 
-    /// Whether a new connection gets the server's first bytes without asking.
+    /// Whether a new connection gets the server's HTTP/2 preface before it has sent a call.
     pub(crate) fn greets(&self) -> bool {
         self.is_ready() && !self.is_withdrawn.get()
     }
@@ -56,12 +57,10 @@ impl Readiness {
         self.changed.notified().await;
     }
 
-    /// Whether calls get an answer now.
     pub(crate) fn answers(&self) -> bool {
         self.is_ready() || self.is_withdrawn.get()
     }
 
-    /// Returns when calls get an answer.
     pub async fn wait(&self) {
         if !self.answers() {
             self.changed.notified().await;

@@ -13,7 +13,6 @@ use holdfast_etcdfile::State;
 
 use super::{fault_of, text};
 
-/// Applies requests to a store with the state machine of a member.
 pub struct Applier<'a, S> {
     at: Position,
     machine: Machine,
@@ -28,7 +27,6 @@ impl<'a, S: Store> Applier<'a, S> {
         Applier { at, machine, store, applied: Applied::default() }
     }
 
-    /// The state so far.
     pub fn store(&self) -> &S {
         self.store
     }
@@ -45,7 +43,7 @@ impl<'a, S: Store> Applier<'a, S> {
         Ok(self.applied.result.is_ok())
     }
 
-    /// Raises the alarms of a database. They decide which of the later requests were refused.
+    /// Raises the alarms stored in the database, because they decide which later requests are refused.
     pub fn raise_alarms(&mut self, state: &State) -> Result<(), String> {
         for alarm in &state.alarms {
             let kind = match alarm.kind {
@@ -69,7 +67,7 @@ impl<'a, S: Store> Applier<'a, S> {
         Ok(())
     }
 
-    /// Ends the entry that all requests count as.
+    /// Finishes the single log entry under which all requests were applied.
     pub fn end(mut self) -> Result<(), String> {
         self.machine.end_entry(self.at, self.store);
         fault_of(self.store)

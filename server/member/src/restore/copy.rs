@@ -1,8 +1,8 @@
 //! Copies a restored state. The copy depends only on the data, not on how the state was restored.
 //!
 //! The members of a new cluster may begin with different snapshots of an archive, and apply more or
-//! less of its log. Their states then have the same data, but may count it differently. The copies
-//! are equal in everything.
+//! less of its log. Their states then have the same data, but may differ in their counters. The
+//! copies are equal in everything.
 
 use std::ops::ControlFlow;
 

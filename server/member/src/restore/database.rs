@@ -58,7 +58,7 @@ pub fn import<S: ReadAt>(
     Ok(count)
 }
 
-/// Bytes of a record in etcd's file besides its value, roughly. Only the progress needs them.
+/// The approximate overhead of a record in etcd's file, beside its value. Only used to report progress.
 const RECORD_BYTES: usize = 33;
 
 /// Imports leases, users and roles.

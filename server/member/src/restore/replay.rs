@@ -2,8 +2,8 @@
 //!
 //! Laws:
 //!  1. Every request has the same outcome as in the old cluster.
-//!  2. An entry is applied once, even if several log objects have it. A gap, or a log object of another
-//!     history, is an error. The caller may allow the latter.
+//!  2. An entry is applied once, even if several log objects have it. A gap is an error. So is a
+//!     log object of another history, unless the caller allows that.
 //!  3. No request after the wanted moment is applied, not even one from the same entry.
 //!
 //! Requests that concern only the old cluster are skipped: changes of its members, their versions,
@@ -35,14 +35,13 @@ pub struct Logs<'a> {
     pub segment: &'a dyn Fn(&Object) -> Result<LogObject, String>,
     /// The log objects, and the snapshot.
     pub plan: &'a Plan,
-    /// The place in the log at which to stop.
     pub until: Until,
 }
 
 impl Logs<'_> {
-    /// Applies the log to the state restored from the snapshot. Returns the last entry that was
-    /// applied, and its time. Unless `is_strict`, entries of another history are applied, and the
-    /// revision before the first one is returned.
+    /// Applies the log to the state restored from the snapshot. Returns the last applied entry and
+    /// its time. Without `is_strict`, entries of another history are applied, too, and the result
+    /// has the revision before the first such entry.
     pub fn replay(
         &self,
         (limits, at, is_strict): (&Limits, Position, bool),
@@ -106,7 +105,6 @@ impl fmt::Display for ReplayError {
     }
 }
 
-/// The place in the log at which to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     End,
@@ -119,19 +117,18 @@ pub enum Until {
     Time(Time),
 }
 
-/// The progress of a restore through the log.
 pub struct LogReplay {
     until: Until,
     /// The last entry that is applied, or that the snapshot contains.
     last: Position,
-    /// The time of that entry, if it is from the log.
+    /// The time of the entry `last`, if that is from the log.
     time: Option<Time>,
     /// Leases that the log has granted, with the indexes of those entries in the old log.
     granted: BTreeMap<LeaseId, Index>,
     chain: Option<Chain>,
     /// Whether an entry of another history is an error.
     is_strict: bool,
-    /// The revision before the first such entry.
+    /// The revision before the first entry of another history.
     forked_after: Option<Revision>,
 }
 
@@ -185,7 +182,8 @@ impl LogReplay {
                     self.found_other_history(applier.store())?;
                 }
                 self.last = at;
-                // Earlier releases have archived an entry with the time at which they applied it.
+                // Prefer the time inside the entry. Earlier releases archived the time at which
+                // they applied it.
                 self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
                 let applied = self.apply_entry(dated, applier);
                 if applied.map_err(|why| format!("entry {at} cannot be applied: {why}"))? {
@@ -271,9 +269,9 @@ impl LogReplay {
         Some(op)
     }
 
-    /// The entry that has granted a lease, in the new state. `None` if the lease is gone, or if the
-    /// old log has granted it with another entry than `granted`. For leases of the snapshot, that
-    /// entry is unknown, so any `granted` is accepted.
+    /// The index of the entry that granted a lease in the new state. `None` if the lease is gone,
+    /// or if its grant in the old log is not the entry `granted`. For a lease from the snapshot,
+    /// the old entry is unknown, so any `granted` is accepted.
     fn granted_here(&self, id: LeaseId, granted: Index, store: &impl Store) -> Option<Index> {
         let is_same = self.granted.get(&id).is_none_or(|known| *known == granted);
         machine::lease_granted(store, id).filter(|_| is_same)

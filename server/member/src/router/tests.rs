@@ -36,7 +36,6 @@ use crate::edge::{Arrival, CallQuery, HashChecks, Helpers, WriteMemory};
 const MEMBER: MemberId = MemberId(1);
 const NOW: Instant = Instant(1_000_000_000);
 
-/// A mailbox in the same thread.
 struct LocalMailbox {
     mailbox: RefCell<Mailbox>,
     wakes: Cell<usize>,
@@ -200,9 +199,9 @@ fn put(key: usize) -> Op {
 }
 
 proptest! {
-    /// This must hold whatever the mailbox has left out, and whenever its edge looks.
+    /// Both edges deliver the same events, whatever the mailbox has dropped, and whenever it is read.
     #[test]
-    fn a_watcher_of_a_further_edge_is_told_the_same(
+    fn a_watcher_of_a_further_edge_gets_the_same_events_as_one_of_the_first_edge(
         steps in vec((0..6u8, 0..4usize, any::<bool>()), 1..60),
         events_bytes_max in 0..20_000usize,
     ) {
@@ -255,7 +254,7 @@ fn an_answer_is_read_from_the_state_of_its_own_turn() {
 }
 
 #[test]
-fn an_edge_is_woken_once_and_only_for_what_concerns_it() {
+fn an_edge_is_woken_once_and_only_for_results_that_it_needs() {
     let mut rig = Rig::roomy();
     let wakes = |rig: &Rig| rig.further.wakes.get();
     rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
@@ -313,11 +312,11 @@ fn an_idle_edge_is_woken_for_a_checkpoint_and_lets_go_of_the_old_files() {
     assert_eq!(rig.further.wakes.get(), 1, "this state has the same files");
 }
 
-/// Edges that all look into their mailboxes before and after each step of the router.
+/// Edges that all read their mailboxes before and after each step of the router.
 #[derive(Default)]
 struct Eager {
     edges: RefCell<Vec<(SharedMailbox, Edge)>>,
-    /// The revision and the term of each look, in the order of time.
+    /// The revision and the term that an edge saw at each read, in the order of time.
     served: RefCell<Vec<(Revision, Term)>>,
 }
 
@@ -369,7 +368,7 @@ fn between_any_two_steps_of_the_router_no_edge_is_behind_another() {
 
 /// Waiting states are merged, but never across an answer.
 #[test]
-fn what_waits_is_bounded_by_the_answers_that_wait() {
+fn the_states_in_a_mailbox_are_bounded_by_the_number_of_its_answers() {
     let mut rig = Rig::new(MailboxBounds { events_bytes_max: 10_000, tokens_max: 3 });
     assert!(rig.further.mailbox.borrow_mut().rest(true));
     let mut asked = Vec::new();
@@ -392,7 +391,7 @@ fn what_waits_is_bounded_by_the_answers_that_wait() {
 }
 
 #[test]
-fn changes_of_tokens_that_do_not_fit_void_all_tokens_from_before() {
+fn an_overflow_of_token_changes_invalidates_all_earlier_tokens() {
     let mut rig = Rig::new(MailboxBounds { events_bytes_max: 10_000, tokens_max: 3 });
     for _ in 0..4 {
         rig.turn(Vec::new(), vec![TokenChange::Cleared]);
@@ -409,7 +408,7 @@ fn changes_of_tokens_that_do_not_fit_void_all_tokens_from_before() {
 }
 
 #[test]
-fn a_reply_to_a_number_that_nobody_gave_is_dropped() {
+fn a_reply_for_an_unknown_edge_is_dropped() {
     let mut rig = Rig::roomy();
     let [unknown, further] = [9, 1]
         .map(|edge| RequestId { sequence: RequestId::first_of(edge) + 1, ..RequestId::default() });
@@ -424,7 +423,7 @@ fn a_reply_to_a_number_that_nobody_gave_is_dropped() {
 }
 
 #[test]
-fn connections_go_where_there_are_fewest() {
+fn a_new_connection_goes_to_the_edge_with_the_fewest_connections() {
     assert_eq!(least_loaded([3, 1, 1]), 1);
     assert_eq!(least_loaded([0, 0]), 0);
     assert_eq!(least_loaded([]), 0);

@@ -2,8 +2,8 @@
 //!
 //! Laws:
 //!  1. The pieces of a turn stay within the edge's budget for streams, and a full stream gets none.
-//!  2. A backup keeps the files of its snapshot. So its call ends if the member has compacted since, and
-//!     its client has taken nothing for [`STALL_MAX`].
+//!  2. A backup keeps the files of its snapshot on disk. So its call ends if the member has
+//!     compacted since the snapshot, and the client has read nothing for [`STALL_MAX`].
 //!
 //! Leaves out what a backup contains ([`crate::backup`]).
 
@@ -26,10 +26,9 @@ use crate::auth::Caller;
 use crate::backup::Backup;
 use crate::telemetry::load::Subject;
 
-/// The calls for a backup that are under way.
 #[derive(Default)]
 pub(super) struct Backups {
-    /// The internal call that checks the permission, by the client's call, and the other way round.
+    /// Maps each client's call to the internal call that checks its permission, and the reverse.
     checks: BTreeMap<StreamId, StreamId>,
     owners: BTreeMap<StreamId, StreamId>,
     sending: BTreeMap<StreamId, Sending>,
@@ -50,8 +49,8 @@ impl Backups {
             return context.end(stream, status);
         }
         context.open(stream, Method::Snapshot, CallState::Backup(by.clone()));
-        // A defragmentation needs the same permission and does nothing. Its check also waits for a
-        // token that this member has not applied yet.
+        // A Defragment query serves as the check: it needs the same permission and has no effect.
+        // It also waits for a token that this member has not applied yet.
         let check = context.ask_internal(by, Query::Defragment);
         self.checks.insert(stream, check);
         self.owners.insert(check, stream);
@@ -62,8 +61,8 @@ impl Backups {
         self.owners.get(&call).copied()
     }
 
-    /// Takes the answer to a check, and begins the backup if it is permitted. Returns the answers
-    /// of other calls.
+    /// Handles the answer to a permission check, and begins the backup if it is permitted. Answers
+    /// to other calls are returned to the caller.
     pub fn answered(
         &mut self,
         call: StreamId,
@@ -90,7 +89,7 @@ impl Backups {
         self.sending.iter().any(|(stream, it)| it.backup.is_ready() && !calls.is_full(*stream))
     }
 
-    /// When a piece can be made or sent without a turn of the driver.
+    /// The next time at which a piece can be made or sent, even if the driver has no turn.
     pub fn deadline(&self, calls: &OpenCalls) -> Instant {
         let with_room = self.sending.iter().filter(|(stream, _)| !calls.is_full(**stream));
         with_room.map(|(_, it)| it.backup.deadline()).min().unwrap_or(Instant::NEVER)
@@ -112,7 +111,6 @@ impl Backups {
         });
     }
 
-    /// Drops the state of a call that has ended early.
     pub fn forget(&mut self, stream: StreamId, context: &mut CallContext) {
         self.sending.remove(&stream);
         if let Some(check) = self.checks.remove(&stream) {

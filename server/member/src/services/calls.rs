@@ -50,7 +50,6 @@ const SHORT_BYTES: usize = 2 << 10;
 
 const SHRINK_PERIOD: Duration = Duration::from_secs(10);
 
-/// What a service keeps for one call.
 pub(super) enum CallState {
     /// A call that is one query to the edge.
     Unary(LoggedRequest),
@@ -136,7 +135,7 @@ impl OpenCalls {
         self.reply(stream, Reply::Message { stream, message, last })
     }
 
-    /// The same for any reply with bytes.
+    /// Gives any reply that has bytes to the stream's connection.
     pub fn reply(&mut self, stream: StreamId, reply: Reply) -> Taken {
         let taken = self.streams.reply(reply);
         if taken == Taken::Full {
@@ -166,12 +165,11 @@ impl OpenCalls {
         self.full.insert(stream);
     }
 
-    /// The stream has room again, or is gone.
+    /// Marks a stream as not full, because it has room again or is gone.
     pub fn set_writable(&mut self, stream: StreamId) {
         self.full.remove(&stream);
     }
 
-    /// Removes a call that is over.
     pub fn close(&mut self, stream: StreamId) -> Option<OpenCall> {
         self.require_leader.remove(stream);
         self.table.remove(stream).inspect(|call| self.request_bytes -= call.counted_bytes())

@@ -42,7 +42,7 @@ impl Codec {
         wire::answer_payload(self.origin, answer, &mut self.chunk)
     }
 
-    /// Encodes an answer that has unread pairs.
+    /// Encodes an answer whose key-value pairs are not all read yet.
     pub fn encode_long_answer(&self, answer: &Answer) -> Vec<Part> {
         wire::answer_parts(self.origin, answer)
     }

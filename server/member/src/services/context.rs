@@ -1,4 +1,4 @@
-//! What every service works with: the way to the edge for queries, and to the clients for replies.
+//! The context that all services share: it passes queries to the edge, and replies to the clients.
 //!
 //! Laws:
 //!  1. The clock is read once for all messages of a batch.
@@ -26,12 +26,11 @@ use crate::edge::{Arrival, CallQuery, Edge};
 /// The ids of internal calls begin after this one. The ids of clients' calls are lower.
 const INTERNAL: u64 = 0xff << 56;
 
-/// Whether a call or a watch stream is one of the member itself.
+/// Whether the member itself, and not a client, has opened a call or a watch stream.
 pub(super) fn is_internal(call: StreamId) -> bool {
     call.0 > INTERNAL
 }
 
-/// The parts that all services of a thread share.
 pub(super) struct CallContext {
     pub edge: Edge,
     pub calls: OpenCalls,
@@ -70,7 +69,6 @@ impl CallContext {
         (self.clock)()
     }
 
-    /// When the current batch of messages arrived.
     pub fn arrival_time(&mut self) -> Instant {
         *self.batch_time.get_or_insert_with(|| (self.clock)())
     }
@@ -81,7 +79,6 @@ impl CallContext {
         self.wake();
     }
 
-    /// Wakes the driver's task.
     pub fn wake(&self) {
         (self.wake)();
     }
@@ -92,8 +89,8 @@ impl CallContext {
         self.calls.insert(stream, OpenCall { method, arrived_at, state });
     }
 
-    /// Whether there is memory for one more request. The edge bounds reads only by their number. Writes
-    /// have twice the bound, so that reads cannot shut them out.
+    /// Whether there is memory for one more request. This check is needed because the edge limits
+    /// only the number of reads. Writes get twice the limit, so that reads cannot starve them.
     pub fn has_memory_for(&self, method: Method, bytes: usize, only_reads: bool) -> bool {
         let most = self.edge.request_bytes_max() * if only_reads { 1 } else { 2 };
         counted_bytes(method, bytes) == 0 || self.calls.request_bytes() < most
@@ -135,7 +132,6 @@ impl CallContext {
         StreamId(self.last_internal)
     }
 
-    /// Moves the edge's requests to `inbox`.
     pub fn collect(&mut self, inbox: &mut Vec<DriverInput>) {
         self.edge.flush(self.now(), &mut self.inbox);
         inbox.append(&mut self.inbox);
@@ -151,7 +147,7 @@ impl CallContext {
         taken
     }
 
-    /// Ends a call at once. Within a long message that resets its stream.
+    /// Ends a call at once. If a long message is partly sent, the stream is reset.
     pub fn break_off(&mut self, stream: StreamId, status: GrpcStatus) {
         self.forget(stream);
         self.calls.send_status(stream, status);

@@ -17,12 +17,10 @@ use holdfast_net::call::Method;
 use holdfast_net::proto::etcdserverpb::RangeRequest;
 use holdfast_net::wire;
 
-/// Whether a learner serves any call of this method.
 pub fn may_serve(method: Method) -> bool {
     matches!(method, Method::Range | Method::Status | Method::Snapshot)
 }
 
-/// Whether a learner answers this query.
 pub fn may_answer(query: &Query) -> bool {
     match query {
         Query::Range(range) => range.serializable,
@@ -32,8 +30,8 @@ pub fn may_answer(query: &Query) -> bool {
     }
 }
 
-/// The same for a message that is not checked yet. One that cannot be decoded passes here and is
-/// refused later.
+/// Whether a learner accepts a request that is not validated yet. A message that cannot be decoded
+/// passes here and is refused later.
 pub fn may_check(method: Method, message: &Bytes) -> bool {
     match method {
         Method::Range => {
@@ -53,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_need_not_be_fresh_is_answered() {
+    fn a_learner_accepts_only_messages_that_need_no_linearizable_read() {
         let range = |serializable| {
             let range = RangeRequest { serializable, ..RangeRequest::default() };
             may_check(Method::Range, &range.encode_to_vec().into())
@@ -65,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_reads_only_the_status_and_serializable_ranges_are_answered() {
+    fn a_learner_answers_no_reads_except_the_status_and_serializable_ranges() {
         let range =
             |serializable| Range { serializable, ..Range::of(KeyRange::single(Bytes::from("a"))) };
         let reading = Txn { success: vec![TxnOp::Range(range(true))], ..Txn::default() };

@@ -30,13 +30,12 @@ use crate::telemetry::slow_log::SlowOptions;
 
 /// The most slow calls of a period. The slowest are kept.
 const SLOW_CALLS_MAX: usize = 8;
-/// Logins have their own limit, because checking a password is slow on purpose.
+/// Logins have their own threshold for slow calls, because checking a password is slow on purpose.
 const SLOW_LOGIN: Duration = Duration::from_secs(1);
 const WATCHES_MAX: usize = 100;
-/// A stream that has got no event for this long, and could take one, has caught up.
+/// A watch stream counts as caught up if it has room and has got no event for this long.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// The load of the current period.
 pub(super) struct LoadRecorder {
     requests: Sampler,
     answers: Sampler,
@@ -216,8 +215,8 @@ impl CallContext {
         self.load.period.traffic.add(client, subject, &Traffic { port, ..traffic });
     }
 
-    /// The hub knows only the oldest revision that any stream needs. Each stream is at least as far
-    /// as that, and as far as its last response.
+    /// Estimates how far each watch stream has come. The edge knows only the oldest revision that any
+    /// stream needs. A stream has reached at least that revision, and at least that of its last response.
     fn watch_positions(&mut self) -> Vec<WatchPosition> {
         let (now, newest) = (self.now(), self.edge.snapshot().mark().revision);
         let mut active = Vec::new();

@@ -5,11 +5,11 @@
 //!
 //! Laws:
 //!  1. The messages of a stream keep their order. A watch stream is not polled while it has an entry here.
-//!  2. At most [`READS_MAX`] pieces are read at a time, and the streams take turns. Measuring a revision
-//!     takes long, so these reads have turns of their own.
+//!  2. At most [`READS_MAX`] pieces are read at a time, and the streams are served round robin.
+//!     Measuring the size of a revision takes long, so those reads have a separate queue.
 //!  3. A message keeps old files and memory only within limits (`long_messages/old_states.rs`).
 //!  4. A call that is ended within a message gets the rest of that message before its status.
-//!  5. The bytes that wait here count for their connection.
+//!  5. The bytes that are buffered here count towards the memory of their connection.
 //!
 //! Price: a message cannot be taken back. If a piece cannot be read, the stream is reset, and the client
 //! does not get the error's text.
@@ -39,11 +39,10 @@ pub(super) use old_states::STALL_MAX;
 const READS_MAX: usize = 8;
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The places of the two kinds of reads in [`LongMessages::lanes`].
+/// The indexes of the two kinds of reads in [`LongMessages::lanes`].
 const PIECES: usize = 0;
 const MEASURES: usize = 1;
 
-/// The streams that are sending a long message.
 #[derive(Default)]
 pub(super) struct LongMessages {
     streams: BTreeMap<StreamId, Outflow>,
@@ -53,7 +52,7 @@ pub(super) struct LongMessages {
 
 #[derive(Default)]
 struct Lane {
-    /// The streams that wait for their turn to read. Ended ones are skipped.
+    /// The streams that wait to read, in round-robin order. Ended streams are skipped.
     turns: VecDeque<StreamId>,
     reads: usize,
 }
@@ -68,9 +67,9 @@ impl Lane {
 #[derive(Default)]
 struct Outflow {
     items: VecDeque<Item>,
-    /// The bytes that the begun message lacks.
+    /// The bytes of the current message that are still to be sent.
     rest: usize,
-    /// Whether the call ends with that message.
+    /// Whether the call ends with the current message.
     ends_call: bool,
     state: State,
 }
@@ -84,7 +83,7 @@ impl Outflow {
         self.items.iter().map(|item| size_of::<Item>() + bytes(item)).sum()
     }
 
-    /// The watcher whose revision must be measured next.
+    /// The watcher for which the size of a revision's events must be measured next.
     fn unmeasured(&self) -> Option<i64> {
         match self.items.front()? {
             Item::Revision(source, response, _) if source.unread.bytes == 0 => Some(response.id),
@@ -97,15 +96,15 @@ impl Outflow {
 enum State {
     #[default]
     WaitsForTurn,
-    /// Since this time.
+    /// The stream has been full since this time.
     WaitsForRoom(Instant),
-    /// In this lane.
+    /// A piece is being read, in the lane with this index.
     Reading(usize),
 }
 
 enum Item {
-    /// A whole message that waits behind a long one, and the watcher that it advances. A notice of progress
-    /// for all watchers has the id -1.
+    /// A whole message that is queued behind a long one, and the id of the watcher that it
+    /// advances. A progress notification for all watchers has the id -1.
     Message(Payload, Option<i64>),
     /// The next part of the long message.
     Bytes(Payload),
@@ -121,7 +120,7 @@ struct Source {
     view: SharedView,
     /// A compaction to this revision may remove the content from later states.
     revision: Revision,
-    /// Since when no later state has the content.
+    /// Since when newer states lack the content, because of a compaction.
     old_since: Option<Instant>,
 }
 
@@ -146,7 +145,7 @@ impl LongMessages {
         self.streams.contains_key(&stream)
     }
 
-    /// When there is work without a turn of the driver.
+    /// The next time at which long messages have work, even if the driver has no turn.
     pub fn deadline(&self) -> Instant {
         match self.streams.is_empty() {
             true => Instant::NEVER,
@@ -155,7 +154,7 @@ impl LongMessages {
         }
     }
 
-    /// The stream has room again.
+    /// Continues a stream that has room again.
     pub fn resume(&mut self, stream: StreamId) {
         let outflow = self.streams.get_mut(&stream);
         if let Some(outflow) = outflow.filter(|it| matches!(it.state, State::WaitsForRoom(_))) {
@@ -171,7 +170,8 @@ impl LongMessages {
         is_reading
     }
 
-    /// Lets a stream wait for its next turn, if it has been reading. Returns whether it has.
+    /// Ends the stream's current read, and queues the stream for its next one. Returns false if it
+    /// was not reading.
     fn end_read(&mut self, stream: StreamId) -> bool {
         let Some(outflow) = self.streams.get_mut(&stream) else { return false };
         let State::Reading(lane) = outflow.state else { return false };
@@ -242,14 +242,15 @@ impl CallContext {
         self.calls.streams().set_held(stream, waiting + watchers);
     }
 
-    /// A read for a stream has failed. Damage in a revision that is not begun ends only its watcher.
+    /// Handles a failed read for a stream. If the read met damage in a revision of which nothing
+    /// was sent yet, only that watcher is cancelled.
     pub fn fail_piece(&mut self, stream: StreamId, rejection: Rejection) {
         let outflow =
             self.long.streams.get_mut(&stream).filter(|_| rejection == Rejection::Corrupt);
         let Some((watcher, outflow)) = outflow.and_then(|it| Some((it.unmeasured()?, it))) else {
             return self.break_off(stream, wire::status_of(rejection));
         };
-        // Later events or a notice of progress would hide the gap.
+        // Drop the watcher's later events and progress notifications, which would hide the gap.
         outflow.items.retain(|item| match item {
             Item::Revision(_, response, _) => response.id != watcher,
             Item::Message(_, Some(advanced)) => ![watcher, -1].contains(advanced),
@@ -259,7 +260,7 @@ impl CallContext {
         self.edge.cancel_damaged(WatchStreamId(stream.0), watcher);
     }
 
-    /// Ends a call early (law 4).
+    /// Ends a call early. A partly sent message is completed before the status (law 4).
     pub fn end(&mut self, stream: StreamId, status: GrpcStatus) {
         if self.long.streams.get(&stream).is_none_or(|outflow| outflow.rest == 0) {
             return self.break_off(stream, status);
@@ -297,7 +298,7 @@ impl CallContext {
         }
     }
 
-    /// Puts the bytes of a piece before the content that is left.
+    /// Queues the bytes of a piece that was read, ahead of the unread rest.
     fn take_piece(&mut self, stream: StreamId, piece: Piece) {
         let Some(outflow) = self.long.streams.get_mut(&stream) else { return };
         let Piece { chunks, count, rest } = piece;
@@ -331,7 +332,7 @@ impl CallContext {
 
     /// Begins the stream's next piece, if it has room.
     fn take_turn(&mut self, stream: StreamId, lane: usize, now: Instant) {
-        // A stream may have a turn left from an earlier long message.
+        // The queue may still list a stream because of an earlier long message.
         if self.long.streams.get(&stream).is_none_or(|outflow| outflow.state != State::WaitsForTurn)
         {
             return;

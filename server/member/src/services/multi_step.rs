@@ -1,5 +1,5 @@
-//! Multi-step calls: Lock, Election and RangeStream. The member makes them of its own KV, lease and
-//! watch requests, as etcd makes them with its own client.
+//! Multi-step calls: Lock, Election and RangeStream. The member builds them from its own KV, lease
+//! and watch requests, as etcd does with its in-process client.
 //!
 //! A [`MultiStepCall`] never waits: it takes the result of its last step and returns the next one.
 //! [`crate::services`] carries the steps out. This module knows no connections.
@@ -48,7 +48,6 @@ pub enum Step {
     /// Watch a range from a revision on. [`MultiStepCall::watched`] takes the responses. The watch
     /// ends with the next step other than `Wait` and `Tell`.
     Watch(KeyRange, i64),
-    /// Continue the watch.
     Wait,
     /// Send a message. Call [`MultiStepCall::sent`] once the stream has room for another.
     Send(Payload),
@@ -92,8 +91,8 @@ struct Proclaim {
     value: Bytes,
 }
 
-/// The reason with which a call ends that has begun. Clients repeat a call that a fenced or withdrawn member has
-/// refused, but this one may have written already.
+/// The error for a call that is aborted after it has begun. Clients retry a call that a member has refused
+/// as `Fenced` or `Withdrawn`. This call may have written already, so it gets another error.
 pub(super) fn cut_short(why: Rejection) -> Rejection {
     match why {
         Rejection::Fenced | Rejection::Withdrawn => Rejection::Stopped,
@@ -291,8 +290,7 @@ fn fail(text: &str) -> Step {
     Step::End(GrpcStatus { code: Code::Unknown, message: text.into() })
 }
 
-/// The end of Observe. etcd reads its values from a channel, and ends the call without an error
-/// whenever that is closed.
+/// Ends an Observe call without an error. etcd does so whenever its channel of values is closed.
 fn over() -> Step {
     Step::End(GrpcStatus { code: Code::Ok, message: String::new() })
 }
@@ -371,7 +369,7 @@ fn resign(key: Bytes, revision: i64) -> Query {
     guarded(key, revision, TxnOp::DeleteRange(DeleteRange { keys, prev_kv: false }))
 }
 
-/// The answer of a range, or of the range at this place in a transaction.
+/// The answer of a range, or of the range at index `at` in a transaction.
 fn ranged(answer: &Answer, at: usize) -> Option<&RangeAnswer> {
     match &answer.body {
         AnswerBody::Range(range) => Some(range),

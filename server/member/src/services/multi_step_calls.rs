@@ -2,10 +2,9 @@
 //!
 //! Laws:
 //!  1. The requests of a multi-step call go to the edge as internal calls, and its watch is an
-//!     internal stream of the member's hub. Both end with the call.
-//!  2. A full stream gets no further messages. Its call continues when there is room. Only
-//!     responses that a watch has already given are sent all the same, because the hub does not
-//!     take them back.
+//!     internal watch stream. Both end with the call.
+//!  2. A full stream gets no further messages, and its call continues when there is room. Responses
+//!     that were already polled from a watch are still sent, because they cannot be put back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +28,7 @@ use crate::telemetry::load::Subject;
 #[derive(Default)]
 pub(super) struct MultiStepCalls {
     running: BTreeMap<StreamId, Running>,
-    /// The client's call by its internal call, and by its internal watch.
+    /// Maps each internal call, and each internal watch, to the client's call.
     query_owners: BTreeMap<StreamId, StreamId>,
     watch_owners: BTreeMap<StreamId, StreamId>,
     /// Calls that continue once their stream has room.
@@ -84,7 +83,7 @@ impl MultiStepCalls {
         self.carry_out(stream, step, context);
     }
 
-    /// Polls an internal watch. If the client's stream is full, the hub names the watch again once
+    /// Polls an internal watch. If the client's stream is full, the watch is polled again once
     /// there is room.
     pub fn poll_watch(&mut self, watch: StreamId, context: &mut CallContext) {
         let Some(&stream) = self.watch_owners.get(&watch) else { return };
@@ -112,7 +111,6 @@ impl MultiStepCalls {
         self.responses = responses;
     }
 
-    /// Continues the call of a stream that has room again.
     pub fn resume(&mut self, stream: StreamId, context: &mut CallContext) {
         let Some(running) = self.running.get_mut(&stream) else { return };
         if let Some(watch) = running.watch {

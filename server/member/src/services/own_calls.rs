@@ -17,14 +17,13 @@ pub(super) struct OwnCalls {
 }
 
 impl OwnCalls {
-    /// The channel for the answer to an internal call.
     pub fn expect_answer(&mut self, call: StreamId) -> Receiver<Answered> {
         let (sender, receiver) = channel();
         self.waiting.insert(call, sender);
         receiver
     }
 
-    /// Takes an answer if a task waits for it. Otherwise returns it.
+    /// Sends an answer to the task that waits for it. Returns the answer if no task does.
     pub fn answered(&mut self, call: StreamId, answered: Answered) -> Option<Answered> {
         let Some(sender) = self.waiting.remove(&call) else { return Some(answered) };
         drop(sender.send(answered));

@@ -25,7 +25,8 @@ use crate::edge::CallQuery;
 pub(super) struct RenewalStream {
     by: Credential,
     unanswered: usize,
-    /// Whether the edge has refused the last renewal at once. The refusal arrives with the answers.
+    /// Whether the edge has refused the last renewal at once. The refusal is delivered later, like
+    /// any answer.
     is_refused: bool,
     /// The status that ends the stream once its renewals are answered.
     ending: Option<GrpcStatus>,
@@ -56,7 +57,6 @@ pub(super) fn renew(stream: StreamId, message: &Bytes, context: &mut CallContext
     }
 }
 
-/// Sends the edge's answer to a renewal.
 pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallContext) {
     let Some(renewals) = state(stream, context) else { return };
     renewals.unanswered = renewals.unanswered.saturating_sub(1);
@@ -78,12 +78,12 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
     }
 }
 
-/// Takes the end of a client's messages. It has no effect on other calls than keepalive streams.
+/// Handles a client's half-close. Only keepalive streams react to it.
 pub(super) fn half_closed(stream: StreamId, context: &mut CallContext) {
     end_after_answers(stream, GrpcStatus { code: Code::Ok, message: String::new() }, context);
 }
 
-/// Ends a stream with this status, by laws 1 and 3.
+/// Ends a stream once its earlier renewals are answered (law 1). The first refusal is its status (law 3).
 fn end_after_answers(stream: StreamId, status: GrpcStatus, context: &mut CallContext) {
     let Some(renewals) = state(stream, context) else { return };
     if renewals.ending.as_ref().is_none_or(|ending| ending.code == Code::Ok) {

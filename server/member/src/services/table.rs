@@ -1,16 +1,16 @@
 //! The table of a thread's open calls, by stream.
 //!
-//! A stream's id names its place in the transport's table, so a call is found without a search and
-//! stored without an allocation.
+//! A stream's id contains its slot in the transport's table, so a call is found without a search
+//! and stored without an allocation.
 //!
-//! Law: a place holds at most one call, and the id of an earlier call finds nothing.
+//! Law: a slot holds at most one call, and the id of an earlier call in that slot finds nothing.
 //!
-//! Worked example: stream 5·7 (use 5 of place 7) is removed. Stream 6·7 takes the place, and 5·7
-//! finds nothing.
+//! Worked example: stream 5·7 (generation 5 of slot 7) is removed. Stream 6·7 takes the slot, and
+//! 5·7 finds nothing.
 
 use holdfast_net::call::StreamId;
 
-/// Calls by the places of their streams.
+/// Calls, indexed by the slots of their streams.
 pub(super) struct CallTable<T> {
     places: Vec<Option<(StreamId, T)>>,
 }
@@ -22,7 +22,7 @@ impl<T> Default for CallTable<T> {
 }
 
 impl<T> CallTable<T> {
-    /// Adds a call. It replaces and returns a call that had the same place.
+    /// Adds a call. Returns the call that it replaces in the same slot.
     pub(super) fn insert(&mut self, stream: StreamId, call: T) -> Option<T> {
         let place = stream.place();
         if self.places.len() <= place {
@@ -46,13 +46,13 @@ impl<T> CallTable<T> {
         self.places[stream.place()].take().map(|(_, call)| call)
     }
 
-    /// Frees the empty places at the end, down to this number.
+    /// Frees the empty slots at the end, down to `places` slots.
     pub(super) fn shrink_to(&mut self, places: usize) {
         while self.places.len() > places && self.places.pop_if(|place| place.is_none()).is_some() {}
         self.places.shrink_to(2 * places);
     }
 
-    /// All calls, in the order of their places.
+    /// All calls, in the order of their slots.
     pub(super) fn iter(&self) -> impl Iterator<Item = (StreamId, &T)> {
         self.places.iter().flatten().map(|(stream, call)| (*stream, call))
     }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_name_finds_nothing() {
+    fn an_old_stream_id_finds_no_call_after_its_slot_is_reused() {
         let mut calls = CallTable::default();
         let [old, new, other] = [5 << 20 | 7, 6 << 20 | 7, 5 << 20 | 2].map(StreamId);
         calls.insert(old, 'a');

@@ -71,7 +71,7 @@ pub(super) fn begin(caller: Caller, method: Method, message: Bytes, context: &mu
         context.count_request((call, &by), method, Some(&query), len);
     }
     context.ask(CallQuery { call, query, by }, len);
-    // The refusals of a flood would otherwise pile up until the driver's next turn.
+    // Refuse at once. Under overload, the refusals would otherwise pile up until the driver's next turn.
     if context.edge.take_overloaded(call) {
         context.calls.streams().count_refusal(call);
         answer(call, Err(Rejection::TooManyRequests), context);
@@ -118,7 +118,8 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             context.send(stream, message, true);
         }
         Err(rejection) => {
-            // A member that has withdrawn knows no new token.
+            // A member that cannot follow the log knows no new tokens. So it reports its own state,
+            // and not an invalid token.
             let status = context.edge.status();
             let is_outdated =
                 rejection == Rejection::InvalidAuthToken && status.withdrawal.is_some();
@@ -134,7 +135,7 @@ fn refuse(stream: StreamId, call: &OpenCall, rejection: Rejection, context: &mut
     context.end(stream, wire::status_of(rejection));
 }
 
-/// The error for an answer that finds no memory. The caller of a write must not take it for undone.
+/// The error for an answer that gets no memory. A write gets a timeout, because it may have been applied.
 fn lack_of_memory(call: &OpenCall) -> Rejection {
     match call.state {
         CallState::Unary(LoggedRequest { only_reads: true, .. }) => Rejection::NoAnswerMemory,
@@ -142,8 +143,9 @@ fn lack_of_memory(call: &OpenCall) -> Rejection {
     }
 }
 
-/// Whether the ceiling refuses an answer that holds this many bytes. A short one takes no more memory than
-/// its open call, and a large one has waited for the memory for answers.
+/// Whether an answer of this size is refused, because its connection has exceeded its share of
+/// memory. Short answers are exempt: they take no more memory than their open calls. Large ones
+/// are, too: they have already reserved memory.
 fn is_dropped(stream: StreamId, bytes: usize, context: &CallContext) -> bool {
     (1 << 10..=ALLOWANCE_BYTES).contains(&bytes) && context.calls.streams().is_above_share(stream)
 }

@@ -20,12 +20,11 @@ use super::calls::CallState;
 use super::context::CallContext;
 use crate::auth::{Caller, Credential};
 
-/// The service of clients' watch streams.
 #[derive(Default)]
 pub(super) struct WatchStreams {
     /// The responses of the stream that is being polled. Kept to reuse its memory.
     responses: Vec<WatchResponse>,
-    /// The next stream often gets the same response.
+    /// The last encoded response, cached because the next stream often gets the same one.
     last_sent: Option<EncodedResponse>,
 }
 
@@ -34,13 +33,13 @@ pub(super) struct WatchStream {
     pub by: Credential,
     /// The prefix of a recent event.
     pub prefix: Option<Box<[u8]>>,
-    /// The stream is known to have its events up to this revision.
+    /// The stream is known to have received its events up to this revision.
     pub revision: Revision,
     pub sent_at: Instant,
 }
 
 struct EncodedResponse {
-    /// The revision of its last event, or else of its header.
+    /// The revision of the response's last event, or else of its header.
     revision: Revision,
     term: Term,
     response: WatchResponse,
@@ -55,8 +54,8 @@ pub(super) fn begin(caller: Caller, context: &mut CallContext) {
     context.open(caller.call, Method::Watch, CallState::Watch(stream));
 }
 
-/// Whether a request would add memory to a connection that may get none: a watcher, or a further answer
-/// that cannot be sent.
+/// Whether a request is refused, because its connection is at its memory limit and the request
+/// would add a watcher or another unsent answer.
 fn is_refused(stream: StreamId, request: &WatchRequest, context: &CallContext) -> bool {
     let adds = matches!(request, WatchRequest::Create(_))
         || context.edge.is_watch_congested(WatchStreamId(stream.0));
@@ -64,7 +63,6 @@ fn is_refused(stream: StreamId, request: &WatchRequest, context: &CallContext) -
 }
 
 impl WatchStreams {
-    /// Passes a request of a stream's client to the edge.
     pub fn request(&mut self, stream: StreamId, message: &Bytes, context: &mut CallContext) {
         let (now, id) = (context.arrival_time(), WatchStreamId(stream.0));
         let Some(CallState::Watch(watch)) = context.calls.state_mut(stream) else {

@@ -5,7 +5,7 @@
 //!
 //! Law: a database is refused if its members differ from those of its message, or if it has later entries.
 //!
-//! Price: the data of a snapshot from etcd are written three times, and lie twice on the disk for a while.
+//! Price: the data of a snapshot from etcd is written three times, and is on the disk twice for a while.
 //!
 //! Worked example: etcd's leader sends its database at 90@5. The import writes a manifest, two value
 //! files and a page file. The member asks for them chunk by chunk, and installs the state at 90@5.
@@ -33,7 +33,6 @@ const CHUNK_BYTES: u64 = 2 << 20;
 /// The most members of a snapshot. A superblock has room for no more.
 const MEMBERS_MAX: usize = 400;
 
-/// A snapshot of etcd in Holdfast's files.
 pub struct Imported {
     disk: Arc<dyn Disk>,
     meta: SnapshotMeta,
@@ -87,7 +86,7 @@ impl Imported {
         Transfer::Offer { number, meta: self.meta.clone(), term: self.term, files }
     }
 
-    /// Whether a member that asks for this file has all files, and has verified them.
+    /// Whether a request for file number `file` shows that the member has received and verified all files.
     pub fn is_complete(&self, file: u32) -> bool {
         file as usize >= self.files.len()
     }
@@ -107,7 +106,8 @@ impl Imported {
     }
 }
 
-/// Checks law 2. Returns the description of the snapshot, and its members.
+/// Checks that the database matches its message in members and last entry. Returns the snapshot's
+/// description and members.
 fn described(
     message: &raftpb::Message,
     content: &State,
@@ -139,7 +139,8 @@ fn described(
     if counted != listed || !is_valid {
         return Err("its database lists other members than its message".into());
     }
-    // Before 3.6.12, an update of its URLs marks a learner as a voter in the database.
+    // Before etcd 3.6.12, updating a learner's URLs marks it as a voter in the database. So the
+    // message decides who is a learner.
     let members = content.members.iter().cloned().map(|member| Member {
         id: MemberId(member.id),
         is_learner: learners.contains(&member.id),
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_needs_a_possible_position_that_covers_its_database() {
+    fn a_snapshot_needs_a_valid_position_at_or_after_the_last_entry_of_its_database() {
         const HUGE: u64 = 1 << 62;
         let is_taken = |numbers| is_taken(numbers, [&[1], &[], &[1]]);
         for numbers in [[1; 4], [89, 90, 4, 5], [HUGE - 1; 4]] {
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_needs_possible_members_that_are_those_of_its_database() {
+    fn a_snapshot_needs_valid_members_that_match_those_of_its_database() {
         let many = Vec::from_iter(1..=MEMBERS_MAX as u64 + 1);
         assert!(is_taken([1; 4], [&[3, 1], &[2], &[2, 3, 1]]));
         assert!(is_taken([1; 4], [&many[1..], &[], &many[1..]]));

@@ -15,7 +15,8 @@ use crate::backup::making::Making;
 use crate::backup::state;
 
 impl Shipment {
-    /// The snapshot's message, and the maker of its database. The last piece is a checksum, and is not sent.
+    /// Returns the snapshot's Raft message, and the generator of its database file. The generator's
+    /// last piece is a checksum, which is not sent.
     ///
     /// # Errors
     /// The state does not fit into etcd's format.

@@ -1,4 +1,4 @@
-//! Who is being delayed so that other clients are not, and why.
+//! Reports which clients are delayed to protect other clients, and why.
 //!
 //! Worked example: a client at 10.0.0.7 floods `/registry/events/`. Then
 //! `holdfast_delays_total{reason="other_writes"}` rises, and
@@ -14,19 +14,18 @@ use holdfast_net::grpc::TransportDelays;
 
 use super::series::{Exposition, escaped, label};
 
-/// The most flows that the metrics name.
+/// The most flows (pairs of client address and key prefix) that the metrics name.
 const FLOWS_MAX: usize = 16;
 
-/// The delays of one edge or of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delays {
     /// Writes that have waited because the window of writes in flight was full.
     pub for_other_writes: u64,
     /// Writes that have waited because a checkpoint was late.
     pub for_checkpoint: u64,
-    /// The sum of the times that both kinds have waited.
+    /// The total time that the writes of both counters above have waited.
     pub waited: Duration,
-    /// Writes that were refused instead.
+    /// Writes that were refused instead of delayed.
     pub refused_writes: u64,
     /// The delays by flow control.
     pub transport: TransportDelays,
@@ -34,7 +33,7 @@ pub struct Delays {
     pub flows: Vec<WaitingFlow>,
 }
 
-/// The writes below one prefix that wait, from all connections of one address.
+/// The waiting writes of one client address below one key prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingFlow {
     /// The address, if the connection has one.
@@ -58,7 +57,6 @@ impl Delays {
         Delays { flows, ..*self }
     }
 
-    /// The sum of the delays of two edges.
     pub fn with(self, other: Delays) -> Delays {
         let sum = Delays {
             for_other_writes: self.for_other_writes + other.for_other_writes,

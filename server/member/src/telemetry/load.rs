@@ -24,12 +24,14 @@ use holdfast_net::proto::etcdserverpb::ResponseHeader;
 
 use super::delays::Delays;
 
-/// A rare list of this size can cost more than all sampled calls, so it is always counted.
+/// Messages of this size are always counted, because one rare large list can cost more than all
+/// sampled calls.
 const LARGE_BYTES: usize = 32 << 10;
 /// The mean distance between two samples is the number of the period's messages, divided by this.
 const MESSAGES_PER_STEP: u64 = 128;
 const DISTANCE_MAX: u64 = 256;
-/// From these numbers of rows on, a table adds no new subjects, and then no new clients.
+/// A table adds no new subjects once it has `SUBJECT_ROWS_MAX` rows, and no new clients once it has
+/// `CLIENT_ROWS_MAX`.
 const SUBJECT_ROWS_MAX: usize = 256;
 const CLIENT_ROWS_MAX: usize = 512;
 
@@ -51,14 +53,14 @@ impl SharedReport {
     }
 }
 
-/// A request for the status that asks for the report, too.
+/// A Status request that also asks for the load report.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LoadQuestion {
     #[prost(bool, tag = "2001")]
     pub wants_load: bool,
 }
 
-/// What a member then adds to its status.
+/// The fields that a member adds to its Status response if the load report was requested.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LoadAnswer {
     /// The header of the status. Only the client sets this field, when it decodes the answer.
@@ -95,7 +97,6 @@ pub enum Subject {
     Other,
 }
 
-/// The sums of some messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub requests: u64,
@@ -103,7 +104,7 @@ pub struct Traffic {
     pub writes: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// The client's port in the last sample. It leads to the client's process.
+    /// The client's port in the last sample. It helps to find the client's process.
     pub port: u16,
 }
 
@@ -117,7 +118,7 @@ impl Traffic {
     }
 }
 
-/// The traffic by client and subject. `None` stands for the clients that have found no room.
+/// The traffic by client and subject. `None` stands for the clients that did not fit into the table.
 #[derive(Debug, Default)]
 pub struct TrafficTable(pub BTreeMap<(Option<Client>, Subject), Traffic>);
 
@@ -134,7 +135,6 @@ impl TrafficTable {
     }
 }
 
-/// A call with one answer that has taken long.
 #[derive(Clone, Debug)]
 pub struct SlowCall {
     pub method: Method,
@@ -173,7 +173,8 @@ pub struct WatchPosition {
     pub is_blocked: bool,
 }
 
-/// Chooses the messages to count (law 1). The distances are random, because clients have patterns.
+/// Chooses the messages to count (law 1). The distances between samples are random, because clients
+/// send in regular patterns.
 #[derive(Debug)]
 pub(crate) struct Sampler {
     rng: Rng,
@@ -216,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_are_few_and_find_the_share_of_a_regular_client() {
+    fn few_samples_estimate_the_share_of_a_client_that_sends_every_fourth_message() {
         let mut sampler = Sampler::new(1);
         let samples: Vec<(u64, u64)> =
             (0..200_000).filter_map(|at| Some((at, sampler.weight(10)?))).collect();

@@ -19,7 +19,7 @@ impl fmt::Display for Took {
             return f.write_str("0s");
         }
         if seconds < 60 {
-            // Up to here Rust's notation is the same.
+            // For durations this short, Rust's notation equals Go's.
             return write!(f, "{:?}", self.0);
         }
         if seconds >= 3600 {
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_utc() {
+    fn timestamps_are_in_utc() {
         let at = |seconds, micros: u32| UNIX_EPOCH + Duration::new(seconds, micros * 1000);
         let cases = [
             (at(0, 0), "1970-01-01T00:00:00.000000Z"),
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_go_s() {
+    fn durations_are_written_in_the_notation_of_go() {
         let cases = [
             (Duration::ZERO, "0s"),
             (Duration::from_micros(7), "7µs"),

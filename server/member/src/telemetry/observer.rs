@@ -15,9 +15,9 @@ use crate::driver::Driver;
 #[derive(Clone, Copy, Debug)]
 pub struct TurnTimes {
     pub began: Instant,
-    /// When it had done everything except handing out answers.
+    /// When the turn had done everything except handing out answers.
     pub ended: Instant,
-    /// Whether a client's write was in its inbox.
+    /// Whether a client's write was among the turn's inputs.
     pub asked: bool,
     /// The last log entry that is durable on this member's disk.
     pub durable: Index,
@@ -40,7 +40,7 @@ pub trait Observer {
     /// Called with the changes that were published and the newest revision.
     fn published(&self, _now: Instant, _revision: Revision, _events: &[Event]) {}
 
-    /// Called with the times of the same turn.
+    /// Called with the times of each turn.
     fn measured(&self, _status: &Status, _turn: &TurnTimes) {}
 
     /// Called when a log write has become durable, with its size and duration.

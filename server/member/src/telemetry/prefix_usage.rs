@@ -35,10 +35,9 @@ struct Row {
     written_bytes: u64,
 }
 
-/// The table of one thread.
 #[derive(Clone, Debug, Default)]
 pub struct PrefixUsage {
-    /// Frequent ones move to the front.
+    /// Frequently used rows move to the front.
     rows: Vec<Row>,
 }
 
@@ -192,9 +191,9 @@ mod tests {
         assert!(prefix_of(&[b"a/".as_slice(), &[b'x'; 1000], b"/b"].concat()).len() == 2);
     }
 
-    /// A frequent user is found among many rare ones, with about the right number.
+    /// A frequent user stays in the table among many rare ones, with about the right count.
     #[test]
-    fn who_writes_much_stays() {
+    fn a_user_who_writes_much_stays_in_a_full_table() {
         let (mut usage, mut rng) = (PrefixUsage::new(5), Rng::new(6));
         let (mut busy, mut read) = (0, 0);
         for _ in 0..400_000 {
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_users_and_keys_stay_text() {
+    fn names_of_users_and_keys_are_escaped_in_labels() {
         let mut usage = PrefixUsage::new(1);
         usage.add(&put("/a\"\n/b\\/c"), b"eve\"} 7\n");
         let mut text = String::new();

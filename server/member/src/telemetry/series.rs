@@ -34,8 +34,7 @@ impl Gauge {
 
 #[derive(Debug)]
 pub struct Histogram {
-    /// Upper bounds in ascending order, each with the number of values above the bound before it
-    /// and up to itself.
+    /// Upper bounds in ascending order, each with the number of values in its bucket (not cumulative).
     buckets: Vec<(f64, Cell<u64>)>,
     above: Cell<u64>,
     sum: Cell<f64>,
@@ -60,7 +59,7 @@ impl Histogram {
     }
 }
 
-/// A page of the text exposition format.
+/// A writer of the metrics text, in Prometheus' exposition format.
 pub struct Exposition<'a> {
     out: &'a mut String,
 }
@@ -141,7 +140,6 @@ impl Family<'_> {
     }
 }
 
-/// Escapes text for the value of a label.
 pub fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -190,12 +188,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_text_and_short() {
+    fn labels_are_printable_and_limited_in_length() {
         assert_eq!(label("/a/ü\\\n\u{85}\"".as_bytes()), "/a/ü\\\\\\x0a\\xc2\\x85\"");
         assert_eq!(label(b"a\xff\0"), "a\\xff\\x00");
         let long = label(&vec![b'k'; 1 << 20]);
         assert_eq!(long.chars().count(), LABEL_BYTES_MAX + 1);
-        // The second half of a letter is shown as a byte.
+        // The second byte of a split UTF-8 character is shown as an escape.
         assert!(label(&"ü".repeat(100).as_bytes()[1..]).starts_with("\\xbcü"));
     }
 }

@@ -10,9 +10,9 @@
 //!
 //! Leaves out the measurement: callers know the times at which calls arrive and answers leave.
 //!
-//! Laws: (1) of each kind a thread writes at most [`LINES_PER_SECOND`] warnings, and the next one
-//! says how many were left out; (2) a call that is fast costs one comparison; (3) keys are shown,
-//! values and passwords are not.
+//! Laws: (1) a thread writes at most [`LINES_PER_SECOND`] warnings of each kind, and the next
+//! warning says how many were left out; (2) a call that is fast costs one comparison; (3) keys are
+//! shown, values and passwords are not.
 //!
 //! Unlike in etcd, a slow call is a warning at every log level, so that a filter finds it. Changes
 //! are applied together, so their line names one key and the number of the others.
@@ -35,7 +35,6 @@ use tracing::{Level, debug, enabled, warn};
 use crate::telemetry::notation::{timestamp, took};
 use crate::telemetry::observer::TurnTimes;
 
-/// The limits beyond which a duration is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlowOptions {
     /// `--warning-unary-request-duration`
@@ -56,7 +55,6 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// Maximum number of warnings of one kind in a second. A slow disk makes every request slow.
 const LINES_PER_SECOND: u32 = 10;
 
-/// Limits the log lines of a second.
 #[derive(Debug, Default)]
 struct RateLimit {
     since: Instant,
@@ -79,7 +77,6 @@ impl RateLimit {
     }
 }
 
-/// The content of a log line about a call.
 #[derive(Debug)]
 pub struct EndedCall<'a> {
     pub method: Method,
@@ -88,7 +85,6 @@ pub struct EndedCall<'a> {
     pub request: &'a [u8],
     /// The length of the whole request.
     pub request_bytes: usize,
-    /// Whether the request only reads.
     pub reads: bool,
     /// The answer and its size, if it has one.
     pub answer: Option<(&'a Answer, usize)>,
@@ -297,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_has_so_many_lines() {
+    fn the_rate_limit_allows_ten_lines_a_second_and_counts_the_rest() {
         let mut ration = RateLimit::default();
         let at = |ms: u64| Instant(ms * 1_000_000);
         let written = (0..100).filter(|_| ration.take(at(5000)).is_some()).count();
@@ -307,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_the_changes_is_named() {
+    fn a_slow_turn_is_logged_with_its_last_change_and_the_number_of_the_others() {
         let slow = SlowDriver::new(SlowOptions::default());
         assert_eq!(slow.request(), "");
         let event = |key: &'static str, delete| Event {

@@ -14,8 +14,8 @@
 //! Laws:
 //!  1. Without the flag there are no spans. Each call then costs one comparison more, when its
 //!     headers are read.
-//!  2. A call is recorded if its client records it. Without a client's span, chance decides
-//!     (`--distributed-tracing-sampling-rate`).
+//!  2. A call is recorded if its client records it. Calls without a client's span are sampled at
+//!     random (`--distributed-tracing-sampling-rate`).
 //!  3. Spans that the collector does not take in time are left out. Calls never wait for it.
 //!
 //! Worked example: an application has called `/etcdserverpb.KV/Put` from its span `b7ad…`, which is
@@ -35,7 +35,6 @@ use holdfast_net::grpc::{EndListener, Services, Streams};
 use holdfast_net::trace::TraceParent;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// The span of a call that has ended.
 #[derive(Clone, Debug)]
 pub struct Span {
     pub trace: [u8; 16],
@@ -43,7 +42,6 @@ pub struct Span {
     /// The client's span, if it has one.
     pub parent: Option<[u8; 8]>,
     pub method: Method,
-    /// When the call arrived.
     pub began: SystemTime,
     /// When its last answer was ready.
     pub ended: SystemTime,
@@ -51,7 +49,6 @@ pub struct Span {
     pub status: Option<GrpcStatus>,
 }
 
-/// The open spans of one edge.
 pub struct Spans {
     open: RefCell<HashMap<StreamId, (Span, Instant)>>,
     dice: RefCell<Rng>,
@@ -59,7 +56,6 @@ pub struct Spans {
 }
 
 impl Spans {
-    /// The open spans of the calls in `streams`.
     pub fn new(sink: Sink, seed: u64, streams: &Streams) -> Rc<Spans> {
         let (open, dice) = (RefCell::default(), RefCell::new(Rng::new(seed)));
         let spans = Rc::new(Spans { open, dice, sink });
@@ -141,7 +137,7 @@ impl Services for Traced {
     }
 }
 
-/// The sampling rate that records every call. Rates count calls in a million.
+/// The sampling rate that records every call. Rates are in calls per million.
 pub const RATE_MAX: u32 = 1_000_000;
 
 /// Maximum number of spans that wait for the collector.
@@ -195,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_decides_else_chance() {
+    fn sampling_follows_the_span_of_the_client_or_else_the_sampling_rate() {
         let streams = Streams::new(0, 1 << 20);
         for (rate, expected) in [(0, 0..=0), (RATE_MAX, 1000..=1000), (RATE_MAX / 2, 400..=600)] {
             let (sink, mut taken) = Sink::new(rate);

@@ -4,8 +4,8 @@
 //! Leaves out the answers ([`crate::http`], [`crate::http::json_gateway`]). Law: if there are such listeners,
 //! the ports of `--listen-client-urls` serve only gRPC and `ctl console`.
 //!
-//! Worked example: a browser's page asks `http://10.0.0.1:8080/v3/kv/range`, and
-//! `http://10.0.0.1:2379` closes its connection because that port is for gRPC.
+//! Worked example: a web page requests `http://10.0.0.1:8080/v3/kv/range` and is served. At
+//! `http://10.0.0.1:2379` its connection is closed, because that port is for gRPC.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -38,17 +38,16 @@ use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, b
 /// some more.
 const JSON_PER_MESSAGE: usize = 2;
 
-/// JSON may take a quarter of the memory for answers, in addition to it.
+/// The memory budget for JSON is a quarter of the budget for answers, and comes on top of it.
 const ROOM_SHARE: usize = 4;
 
 /// The longest wait for the beginning of a request on a port for gRPC.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The HTTP listeners of a member.
 pub struct ClientHttp {
     handler: Rc<MemberHttpHandler>,
     urls: Vec<MemberUrl>,
-    /// Those that accept no connections yet. The credentials are `None` for URLs with `http`.
+    /// The listeners that accept no connections yet. The credentials are `None` for URLs with `http`.
     listeners: Vec<(Listener, Option<Arc<Credentials>>)>,
     runtime: TokioRuntime,
     limit: ConnectionLimit,
@@ -124,8 +123,8 @@ pub(super) fn gateway(member: &Member<TokioRuntime>) -> Gateway {
     let sleep = |duration| -> Sleep { Box::pin(tokio::time::sleep(duration)) };
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime)));
     *options = member.config.connections.clone();
-    // The other end is in this process. It may stop reading for a while if its HTTP client reads
-    // slowly.
+    // No keepalive: the gRPC client is in this process, and may stop reading for a while if its
+    // HTTP client reads slowly.
     options.keepalive = None;
     let limits = &member.config.boot.limits;
     Gateway {
@@ -140,7 +139,7 @@ pub(super) fn gateway(member: &Member<TokioRuntime>) -> Gateway {
     }
 }
 
-/// Serves the pages and `ctl console`.
+/// Serves the HTTP endpoints and `ctl console`.
 struct BesideGrpc(Rc<MemberHttpHandler>);
 
 impl HttpHandler<Socket> for BesideGrpc {
@@ -153,7 +152,7 @@ impl HttpHandler<Socket> for BesideGrpc {
     }
 }
 
-/// Closes every connection that does not begin with a question of `ctl console`. That command knows
+/// Closes every connection that does not begin with a request of `ctl console`. That command knows
 /// only the ports for gRPC.
 struct OnlyRelayed(Rc<MemberHttpHandler>);
 

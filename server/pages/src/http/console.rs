@@ -1,20 +1,21 @@
-//! Serves the console below `/ui/`: its files, and the JSON that its pages ask for.
+//! Serves the console below `/ui/`: its files, and the JSON that its web pages request.
 //!
-//! The pages are in `server/console/web`. Each question is a POST to `/ui/api/NAME`,
-//! so keys stay out of URLs and of the logs of proxies. These paths are private to the console.
-//! `ctl console` serves the same files on another machine, and sends the questions to [`RELAYED`].
+//! The web pages are in `server/console/web`. Each *question* (API request) is a POST to `/ui/api/NAME`,
+//! so keys stay out of URLs and of the logs of proxies. These paths are private to the console. `ctl
+//! console` serves the same files on another machine, and sends the questions to [`RELAYED`].
 //!
 //! Laws:
 //!  1. No question changes data. A login is the usual call Authenticate.
 //!  2. The edge decides what the [`Viewer`] may see. Details of the cluster need the role root.
-//!  3. Pages of other origins can neither ask questions, nor read or frame answers ([`policy`]).
+//!  3. Web pages of other origins can neither send API requests, nor read or frame answers ([`policy`]).
 //!  4. Each answer is bounded. Scans and conversions run on another thread, one at a time.
 //!  5. No key is shown before the member is ready, because its state may have old permissions.
 //!     An empty state has no users, so only local viewers get the overview without a login then.
-//!  6. Every port for gRPC answers below [`RELAYED`], but not to a browser. Law 2 holds there, too.
+//!  6. Every port for gRPC answers below [`RELAYED`], but not to a browser. The same permissions
+//!     apply there (law 2).
 //!
-//! Worked example: bob may read `/app/`, and asks `folder` for `/`. The answer has the one row
-//! `/app/`. His question `cluster` is refused with the status 403.
+//! Worked example: bob may read `/app/`, and requests `folder` for `/`. The answer has the one row
+//! `/app/`. His request `cluster` is refused with the status 403.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -65,26 +66,27 @@ mod viewer;
 mod watch;
 
 pub(super) const ROOT: &str = "/ui/";
-/// The paths of the questions that `ctl console` passes on.
+/// The path prefix of the API requests that `ctl console` relays.
 pub const RELAYED: &str = "/holdfast/console/";
 pub(super) const OFF: &str = "404 page not found\nThis member serves no console to browsers. \
     Run `holdfast ctl console`, or start the member with --enable-console.";
 
-/// The folder of the questions, beside the files.
+/// The path prefix of API requests, relative to the console's files.
 const QUESTIONS: &str = "api/";
 
-/// The most bytes of a login, and of any other question. The text of a key can be long.
+/// The most bytes of a login, and of any other API request. The text of a key can be long.
 const LOGIN_BYTES_MAX: usize = 16 << 10;
 const QUESTION_BYTES_MAX: usize = 8 << 20;
 const FIELDS_MAX: usize = 4;
-/// The most questions at a time that hold a snapshot or a value.
+/// The most concurrent API requests that hold a snapshot or a value.
 const QUESTIONS_MAX: usize = 16;
-/// The longest wait for the body of a question, and for the turn of a scan.
+/// The longest wait for the body of an API request, and for earlier scans to finish.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest wait for the leader's answer about a lease.
 const LEASE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Whether a request is for the console. Only browsers are led there from `/`, which is 404 in etcd.
+/// Whether a request is for the console. Only browsers are redirected there from `/`, which is 404
+/// in etcd.
 pub(super) fn takes<B>(request: &Request<B>) -> bool {
     match request.uri().path() {
         "/" => request
@@ -103,7 +105,7 @@ pub struct Console {
     freshness: Freshness,
     services: Rc<RefCell<EdgeServices>>,
     ready: Readiness,
-    /// Makes the calls of watches, and has the memory for large questions and answers.
+    /// Makes the gRPC calls for watches, and has the memory budget for large requests and answers.
     gateway: Gateway,
     overview: Rc<Overview>,
     samples: Rc<RefCell<Samples>>,
@@ -112,7 +114,7 @@ pub struct Console {
     worker: Arc<Semaphore>,
 }
 
-/// The body of a question: a few lines `name=value`. A missing field is empty or 0.
+/// The body of an API request: a few lines `name=value`. A missing field is empty or 0.
 struct Question(String);
 
 impl Question {
@@ -209,7 +211,7 @@ impl Console {
                 viewer.log_in(question.text("name"), question.text("password")).await?.to_string(),
             ));
         }
-        // This call waits until the member knows the token, and refuses a viewer without a name.
+        // The Status query waits until the member knows the token, and refuses an anonymous viewer.
         viewer.query(Query::Status).await?;
         let (question, _room) = self.read(request, QUESTION_BYTES_MAX).await?;
         let is_overview = ["session", "freshness", "cluster", "history"].contains(&name);
@@ -302,7 +304,7 @@ impl Console {
     ) -> Result<(Question, Option<OwnedSemaphorePermit>), Status> {
         let length = hyper::body::Body::size_hint(request.body()).exact();
         let length = length.map_or(bytes_max, |length| length.min(bytes_max as u64) as usize);
-        // A key is copied a few times on its way.
+        // Reserve four times the length, because a key is copied a few times.
         let room = self.gateway.room.take(4 * length).await?;
         let invalid = |why: &dyn ToString| {
             Status::invalid_argument(format!("the question cannot be read: {}", why.to_string()))
@@ -315,7 +317,7 @@ impl Console {
             .map_err(|error| invalid(&error))
     }
 
-    /// Makes an answer on another thread, because this one drives the log (law 4).
+    /// Computes an answer on another thread, because this is the driver's thread (law 4).
     async fn apart(&self, work: impl FnOnce() -> Value + Send + 'static) -> Result<Reply, Status> {
         let turn = turn(&self.worker).await?;
         let (json, _turn) = aside(move || (work().to_string(), turn)).await;
@@ -344,7 +346,7 @@ impl AsRef<[u8]> for Budgeted {
     }
 }
 
-/// A page of leases. Only the leader knows their remaining times, so these may be missing.
+/// One page of the list of leases. Only the leader knows their remaining times, so these may be missing.
 async fn leases_with_times(viewer: &Viewer, from: LeaseId) -> Value {
     let (rows, next) = leases::page(&viewer.state(), from);
     let rows = rows.into_iter().map(|(id, mut row)| async move {

@@ -14,9 +14,7 @@ use crate::metrics::Check;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
     Health,
-    /// `/livez` and below.
     Livez(&'static [Test]),
-    /// `/readyz` and below.
     Readyz(&'static [Test]),
 }
 

@@ -24,12 +24,11 @@ use super::{Body, HangUp, Sleep, error};
 /// The most bytes that the connection gets at a time.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// The body of a request over either version of HTTP.
 pub struct RequestBody(Source);
 
 enum Source {
     Http1(Incoming),
-    /// With the number of bytes that are left, if the client has stated one.
+    /// An HTTP/2 body, with the number of bytes that are left if the client has stated a length.
     Http2(HttpBody, Option<u64>),
     Ended,
 }
@@ -79,8 +78,7 @@ impl hyper::body::Body for RequestBody {
     }
 }
 
-/// Serves one request by `handler`. `patience` starts a pause that is as long as the client may read
-/// nothing.
+/// Serves one request with `handler`. `patience` starts the timeout for a client that reads nothing.
 pub async fn serve(
     incoming: HttpRequest,
     patience: impl Fn() -> Sleep,
@@ -88,8 +86,8 @@ pub async fn serve(
 ) {
     let HttpRequest { head, body, answer, .. } = incoming;
     let has_body = head.method != Method::HEAD.as_str();
-    // The JSON gateway has a budget of its own, and its streams can stay open for good. So can
-    // the watch of the console.
+    // The JSON gateway and the console's watch do not queue here, because their streams can stay
+    // open indefinitely. The gateway has its own memory budget.
     let _turn = match head.path.starts_with(b"/v3") || head.path == b"/ui/api/watch"[..] {
         true => None,
         false => match answer.turn().await {
@@ -126,18 +124,19 @@ async fn send(
     let writer = within(patience(), head).await??;
     while has_body && let Some(line) = response.body_mut().line().await {
         for piece in line.chunks(PIECE_BYTES) {
-            // A shared piece would hold the whole answer for as long as the socket is full.
+            // Copy the piece. A shared slice would keep the whole answer in memory while the socket
+            // is full.
             within(patience(), writer.write(Bytes::copy_from_slice(piece))).await??;
         }
     }
     if response.body().has_failed() {
-        // The dropped writer resets the stream.
+        // Dropping the writer resets the stream.
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     within(patience(), writer.end()).await
 }
 
-/// The fields of a response, with those that hyper adds for HTTP/1.
+/// The headers of a response, including those that hyper adds for HTTP/1.
 fn fields(response: &Response<Body>) -> HttpFields {
     let own = response.headers().iter();
     let mut fields: HttpFields =

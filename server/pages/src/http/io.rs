@@ -1,7 +1,7 @@
 //! Adapts a connection to hyper.
 //!
-//! It returns the bytes that were read before, records whether any have arrived since the last
-//! request, and tells when the client has gone.
+//! The adapter replays the bytes that were already read, records whether bytes have arrived since
+//! the last request, and tells when the client has gone.
 //!
 //! Law: if a client reads nothing of its answer for too long, its connection is closed, and the
 //! memory of the answer is free.
@@ -32,10 +32,9 @@ pub struct HyperConnection<T> {
     stall: WriteTimeout,
 }
 
-/// Starts a pause that is as long as a client may read nothing.
+/// Starts the timeout for a client that reads nothing.
 pub type Patience = Box<dyn Fn() -> Sleep>;
 
-/// Detects a client that reads nothing for too long.
 struct WriteTimeout {
     patience: Patience,
     since: Option<Sleep>,
@@ -106,7 +105,6 @@ impl<T: AsyncRead + Unpin> Listen for Line<T> {
     }
 }
 
-/// Tells when the client has gone.
 #[derive(Clone)]
 pub struct HangUp(Rc<RefCell<dyn Listen>>);
 
@@ -131,13 +129,13 @@ impl Listen for Option<Sleep> {
 }
 
 impl HangUp {
-    /// For a client that has gone when `gone` returns.
+    /// Reports the client as gone when the future `gone` completes.
     pub(super) fn when(gone: impl Future<Output = ()> + 'static) -> HangUp {
         let gone: Option<Sleep> = Some(Box::pin(gone));
         HangUp(Rc::new(RefCell::new(gone)))
     }
 
-    /// For a call that is dropped when its client has gone.
+    /// Never reports the client as gone. For a call that is dropped anyway when its client has gone.
     pub(crate) fn never() -> HangUp {
         HangUp(Rc::new(RefCell::new(Endless)))
     }
@@ -208,7 +206,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_takes_nothing_loses_its_connection() {
+    async fn a_client_that_reads_nothing_loses_its_connection() {
         let (mut client, server) = duplex(10);
         let patience = || -> Sleep { Box::pin(tokio::task::yield_now()) };
         let mut server =

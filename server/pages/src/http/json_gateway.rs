@@ -11,7 +11,7 @@
 //! Laws:
 //!  1. Large requests, and large answers until they are sent, take memory from one budget
 //!     ([`MemoryBudget`]). An answer of more than 4 MiB takes only that much, and is sent in pieces.
-//!  2. Large messages are converted on another thread, because this one drives the log.
+//!  2. Large messages are converted on another thread, so that the driver's thread is not blocked.
 //!  3. A call ends when its client has gone. Calls that can last long end even if the client closes
 //!     only its sending side, as in etcd.
 //!
@@ -53,7 +53,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Gateway {
     pub inside: MemberServices,
-    /// Memory for large messages.
     pub room: MemoryBudget,
     /// The most bytes that the JSON of one request message may have.
     pub json_bytes_max: usize,
@@ -130,8 +129,8 @@ impl Gateway {
         }
     }
 
-    /// Waits for the first message before it answers, because a call that fails before has an HTTP
-    /// status of its own.
+    /// Waits for the first message before it answers, because a call that fails earlier gets its
+    /// own HTTP status.
     async fn stream(
         &self,
         route: &'static Route,
@@ -168,13 +167,12 @@ impl Gateway {
     }
 }
 
-/// Whether a call with one answer can wait for other clients without a limit.
+/// Whether a unary call can block indefinitely while it waits for other clients.
 fn waits(method: Method) -> bool {
     matches!(method, Method::Lock | Method::Campaign)
 }
 
-/// The fields of a request that the services read. `Grpc-Metadata-` is the gateway's prefix for
-/// gRPC's own fields.
+/// The request headers that the services read. `Grpc-Metadata-` is the gateway's prefix for gRPC metadata.
 fn metadata(fields: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     let names = [
@@ -248,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_grpcs() {
+    fn timeouts_are_parsed_in_the_format_of_grpc() {
         let of = |text: &'static str| {
             let fields = HeaderMap::from_iter([(
                 HeaderName::from_static("grpc-timeout"),
@@ -265,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_services_read_reaches_them() {
+    fn only_headers_that_the_services_read_become_metadata() {
         let mut fields = HeaderMap::new();
         for (name, value) in [
             ("authorization", "Bearer a"),

@@ -1,5 +1,4 @@
-//! Answers HTTP requests about a member: health checks, which really read a key, and the page of
-//! metrics.
+//! Answers HTTP requests about a member: health checks, which really read a key, and the metrics text.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -51,7 +50,8 @@ pub struct MemberProbe {
     console: Option<Rc<Console>>,
 }
 
-/// The period of this search. Each takes some milliseconds on another thread.
+/// The period of the search for the largest prefixes. Each search takes some milliseconds on
+/// another thread.
 const PARTS_PERIOD: Duration = Duration::from_secs(30);
 
 impl MemberProbe {
@@ -79,7 +79,6 @@ impl MemberProbe {
         machine::members(self.services.borrow().view().snapshot())
     }
 
-    /// Why the member does not serve calls yet.
     fn why_unready(&self) -> &'static str {
         if self.lacks_data() {
             "it waits for the repair of its files"
@@ -90,9 +89,9 @@ impl MemberProbe {
         }
     }
 
-    /// Does the slow work for a page on another thread: writes most of the page, and searches for
-    /// the largest prefixes if the last search is old. Of several scrapers only one starts the
-    /// search.
+    /// Does the slow part of a scrape on another thread: writes most of the metrics text, and
+    /// searches for the largest prefixes if the last search is old. Only one of several concurrent
+    /// scrapes starts the search.
     async fn work_elsewhere(&self) -> String {
         let now = Instant::now();
         let due = self.metrics.has_key_names && self.parts_due.get().is_none_or(|due| due <= now);
@@ -129,7 +128,8 @@ impl Probe for MemberProbe {
         if !serializable && !self.ready.is_ready() {
             return Err(format!("this member does not serve clients yet: {}", self.why_unready()));
         }
-        // A count needs no value. So a liveness probe does not end a member that repairs this key.
+        // Only count the key, which reads no value. So a liveness probe does not kill a member that
+        // is repairing this key's value.
         let keys = KeyRange::single(Bytes::from_static(b"a"));
         let query = Query::Range(Range { serializable, count_only: true, ..Range::of(keys) });
         let answer = self.services.borrow_mut().query_as(Credential::System, query);
@@ -202,8 +202,8 @@ impl Probe for MemberProbe {
         self.metrics.set_alarms(machine::alarms(snapshot));
         self.metrics.set_edges(counts.edge, counts.heat);
         self.metrics.render(&mut page);
-        // Anybody can read the page on a client port. While authentication is on, names of keys and
-        // users only appear on the ports for metrics.
+        // Anybody can read the metrics text on a client port. While authentication is on, names of
+        // keys and users only appear on the ports for metrics.
         if self.metrics.has_key_names
             && (surface == Surface::Metrics || !machine::auth_state(snapshot).enabled)
         {
@@ -224,7 +224,6 @@ impl Probe for MemberProbe {
     }
 }
 
-/// Serves HTTP for one kind of listener.
 pub struct MemberHttpHandler {
     probe: Rc<MemberProbe>,
     options: Rc<HttpOptions>,
@@ -246,7 +245,6 @@ impl MemberHttpHandler {
         }
     }
 
-    /// Serves client connections.
     pub fn for_clients(
         probe: Rc<MemberProbe>,
         (flags, gateway): (&HttpFlags, Option<Rc<Gateway>>),
@@ -263,7 +261,7 @@ impl MemberHttpHandler {
         }
     }
 
-    /// The same gate behind listeners whose TLS has these credentials.
+    /// Adapts this HTTP handler to listeners whose TLS has these credentials.
     pub fn behind(self, tls: Option<&Credentials>) -> MemberHttpHandler {
         let demands_certificate = tls.is_some_and(|tls| tls.options().demands_certificate());
         MemberHttpHandler { demands_certificate, ..self }
@@ -314,7 +312,7 @@ fn sleep(duration: Duration) -> Sleep {
     Box::pin(tokio::time::sleep(duration))
 }
 
-/// Listens on an address for a flag.
+/// Listens on an address that was given in `flag`.
 ///
 /// # Errors
 /// The process cannot listen there.
@@ -323,8 +321,8 @@ pub async fn bind(runtime: TokioRuntime, address: &str, flag: &str) -> Result<Li
     runtime.listen(address).await.map_err(cause)
 }
 
-/// Serves all connections to a listener for HTTP alone. With
-/// credentials, each connection begins with a TLS handshake.
+/// Serves all connections to an HTTP-only listener. With credentials, each connection begins with a
+/// TLS handshake.
 pub fn accept_within(
     runtime: TokioRuntime,
     (mut listener, tls): (Listener, Option<Arc<Credentials>>),

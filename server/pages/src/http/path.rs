@@ -13,8 +13,8 @@ use percent_encoding::percent_decode_str;
 
 use super::{Body, Reply, error, typed};
 
-/// Gives a request the usual spelling of its path. `has_gateway` tells whether `/v3/` is served.
-/// Returns the answer to a path that is malformed or is redirected.
+/// Normalizes the path of a request. `has_gateway` tells whether `/v3/` is served. Returns a
+/// response if the path is malformed or is redirected.
 pub fn normalize<B>(request: &mut Request<B>, has_gateway: bool) -> Option<Reply> {
     let malformed = || Some(error(StatusCode::BAD_REQUEST, "400 Bad Request"));
     let given = request.uri().path();
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    /// The place that is served, or the status and the location of the answer.
+    /// The normalized path that is served, or else the status and the `Location` of the response.
     fn routed(place: &str) -> Result<String, (u16, String)> {
         let mut request = Request::post(place).body(()).expect("it is a URI");
         let Some(reply) = normalize(&mut request, true) else {
@@ -116,7 +116,7 @@ mod tests {
 
     /// The results are those of etcd 3.7.1.
     #[test]
-    fn spellings_are_served_or_redirected_as_by_etcd() {
+    fn spellings_of_a_path_are_served_or_redirected_as_by_etcd() {
         for place in [
             "/v3/kv/%72ange",
             "/v3/kv%2Frange",

@@ -4,9 +4,9 @@
 //! Leaves out TLS and the limits on connections, which are those of peers
 //! ([`holdfast_member::peers`]).
 //!
-//! Laws: (1) the answers are etcd's, and need neither a quorum nor a login; (2) a connection has one
-//! request; (3) requests of etcd's own peer protocol are refused with the reason. In a mixed
-//! cluster, `holdfast-takeover` answers those requests, and keeps their connections open.
+//! Laws: (1) the answers are etcd's, and need neither a quorum nor a login; (2) a connection has
+//! one request; (3) requests of etcd's own peer protocol are refused with the reason. In a cluster
+//! with etcd members, `holdfast-takeover` answers those requests, and keeps their connections open.
 //!
 //! Worked example: `GET /members` is answered with
 //! `[{"id":1,"peerURLs":["http://a:2380"],"name":"a","clientURLs":["http://a:2379"]}]`.
@@ -47,7 +47,7 @@ const FOREIGN: &str = "the peer port serves no page of another origin";
 /// The log has at most this many characters of a path.
 const SHOWN_CHARS_MAX: usize = 64;
 
-/// The pages at the peer URLs of a member.
+/// The HTTP endpoints at the peer URLs of a member.
 pub struct PeerPort {
     pub probe: Rc<MemberProbe>,
     pub cluster: ClusterId,
@@ -126,7 +126,8 @@ impl PeerPort {
     }
 
     fn members(&self) -> Reply {
-        // A joining etcd takes the first list that it gets, so a member that has not caught up tells none.
+        // A joining etcd uses the first member list that it gets, so a member that has not caught
+        // up returns none.
         if self.takeover.is_joining() {
             return error(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -154,7 +155,7 @@ fn member_json(member: &Member) -> String {
     format!("{{{}}}", shown.join(","))
 }
 
-/// The answer to a path without a page, and the warning for the log.
+/// The answer to a path without an HTTP endpoint, and the warning for the log.
 fn refusal(path: &str) -> (Reply, String) {
     let (reply, why) = match OF_ETCD.iter().any(|start| path.starts_with(start)) {
         true => (error(StatusCode::BAD_REQUEST, NOT_ETCD), NOT_ETCD),

@@ -107,7 +107,7 @@ fn seconds(query: &Query) -> Result<Duration, String> {
     }
 }
 
-/// The right to make a profile (law 1).
+/// The permit for the only profile that may run at a time (law 1).
 struct Permit;
 
 static IS_TAKEN: AtomicBool = AtomicBool::new(false);
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_sample_interrupts_no_other_code() {
+    fn the_first_sample_is_taken_on_purpose_and_not_by_a_timer() {
         let guard = sample_this_thread().expect("no other test makes a profile");
         // The first report uses much CPU time. If a timer ran, the second report would have more samples.
         for _ in 0..2 {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_has_a_length() {
+    fn the_duration_of_a_profile_is_1_to_600_seconds_and_30_by_default() {
         let of = |query: &str| seconds(&Query::parse(Some(query)));
         assert_eq!(of(""), Ok(Duration::from_secs(30)));
         assert_eq!(of("seconds=5"), Ok(Duration::from_secs(5)));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_have_names() {
+    fn addresses_are_resolved_to_symbol_names() {
         let address = named as fn(&str, &Bytes) -> String as usize;
         let page = named(&format!("{address:#x}+0x1"), &Bytes::from("nonsense+0x"));
         let lines: Vec<&str> = page.lines().collect();

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_repeat_and_values_are_decoded() {
+    fn query_names_may_repeat_and_values_are_decoded() {
         let query = Query::parse(Some("exclude=a&verbose&exclude=b%20c+d&&x=1;y=2&%zz=1&z=%c3"));
         assert_eq!(query.all("exclude").collect::<Vec<_>>(), ["a", "b c d"]);
         assert!(query.has("verbose"));

@@ -13,7 +13,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use super::*;
 use crate::http::json_gateway::{MemberServices, MemoryBudget};
 
-/// A fake member with the given state.
 #[derive(Clone, Default)]
 struct Fake {
     leaderless: bool,
@@ -67,7 +66,6 @@ impl Probe for Fake {
     }
 }
 
-/// Serves no call.
 struct Nobody;
 
 impl Services for Nobody {
@@ -125,7 +123,7 @@ fn status_for(visitor: AcceptedConnection, fake: &Fake, options: HttpOptions, pa
 }
 
 #[test]
-fn the_list_of_hosts_is_for_connections_without_tls() {
+fn the_host_whitelist_applies_only_to_connections_without_tls() {
     for (host, is_secure, status) in
         [("other", false, 421), ("other", true, 200), ("db.local", false, 200)]
     {
@@ -163,7 +161,7 @@ fn header<'a>(answer: &'a str, name: &str) -> Option<&'a str> {
 /// The gateway does not pass on the common name, which is a user name for gRPC. So it must refuse
 /// such a client, instead of treating it as a client without a user.
 #[test]
-fn the_gateway_refuses_users_of_certificates() {
+fn the_gateway_refuses_a_client_whose_certificate_names_a_user() {
     let status = |is_named, auth_enabled, path| {
         let visitor =
             AcceptedConnection { is_secure: true, is_named, ..AcceptedConnection::default() };
@@ -181,7 +179,7 @@ fn the_gateway_refuses_users_of_certificates() {
 }
 
 #[test]
-fn metrics_are_packed_for_those_who_take_it() {
+fn metrics_are_compressed_for_clients_that_accept_gzip() {
     let get = |accepted: &str| {
         run(async {
             let request = format!(
@@ -210,7 +208,7 @@ fn metrics_are_packed_for_those_who_take_it() {
 }
 
 #[test]
-fn a_client_that_says_no_more_gets_its_answer() {
+fn a_client_that_half_closes_its_connection_gets_its_answer() {
     for path in ["/version", "/health"] {
         let answer = run(async {
             let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
@@ -237,7 +235,7 @@ fn versions_are_json() {
 }
 
 #[test]
-fn health_tells_the_first_reason() {
+fn health_reports_the_first_reason_for_a_failure() {
     let good = r#"{"health":"true","reason":""}"#.to_owned();
     let bad = |reason: &str| format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
     let mut fake = Fake::default();
@@ -263,7 +261,7 @@ fn health_tells_the_first_reason() {
 }
 
 #[test]
-fn health_has_go_s_content_types() {
+fn health_answers_have_the_content_types_of_go() {
     let mut fake = Fake::default();
     let answer = ask(&fake, Surface::Client, "GET /health");
     assert_eq!(header(&answer, "content-type"), Some("text/plain; charset=utf-8"));
@@ -296,7 +294,7 @@ fn livez_and_readyz_have_their_checks() {
 }
 
 #[test]
-fn a_full_member_is_ready_only_while_the_majority_needs_it() {
+fn a_member_with_a_full_disk_is_ready_only_while_the_majority_needs_it() {
     let needed = Fake { alarms: vec![AlarmKind::NoSpace], ..Fake::default() };
     assert_eq!(get(&needed, "/readyz").0, 200, "clients must reach it to delete keys");
     let spared = Fake { spared: true, ..Fake::default() };
@@ -306,7 +304,7 @@ fn a_full_member_is_ready_only_while_the_majority_needs_it() {
 }
 
 #[test]
-fn a_failed_check_is_told_unasked() {
+fn a_failed_readyz_lists_its_checks_even_without_verbose() {
     let fake = Fake {
         learner: true,
         alarms: vec![AlarmKind::NoSpace, AlarmKind::Corrupt],
@@ -333,7 +331,7 @@ fn a_failed_check_is_told_unasked() {
 }
 
 #[test]
-fn other_methods_are_refused() {
+fn methods_other_than_get_are_refused() {
     let fake = Fake::default();
     for path in ["/version", "/health", "/livez", "/readyz", "/readyz/non_learner"] {
         let answer = ask(&fake, Surface::Client, &format!("POST {path}"));
@@ -345,7 +343,7 @@ fn other_methods_are_refused() {
 }
 
 #[test]
-fn metrics_are_served_on_both_and_the_rest_is_not() {
+fn metrics_urls_serve_only_metrics_and_health_and_client_urls_serve_them_too() {
     let fake = Fake::default();
     for surface in [Surface::Client, Surface::Metrics] {
         let answer = ask(&fake, surface, "GET /metrics");
@@ -384,7 +382,7 @@ fn a_connection_serves_many_requests() {
 }
 
 #[test]
-fn a_head_without_end_is_bounded() {
+fn a_request_head_that_exceeds_a_limit_is_refused() {
     let fake = Fake::default();
     let long = format!("GET /livez HTTP/1.1\r\nhost: x\r\nx: {}", "y".repeat(2 * HEAD_BYTES_MAX));
     let many = format!("GET /livez HTTP/1.1\r\nhost: x\r\n{}\r\n", "a: b\r\n".repeat(101));
@@ -418,13 +416,13 @@ fn periods_until_end(first: &str, idle_head_timeouts: u32) -> u32 {
 }
 
 #[test]
-fn half_a_head_is_waited_for_less_than_the_next_request() {
+fn an_incomplete_request_head_times_out_sooner_than_an_idle_connection() {
     assert!(periods_until_end("GET /heal", 1000) <= 2);
     assert_eq!(periods_until_end("", 1000), 1000);
 }
 
 #[test]
-fn a_request_has_one_host() {
+fn a_request_with_a_missing_or_repeated_host_header_is_refused() {
     for (version, hosts, status) in [
         ("1.1", "host: a\r\n", "200"),
         ("1.1", "", "400"),

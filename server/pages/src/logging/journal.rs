@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_an_entry_with_a_priority() {
+    fn a_log_line_becomes_a_journal_entry_with_a_priority() {
         let scratch = tempfile::tempdir().expect("a folder");
         let place = scratch.path().join("socket");
         assert!(Journal::at(&place).is_err(), "nobody listens");

@@ -132,7 +132,8 @@ impl Visit for Fields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        // A client's megabytes are not searched. A secret that begins before the cut ends soon.
+        // Only the first part of a huge value is searched for secrets. Twice the limit is enough
+        // for a secret that begins before the cut.
         let value = &hidden(&value[..value.floor_char_boundary(2 * VALUE_BYTES_MAX)]);
         if field.name() == "message" {
             return clipped(value).clone_into(&mut self.message);
@@ -201,8 +202,8 @@ fn clipped(text: &str) -> &str {
     &text[..text.floor_char_boundary(VALUE_BYTES_MAX)]
 }
 
-/// Maximum number of bytes in a value. Longer ones are cut, so that a line never carries a client's
-/// megabytes.
+/// Maximum number of bytes in a value. Longer values are truncated, so that a client's huge input
+/// cannot bloat a line.
 const VALUE_BYTES_MAX: usize = 8 << 10;
 
 #[cfg(test)]
@@ -210,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_are_short() {
+    fn the_caller_field_has_only_the_last_two_parts_of_the_path() {
         assert_eq!(caller("server/member/src/driver_loop.rs", 42), "member/driver_loop.rs:42");
         assert_eq!(caller("server/settings/src/config/url.rs", 1), "config/url.rs:1");
         assert_eq!(

@@ -161,7 +161,6 @@ fn tidy(path: &Path, rotation: &Rotation, now: SystemTime) -> io::Result<()> {
     kept.iter().try_for_each(|name| compress(&folder.join(name)))
 }
 
-/// The name of a file once it is compressed.
 fn compressed(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".gz");
@@ -190,7 +189,7 @@ fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
     encoder.finish()?.sync_all()
 }
 
-/// The end of a compressed file's name until it is complete.
+/// The suffix of a compressed file's name until the file is complete.
 const UNFINISHED: &str = ".tmp";
 
 #[cfg(test)]
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_s_json_is_etcd_s() {
+    fn the_json_of_the_rotation_flag_is_read_as_in_etcd() {
         let default = r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
         let hundred =
             Rotation { bytes_max: 100 << 20, age_max: None, files_max: None, compress: false };
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_put_aside_whole() {
+    fn a_full_log_file_is_rotated_without_splitting_a_line() {
         let scratch = tempfile::tempdir().expect("a folder");
         let path = scratch.path().join("etcd.log");
         let rotation =

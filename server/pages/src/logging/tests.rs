@@ -61,7 +61,7 @@ fn a_line_has_etcd_s_keys_first_and_then_the_fields() {
 }
 
 #[test]
-fn people_get_columns() {
+fn the_console_format_has_columns_separated_by_tabs() {
     let sink = Shared::default();
     let started = start(Level::Info, Format::Console, vec![Box::new(sink.clone())]);
     let (layer, logging) = started.expect("starts");
@@ -83,7 +83,7 @@ fn people_get_columns() {
 }
 
 #[test]
-fn levels_filter_and_other_crates_are_quieter() {
+fn the_level_filters_lines_and_other_crates_log_only_warnings_and_errors() {
     let all = || {
         debug!("d");
         info!("i");
@@ -105,7 +105,7 @@ fn levels_filter_and_other_crates_are_quieter() {
 }
 
 #[test]
-fn errors_tell_their_causes_and_nothing_is_empty() {
+fn an_error_is_logged_with_its_cause_and_the_message_is_never_empty() {
     let cause = io::Error::new(io::ErrorKind::StorageFull, "no space");
     let fault = io::Error::other(cause);
     let lines = logged(Level::Info, || {
@@ -141,7 +141,7 @@ impl Write for Stuck {
 }
 
 #[test]
-fn a_stuck_sink_holds_nobody_up_and_the_loss_is_reported() {
+fn a_stuck_sink_does_not_block_logging_and_dropped_lines_are_reported() {
     let (handler, closed): (Sender<()>, _) = std::sync::mpsc::channel();
     let sink = Shared::default();
     let stuck: Sink = Box::new(Stuck(closed, sink.clone()));
@@ -160,7 +160,6 @@ fn a_stuck_sink_holds_nobody_up_and_the_loss_is_reported() {
     assert!(text.contains("\"count\":99}") || text.contains("\"count\":100}"));
 }
 
-/// A sink that always fails.
 struct Broken;
 
 impl Write for Broken {
@@ -174,7 +173,7 @@ impl Write for Broken {
 }
 
 #[test]
-fn a_broken_sink_leaves_the_others_alone() {
+fn a_broken_sink_does_not_affect_the_other_sinks() {
     let sink = Shared::default();
     let sinks: Vec<Sink> = vec![Box::new(Broken), Box::new(sink.clone())];
     let (layer, logging) = start(Level::Info, Format::Json, sinks).expect("starts");
@@ -187,7 +186,7 @@ fn a_broken_sink_leaves_the_others_alone() {
 }
 
 #[test]
-fn an_output_that_cannot_be_opened_says_what_to_do() {
+fn the_error_for_an_output_that_cannot_be_opened_says_what_to_do() {
     let output = Output::File("/nonexistent/log".into());
     let error = open(&output, None).err().expect("cannot be opened");
     assert!(error.contains("/nonexistent/log"), "{error}");

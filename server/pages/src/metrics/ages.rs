@@ -14,10 +14,10 @@ use std::time::Duration;
 use holdfast_core::id::Revision;
 use holdfast_core::time::Instant;
 
-/// The least time between two marks.
+/// The least time between two marks (recorded pairs of time and revision).
 const STEP: Duration = Duration::from_secs(1);
 
-/// Marks for a quarter of an hour. A longer lag is reported as this long.
+/// Enough marks for a quarter of an hour. A longer lag is reported as a quarter of an hour.
 const MARKS_MAX: usize = 900;
 
 /// The times at which revisions were published.
@@ -43,7 +43,7 @@ impl Ages {
         marks.push_back((now, revision));
     }
 
-    /// The least time since a revision was published.
+    /// A lower bound of the time since a revision was published.
     pub fn of(&self, now: Instant, revision: Revision) -> Duration {
         let marks = self.0.borrow();
         let after = marks.partition_point(|(_, newest)| *newest < revision);
@@ -59,7 +59,7 @@ mod tests {
 
     /// Compares the result with a list of all publications.
     #[test]
-    fn ages_are_known_to_a_second() {
+    fn the_age_of_a_revision_is_exact_to_a_second() {
         let (ages, mut rng, mut all) = (Ages::default(), Rng::new(3), Vec::new());
         let (mut now, mut revision) = (Instant(0), 0);
         for _ in 0..3000 {

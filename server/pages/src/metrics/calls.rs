@@ -282,7 +282,7 @@ fn write(family: &mut Family<'_>, labels: &str, bounds: &[u64], of: &[&Latency])
     family.distribution(labels, &buckets, (of.iter().map(|one| one.sum_seconds()).sum(), count));
 }
 
-/// The place of a code's name in the table must be the code's number.
+/// The index of a code's name in the table must be the code's number.
 #[cfg(test)]
 mod tests {
     use super::*;

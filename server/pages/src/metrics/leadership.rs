@@ -43,7 +43,6 @@ const REASONS: [(&str, Why); 5] = [
 
 #[derive(Debug, Default)]
 pub struct Leadership {
-    /// The last known leader.
     leader: Cell<Option<MemberId>>,
     role: Cell<Role>,
     term: Cell<Term>,
@@ -60,13 +59,14 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Takes a fact. `is_connected` says whether a peer is connected.
+    /// Counts an event that the core has reported. `is_connected` says whether a peer is connected.
     pub fn record(&self, own: MemberId, fact: &Fact, is_connected: &dyn Fn(MemberId) -> bool) {
         match fact {
             Fact::LeaderChanged { leader: Some(leader), term } => {
                 let former = self.leader.replace(Some(*leader));
                 if self.elected_in.replace(*term) != *term {
-                    // Only the winner knows the reason. The others know whether the former leader is gone.
+                    // Only the elected member knows the reason. Other members only know whether the
+                    // former leader is disconnected.
                     let reason =
                         REASONS.iter().find(|(_, why)| *leader == own && *why == self.why.get());
                     let is_gone =
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_knows_why() {
+    fn a_new_leader_counts_the_reason_for_its_election() {
         let asked = [role(Role::PreCandidate, 1), role(Role::Candidate, 2), role(Role::Leader, 2)];
         let election = [role(Role::Candidate, 2), role(Role::Leader, 2)];
         let alone = [role(Role::Leader, 1)];
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_leader_knows_why() {
+    fn a_former_leader_counts_why_it_lost_the_leadership() {
         let leadership = Leadership::default();
         let facts = [
             role(Role::Leader, 2),

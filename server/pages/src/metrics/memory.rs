@@ -13,7 +13,7 @@ use holdfast_storage::engine::ValueCache;
 use super::process::program_bytes;
 use super::{StoreFacts, resident_bytes};
 
-/// The budget, and those of its users that count for themselves.
+/// The memory budget, and the components that count their own use of it.
 #[derive(Clone, Debug)]
 pub struct MemorySources {
     /// `--memory-bytes`, as configured or chosen.
@@ -34,7 +34,7 @@ pub struct Heap {
     pub collect: fn(),
 }
 
-/// It is not set in a program that only embeds a member.
+/// Unset in a program that embeds a member as a library.
 pub static HEAP: OnceLock<Heap> = OnceLock::new();
 
 pub(super) fn render(exposition: &mut Exposition<'_>, sources: &MemorySources, store: &StoreFacts) {
@@ -52,7 +52,7 @@ pub(super) fn render(exposition: &mut Exposition<'_>, sources: &MemorySources, s
         ("unsaved", store.unsaved_bytes),
         ("cache", cache.bytes as u64),
         ("answers", answers),
-        // Unsent answers count in both.
+        // Unsent answers are counted for both answers and connections, so they are subtracted here.
         ("connections", (sources.connections.used() as u64).saturating_sub(answers)),
         ("program", program),
         ("allocator", HEAP.get().map_or(0, unused)),

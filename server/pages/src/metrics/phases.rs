@@ -1,5 +1,5 @@
-//! Measures where writes spend their time. It compares the ends of the log after each turn of the
-//! driver, and needs no time stamps in requests.
+//! Measures where writes spend their time. It compares the log's last, durable, committed and
+//! applied indexes after each turn of the driver, and needs no time stamps in requests.
 //!
 //! ```text
 //!  command waits ─► entry is written ─► a majority has it ─► it is applied
@@ -32,7 +32,7 @@ const BATCHES_MAX: usize = 64;
 /// A write is slow from this duration on. etcd warns of requests that take this long to apply.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// Batches from this duration on are kept, up to this number, to explain slow calls.
+/// Batches that take at least this long are kept, up to `KEPT_MAX` of them, to explain slow calls.
 const KEPT_FROM: Duration = Duration::from_millis(10);
 const KEPT_MAX: usize = 1024;
 /// An edge gets its replies within this time after the turn that has applied them.
@@ -52,10 +52,9 @@ struct Batch {
     applied: Option<Instant>,
 }
 
-/// The durations of each phase.
 #[derive(Debug)]
 pub struct Phases {
-    /// Since when a command waits that is not in an entry yet.
+    /// Since when a command has been waiting to get into a log entry.
     waiting: Cell<Option<Instant>>,
     last: Cell<Index>,
     batches: RefCell<VecDeque<Batch>>,
@@ -78,7 +77,7 @@ impl Default for Phases {
 }
 
 impl Phases {
-    /// Takes the end of a turn.
+    /// Updates the measurements at the end of a turn.
     pub fn turned(&self, status: &Status, turn: &TurnTimes) {
         if turn.asked && self.waiting.get().is_none() {
             self.waiting.set(Some(turn.began));
@@ -123,8 +122,8 @@ impl Phases {
         }
     }
 
-    /// The ends of the phases of a write, from the first batch that was written after the write was
-    /// `asked` for, and was done when the driver `replied`.
+    /// The time at which each phase of a write ended. The times come from a batch that was written
+    /// after `asked`, and was done at about `replied`.
     pub fn ends_of_write(
         &self,
         asked: Instant,
@@ -206,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    /// Does a turn of one millisecond that ends with this log.
+    /// Simulates a turn of one millisecond that ends with these log indexes.
     fn turn(
         phases: &Phases,
         began_ms: u64,
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn each_phase_has_its_time() {
+    fn the_duration_of_each_phase_is_measured() {
         let phases = Phases::default();
         turn(&phases, 10, true, [0, 0, 0, 0]);
         turn(&phases, 14, true, [3, 0, 0, 0]);
@@ -270,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_replaced_or_never_ends_is_forgotten() {
+    fn replaced_batches_are_forgotten_and_unfinished_ones_are_bounded() {
         let phases = Phases::default();
         turn(&phases, 0, true, [9, 0, 0, 0]);
         turn(&phases, 1, false, [4, 4, 4, 4]);

@@ -45,7 +45,7 @@ pub struct Part {
     pub bytes: u64,
 }
 
-/// A part during the search.
+/// A prefix and its keys during the search.
 struct Folder {
     prefix: Vec<u8>,
     keys: u64,
@@ -92,7 +92,7 @@ fn search(view: &impl View) -> Vec<Folder> {
     let mut closed = Vec::new();
     let mut open = vec![Folder { prefix: Vec::new(), keys: all, bytes: None }];
     for _ in 0..OPENED_MAX {
-        // The single keys beside subfolders are no folder to open.
+        // The entry for the single keys beside subfolders cannot be opened.
         let folders = open.iter().enumerate().filter(|(_, folder)| folder.bytes.is_none());
         let largest = folders.max_by_key(|(_, folder)| folder.keys);
         let Some((at, _)) = largest.filter(|(_, folder)| folder.keys * 2 > all) else { break };
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folders_that_make_up_the_store_are_told() {
+    fn the_search_reports_the_folders_that_make_up_the_store() {
         let keys = [
             many("/registry/events/default/", 3000, 75),
             many("/registry/pods/default/", 900, 1000),

@@ -66,7 +66,8 @@ fn octets(netstat: &str, field: &str) -> Option<u64> {
 }
 
 pub fn resident_bytes() -> Option<u64> {
-    // The memory budget asks ten times a second, and the kernel writes this file much faster than `status`.
+    // Read `statm`, which the kernel produces much faster than `status`. The memory budget calls
+    // this ten times a second.
     let sizes = fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
@@ -83,7 +84,7 @@ fn status() -> String {
 
 fn descriptors(exposition: &mut Exposition<'_>) {
     if let Ok(entries) = fs::read_dir("/proc/self/fd") {
-        // One descriptor only serves to read the directory.
+        // Subtract the descriptor that is open only to read this directory.
         let open = entries.count().saturating_sub(1);
         exposition.gauge("process_open_fds", "Open file descriptors.").value(open);
         exposition.gauge("os_fd_used", "Open file descriptors.").value(open);
@@ -95,7 +96,6 @@ fn descriptors(exposition: &mut Exposition<'_>) {
     }
 }
 
-/// The parts of `/proc/self/stat` that are used.
 #[derive(Debug, PartialEq)]
 struct Stat {
     cpu_seconds: f64,

@@ -13,7 +13,6 @@ const EVENTS_MAX: usize = 50;
 pub struct Recent(RefCell<VecDeque<Value>>);
 
 impl Recent {
-    /// Adds an event that happens now.
     pub fn add(&self, mut event: Value) {
         event["time"] = wall_clock().0.into();
         let mut events = self.0.borrow_mut();

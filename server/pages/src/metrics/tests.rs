@@ -1,4 +1,4 @@
-//! Tests of the metrics page.
+//! Tests of the metrics text.
 
 use holdfast_core::id::{Index, LeaseId, Position, Term};
 use holdfast_core::watch::HubCounts;
@@ -25,7 +25,7 @@ fn leader_is(leader: Option<u64>, term: u64) -> Fact {
 }
 
 #[test]
-fn everything_is_there_from_the_start() {
+fn all_series_exist_from_the_start() {
     let metrics = Metrics::new(MemberId(0xabc));
     let names = [
         "etcd_server_id{server_id=\"abc\"}",
@@ -79,7 +79,7 @@ fn everything_is_there_from_the_start() {
 }
 
 #[test]
-fn turns_are_observed() {
+fn turns_of_the_driver_update_the_metrics() {
     let metrics = Metrics::new(MemberId(1));
     let status = Status {
         leader: Some(MemberId(1)),
@@ -125,7 +125,7 @@ fn turns_are_observed() {
 }
 
 #[test]
-fn the_store_the_watches_and_the_log_are_shown() {
+fn metrics_show_the_store_the_watches_and_the_log() {
     let metrics = Metrics::new(MemberId(1));
     metrics.set_store(StoreFacts {
         revision: Revision(7),
@@ -206,9 +206,9 @@ fn checks_are_counted_by_outcome() {
     }
 }
 
-/// Prometheus refuses a page that breaks any of these.
+/// Prometheus refuses a metrics text that fails any of these checks.
 #[test]
-fn the_page_is_well_formed() {
+fn the_metrics_text_is_well_formed() {
     let metrics = Metrics::new(MemberId(1));
     metrics.checked(Check::Livez("serializable_read"), true);
     let text = exposition(&metrics);

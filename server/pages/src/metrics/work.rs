@@ -71,12 +71,11 @@ impl Default for Work {
 }
 
 impl Work {
-    /// The same with another limit for slow commits.
+    /// Sets the threshold for slow commits.
     pub fn with_slow(self, slow: Duration) -> Work {
         Work { slow, ..self }
     }
 
-    /// Counts applied changes.
     pub fn applied(&self, events: &[Event]) {
         for event in events {
             match event.delete {
@@ -89,7 +88,8 @@ impl Work {
         }
     }
 
-    /// Counts a fact of the turn that [`Work::measure`] gets next.
+    /// Counts an event that the core has reported in a turn. Call it before [`Work::measure`] for
+    /// that turn.
     pub fn count_fact(&self, role: Role, fact: &Fact) {
         match fact {
             Fact::Compacted { revision, before } => {
@@ -116,9 +116,8 @@ impl Work {
         }
     }
 
-    /// Takes the end of a turn. `heartbeat` is the interval of heartbeats if a peer is connected. A
-    /// leader is late if its last turn began more than two intervals before this one. Returns how
-    /// late it is.
+    /// Records the end of a turn. `heartbeat` is the heartbeat interval if a peer is connected. A leader
+    /// is late if its last turn began more than two intervals before this one. Returns how late it is.
     pub fn measure(
         &self,
         status: &Status,
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_tell_how_long_things_took() {
+    fn durations_are_measured_from_the_times_of_turns() {
         let (work, heartbeat) = (Work::default(), Some(Duration::from_millis(100)));
         let status = |saving| Status { role: Role::Leader, saving, ..Status::default() };
         work.measure(&status(false), &turn(10, 13, true), heartbeat);
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn promotions_are_the_leader_s() {
+    fn only_the_leader_counts_promotions() {
         let work = Work::default();
         let change = MemberChange::Promote { id: MemberId(2) };
         let done = Fact::MembersChanged { at: Position::new(1, 1), change: change.clone() };

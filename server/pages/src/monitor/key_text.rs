@@ -7,7 +7,6 @@
 
 use std::fmt::Write;
 
-/// The text of any bytes.
 pub(crate) fn text(key: &[u8]) -> String {
     let mut text = String::with_capacity(key.len());
     for chunk in key.utf8_chunks() {
@@ -20,7 +19,7 @@ pub(crate) fn text(key: &[u8]) -> String {
         }
         escape(chunk.invalid(), &mut text);
     }
-    // Nobody would see a space at the end.
+    // Escape a trailing space, which would be invisible.
     if text.ends_with(' ') {
         text.pop();
         escape(b" ", &mut text);
@@ -48,7 +47,8 @@ pub(crate) fn bytes(text: &str) -> Vec<u8> {
 
 /// The standard library escapes the characters that Unicode does not count as printable.
 fn is_visible(letter: char) -> bool {
-    // It also escapes combining marks, which ordinary words of South Asian scripts have.
+    // `escape_debug` also escapes combining marks. Those of South Asian scripts are allowed here,
+    // because ordinary words have them.
     matches!(letter, ' '..='~' | '\u{900}'..='\u{eff}') || letter.escape_debug().len() == 1
 }
 
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_returns_from_its_text_and_every_text_can_be_read() {
+    fn every_key_survives_a_round_trip_through_text_and_every_text_can_be_parsed() {
         let parts: [&[u8]; 10] = [
             b"\\",
             b"x",

@@ -1,7 +1,7 @@
 //! Remembers when a member has last heard from a leader.
 //!
-//! A member believes in its leader for up to two election timeouts after the last message. It also
-//! does so when it continues after a long pause. So the newest observations of a leader do not count.
+//! A member still names its leader for up to two election timeouts after the last message. It does so,
+//! too, when its process resumes after a long pause. So the newest observations of a leader do not count.
 //!
 //! Worked example: a member has a leader at 10:00:00 and 10:00:02, and is paused. It still names that
 //! leader at 11:00:00, and none at 11:00:02. Its last contact counts as 10:00:00.
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_no_contact() {
+    fn a_leader_named_right_after_a_process_pause_does_not_count_as_contact() {
         let (mut contact, timeout) = (LeaderContact::default(), Duration::from_secs(1));
         assert_eq!(contact.last(timeout), None);
         for (second, has_leader) in

@@ -1,6 +1,6 @@
-//! Lists leases and their keys from a snapshot, a page at a time.
+//! Lists leases and their keys from a snapshot, with pagination.
 //!
-//! Law: the work for a page is bounded, however many keys a lease has.
+//! Law: the work for one page of a list is bounded, however many keys a lease has.
 //!
 //! Worked example: a lease has 50,000 keys. Its row has the first key, and the count 1,000 with the
 //! mark that there are more.
@@ -25,7 +25,7 @@ pub(crate) fn id_text(id: LeaseId) -> String {
     format!("{}{:016x}", if id.0 < 0 { "-" } else { "" }, id.0.unsigned_abs())
 }
 
-/// The ids and rows of the leases from an id on, and the first id of the next page.
+/// The ids and rows of the leases starting at `from`, and the first id of the list's next page.
 pub(crate) fn page(view: &dyn View, from: LeaseId) -> (Vec<(LeaseId, Value)>, Option<LeaseId>) {
     let (mut rows, mut next) = (Vec::new(), None);
     machine::leases_from(view, from, &mut |id, granted| {
@@ -49,7 +49,7 @@ pub(crate) fn page(view: &dyn View, from: LeaseId) -> (Vec<(LeaseId, Value)>, Op
     (rows, next)
 }
 
-/// The keys of a lease from a key on, and the first key of the next page.
+/// The keys of a lease starting at `from`, and the first key of the list's next page.
 pub(crate) fn keys(view: &dyn View, id: LeaseId, from: &[u8]) -> Value {
     let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
     machine::lease_keys_from(view, id, from, &mut |key| {

@@ -31,7 +31,7 @@ use crate::metrics::Metrics;
 /// Rates are averages over this many periods.
 const PERIODS: usize = 5;
 const ROWS_MAX: usize = 50;
-/// The fixed work for a request takes about as long as that for this many bytes.
+/// The fixed cost of a request, as the number of bytes that take about as long to handle.
 const REQUEST_BYTES: u64 = 1024;
 /// A watch lags if its events are this old.
 const LAG_MIN: Duration = Duration::from_secs(1);

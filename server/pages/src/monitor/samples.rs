@@ -62,7 +62,7 @@ impl Samples {
         self.points.push_back((time, values));
     }
 
-    /// The points after a time, or all points if the clock was set back behind that time.
+    /// The points after `time`, or all points if the clock was set back to before `time`.
     pub fn after(&self, time: u64) -> Value {
         let time = if time > wall_clock().0 { 0 } else { time };
         let first = self.points.partition_point(|(own, _)| *own <= time);

@@ -29,10 +29,9 @@ use tracing::{info, warn};
 
 use super::otlp::{EXPORT, ExportRequest, ExportResponse, Source};
 
-/// Maximum number of spans in one message.
 const BATCH_MAX: usize = 512;
 
-/// How long a span waits for others.
+/// How long a span waits for more spans to fill its batch.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The longest wait for the collector's answer.
@@ -44,7 +43,6 @@ const LAST: Duration = Duration::from_secs(1);
 /// How long the thread waits at its end for a name server, which may never answer.
 const LOOKUP: Duration = Duration::from_millis(100);
 
-/// The thread that sends spans.
 pub struct Exporter {
     /// Takes the spans of the edges.
     pub sink: Sink,
@@ -57,7 +55,7 @@ impl Exporter {
     /// Starts the thread. The collector need not be running yet.
     ///
     /// # Errors
-    /// The system gives no thread or no event loop, or the address is invalid.
+    /// The thread or its event loop cannot be created, or the address is invalid.
     pub fn start(flags: &TracingFlags) -> io::Result<Exporter> {
         let (sink, spans) = Sink::new(flags.rate);
         let (stop, stopped) = oneshot::channel();

@@ -11,13 +11,10 @@ use holdfast_net::call::Code;
 use holdfast_net::wire::SERVER_VERSION;
 use prost::Message;
 
-/// The gRPC method that takes spans.
 pub const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
-/// Spans of one process.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportRequest {
-    /// By process.
     #[prost(message, repeated, tag = "1")]
     pub resource_spans: Vec<ResourceSpans>,
 }
@@ -26,25 +23,20 @@ pub struct ExportRequest {
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct ExportResponse {}
 
-/// The spans of a process.
 #[derive(Clone, PartialEq, Message)]
 pub struct ResourceSpans {
-    /// The process.
     #[prost(message, optional, tag = "1")]
     pub resource: Option<Resource>,
-    /// By the part of the process.
     #[prost(message, repeated, tag = "2")]
     pub scope_spans: Vec<ScopeSpans>,
 }
 
-/// A process.
 #[derive(Clone, PartialEq, Message)]
 pub struct Resource {
     #[prost(message, repeated, tag = "1")]
     pub attributes: Vec<KeyValue>,
 }
 
-/// The spans of a part of a process.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScopeSpans {
     #[prost(message, optional, tag = "1")]
@@ -53,7 +45,6 @@ pub struct ScopeSpans {
     pub spans: Vec<SpanRecord>,
 }
 
-/// A part of a program.
 #[derive(Clone, PartialEq, Message)]
 pub struct Scope {
     #[prost(string, tag = "1")]
@@ -62,7 +53,7 @@ pub struct Scope {
     pub version: String,
 }
 
-/// A call.
+/// The span of one call.
 #[derive(Clone, PartialEq, Message)]
 pub struct SpanRecord {
     /// 16 bytes.
@@ -94,7 +85,6 @@ pub struct SpanRecord {
     pub status: Option<SpanStatus>,
 }
 
-/// An error.
 #[derive(Clone, PartialEq, Message)]
 pub struct SpanStatus {
     #[prost(string, tag = "2")]
@@ -136,7 +126,7 @@ impl KeyValue {
     }
 }
 
-/// The process, under the names from its flags.
+/// The resource that describes this process, with the names from its flags.
 pub struct Source(Resource);
 
 impl Source {
@@ -151,7 +141,6 @@ impl Source {
 }
 
 impl ExportRequest {
-    /// The message for some spans.
     pub fn of(source: &Source, spans: &[Span]) -> ExportRequest {
         let scope = Scope { name: "holdfast".to_owned(), version: SERVER_VERSION.to_owned() };
         let spans = spans.iter().map(SpanRecord::of).collect();

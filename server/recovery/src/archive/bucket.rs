@@ -6,7 +6,7 @@
 //!     checks of answers in [`super::s3_transport`]).
 //!  2. Every operation ends by itself when it makes no progress, and none has a limit on its total
 //!     time. Callers need no time limit.
-//!  3. A failure leaves nothing behind that makes the next operation fail.
+//!  3. A failed operation does not make the next operation fail.
 //!
 //! Worked example: a store accepts connections and then says nothing. A write is tried four times
 //! for 30 seconds each, and fails. The next write succeeds as soon as the store answers.
@@ -40,13 +40,13 @@ mod settings;
 mod tests;
 mod uploads;
 
-/// How long a connection may move no byte.
+/// The timeout of a connection that transfers no byte.
 pub const STALL: Duration = Duration::from_secs(30);
 
-/// A repeated request keeps its signature, which S3 accepts for 15 minutes.
+/// The time limit for retries. A retry keeps its signature, which S3 accepts for 15 minutes.
 const REPEAT_WITHIN: Duration = Duration::from_secs(600);
 
-/// The most pages in a row without an object. S3 sends such pages where many were deleted.
+/// The most consecutive empty pages of a listing. S3 sends empty pages where many objects were deleted.
 const EMPTY_PAGES_MAX: usize = 10_000;
 
 pub struct Bucket {
@@ -69,7 +69,8 @@ impl Bucket {
         let proxies = Proxies::read(|name| settings.text(name));
         let network = Arc::new(Network::new(settings.path("AWS_CA_BUNDLE"), proxies, stall));
         let client = |service| Client { network: network.clone(), service };
-        // The S3 client shows the source of credentials that it chooses only after it was built.
+        // The S3 client reveals its chosen credential provider only once it is built. So a first
+        // client is built just for that.
         let token_file = settings.path("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         let first =
             builder.clone().with_http_connector(client(Service::Credentials { token_file }));
@@ -86,7 +87,8 @@ impl Bucket {
         Ok(Bucket { uploads: Uploads::new(store.clone(), summing), store, is_express, stall })
     }
 
-    /// The pages of a listing. The S3 client would follow page tokens in a circle for ever.
+    /// The pages of a listing. The S3 client's own listing would loop forever if page tokens formed
+    /// a cycle.
     fn pages(
         &self,
         folder: Option<&Path>,
@@ -124,7 +126,7 @@ impl Bucket {
 struct Listing {
     store: AmazonS3,
     prefix: Option<String>,
-    /// `None` after the last page.
+    /// `None` after the last page of the listing.
     next: Option<PaginatedListOptions>,
     tokens: HashSet<String>,
     empty_pages: usize,
@@ -160,7 +162,7 @@ impl ObjectStore for Bucket {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
-        // There is time for a new connection after one has stalled.
+        // Twice the stall timeout leaves time for a new connection after one has stalled.
         download::begin(&self.store, path, options, self.stall * 2).await
     }
 
@@ -209,7 +211,7 @@ impl fmt::Display for Bucket {
     }
 }
 
-/// The S3 client's own form shows settings that can be secret.
+/// Written by hand, because the S3 client's `Debug` shows settings that can be secret.
 impl fmt::Debug for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

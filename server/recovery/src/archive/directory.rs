@@ -1,7 +1,7 @@
 //! An archive in a directory of this machine.
 //!
-//! An object is written to `NAME#NUMBER`, flushed, and then renamed. Listings leave such files out.
-//! The crate `object_store` has such a store, too, but panics at the limit of threads.
+//! An object is written to `NAME#NUMBER`, flushed, and then renamed. Listings leave such files out. The
+//! crate `object_store` has a directory store, too, but that panics when no further thread can be spawned.
 //!
 //! Laws:
 //!  1. Only the member's user can read new files and enter new folders. Users outside the group
@@ -39,17 +39,16 @@ use tracing::{info, warn};
 /// The time between two searches for unfinished files.
 const CLEANING: Duration = Duration::from_secs(300);
 
-/// An unfinished file without a lock that could be tested is abandoned after this time without a
-/// change. Older releases take no lock, and some file systems have none.
+/// An unfinished file whose lock cannot be tested counts as abandoned after this time without a
+/// change. Older releases take no lock, and some file systems have no locks.
 const ABANDONED: Duration = Duration::from_secs(60);
 
 /// The digits of the number in an unfinished file's name. Older releases count from 1.
 const DIGITS: usize = 20;
 
-/// More levels of folders than an archive has. The limit ends a circle of symbolic links.
+/// More levels of folders than an archive has. The limit ends a cycle of symbolic links.
 const DEPTH_MAX: usize = 5;
 
-/// The bytes that are read at a time.
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -217,7 +216,6 @@ impl fmt::Display for Directory {
     }
 }
 
-/// An object that is being written.
 #[derive(Debug)]
 struct Upload {
     file: Arc<Unfinished>,
@@ -291,7 +289,7 @@ pub fn make_folder(path: &Path) -> io::Result<()> {
     holdfast_storage::disk::sync_name(path)
 }
 
-/// Keeps laws 1 and 2 in the folder of a cluster.
+/// Makes a cluster's folder private (law 1), and removes the unfinished files of killed writers (law 2).
 fn clean(folder: &Path) -> io::Result<()> {
     let mode = folder.metadata()?.permissions().mode();
     if mode & 0o007 != 0 {
@@ -336,7 +334,7 @@ fn walk(
     };
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
-        // A file in place of a folder holds no objects. A write there reports it.
+        // A file in place of a folder holds no objects. The next write there reports the error.
         Err(_) if folder.is_file() => return Ok(()),
         Err(error) => return unless_gone(Err(error)),
     };
@@ -454,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaner_cannot_lock_an_open_archive() {
+    fn systemd_tmpfiles_cannot_lock_an_open_archive() {
         let scratch = Scratch::new("directory");
         let _both = [(); 2].map(|()| Directory::open(scratch.path()).expect("it exists"));
         let cleaner = File::open(scratch.path()).expect("it exists");
@@ -462,7 +460,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn foreign_files_do_not_end_a_listing() {
+    async fn foreign_files_do_not_make_a_listing_fail() {
         let scratch = Scratch::new("directory");
         scratch.write("c/log/a", "1");
         scratch.write("c/log/line\nend", "1");

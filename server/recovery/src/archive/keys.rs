@@ -16,7 +16,6 @@ use age::stream::StreamWriter;
 use age::x25519::{Identity, Recipient};
 use age::{Decryptor, Encryptor};
 
-/// The ending of an encrypted object's name.
 pub const ENDING: &str = ".age";
 
 /// Keys that can only encrypt.
@@ -31,7 +30,7 @@ impl PublicKeys {
     /// lines that begin with `#` are skipped.
     ///
     /// # Errors
-    /// The file cannot be read, has no key, or has another line.
+    /// The file cannot be read, has no key, or has a line that is not a key.
     pub fn read(path: &Path) -> Result<PublicKeys, String> {
         let keys = keys(path, "age1...", |line| {
             // age-keygen prints the key with this prefix.
@@ -47,7 +46,7 @@ impl SecretKeys {
     /// Reads a file of `age-keygen`.
     ///
     /// # Errors
-    /// The file cannot be read, has no secret key, or has another line.
+    /// The file cannot be read, has no secret key, or has a line that is not a secret key.
     pub fn read(path: &Path) -> Result<SecretKeys, String> {
         keys(path, "AGE-SECRET-KEY-1...", |line| line.parse().ok()).map(SecretKeys)
     }
@@ -82,9 +81,7 @@ fn keys<K>(path: &Path, form: &str, key: impl Fn(&str) -> Option<K>) -> Result<V
 
 /// Encrypts the content of an object part by part, if there are keys.
 pub enum Sealing {
-    /// The content is stored as it is.
     Plain,
-    /// The content is encrypted.
     Age(Box<StreamWriter<Sealed>>, Sealed),
 }
 
@@ -148,7 +145,7 @@ mod tests {
     use crate::scratch::Scratch;
 
     #[test]
-    fn whoever_has_the_secret_key_reads_what_was_sealed() {
+    fn an_encrypted_object_can_be_read_with_the_secret_key() {
         let scratch = Scratch::new("keys");
         let secret = "AGE-SECRET-KEY-1WDCLEQ4FJ50EGGZYGKDMGKPLJSTKQ7VNNDXU3U2ZMV0LS6N3SN7QLL4FR9";
         let (pair, public) = (scratch.path().join("pair"), scratch.path().join("public"));
@@ -162,7 +159,7 @@ mod tests {
             let mut stored = sealing.add("one ".into()).to_vec();
             stored.extend(sealing.add("and another".into()));
             stored.extend(sealing.end());
-            // A short word would sometimes stand in the random header.
+            // The searched text is long, because a short word could occur in the random header by chance.
             assert!(!stored.windows(11).any(|part| part == b"and another"));
             let mut opened = String::new();
             secret

@@ -45,16 +45,13 @@ pub struct ArchiveLocation {
     url: Arc<str>,
 }
 
-/// An object that a listing has found.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Its name, size and date.
     pub object: Object,
     path: ObjectPath,
 }
 
 impl Found {
-    /// Whether a key is needed to read it.
     pub fn is_encrypted(&self) -> bool {
         self.path.as_ref().ends_with(ENDING)
     }
@@ -66,10 +63,9 @@ impl fmt::Display for Found {
     }
 }
 
-/// The content of a cluster's folder.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// Snapshots and pieces of the log.
+    /// Snapshots and log objects.
     pub found: Vec<Found>,
     /// The members of the clusters that write the timelines.
     pub owners: Vec<Owner>,
@@ -160,7 +156,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Lists all objects, or only the pieces of one timeline's log that end after an entry.
+    /// Lists all objects, or only the log objects of one timeline that end after an entry.
     ///
     /// # Errors
     /// The directory or bucket cannot be read.
@@ -201,7 +197,7 @@ impl Folder {
         self.at(&format!("{name}{}", if is_encrypted { ENDING } else { "" }))
     }
 
-    /// Writes an empty object for each of these names.
+    /// Records the owners of timelines: writes an empty object with the name of each.
     ///
     /// # Errors
     /// An object was not written.
@@ -253,7 +249,6 @@ impl Folder {
         matches!(kind(&self.place.url), Ok(Kind::Directory(_)))
     }
 
-    /// The content of an object, as a stream.
     pub async fn read(
         &self,
         found: &Found,

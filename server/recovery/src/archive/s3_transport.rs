@@ -59,17 +59,15 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// once, and a slow uplink then shows no progress for minutes.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// How servers are reached.
 pub struct Network {
     /// `AWS_CA_BUNDLE`, which replaces the certificates that the system trusts.
     ca_bundle: Option<PathBuf>,
     proxies: Proxies,
-    /// How long a connection may move no byte.
+    /// The timeout of a connection that transfers no byte.
     stall: Duration,
     tls: Mutex<Option<Arc<ClientConfig>>>,
 }
 
-/// What a client talks to.
 #[derive(Clone)]
 pub enum Service {
     Store,
@@ -84,7 +82,6 @@ pub enum Service {
 #[derive(Clone)]
 pub struct Download;
 
-/// The HTTP client for one service.
 #[derive(Clone)]
 pub struct Client {
     pub network: Arc<Network>,
@@ -109,12 +106,12 @@ impl HttpService for Client {
         self.authorize(&mut request).map_err(refused)?;
         let asked = Asked::of(&request, &self.service);
         let is_download = request.extensions().get::<Download>().is_some();
-        // A service without TLS that gives credentials is local, and a proxy must not see them.
+        // A credential service without TLS is local, and a proxy must not see the credentials.
         let is_direct = !matches!(self.service, Service::Store) && !is_secure(request.uri());
         let proxy = if is_direct { Ok(None) } else { self.network.proxies.of(request.uri()) };
         let (head, body) = self.network.ask(request, proxy.map_err(refused)?).await?.into_parts();
         if is_download && head.status.is_success() {
-            // The S3 client adds 1 to the last offset.
+            // The S3 client adds 1 to the last offset, which would overflow for `u64::MAX`.
             let range = head.headers.get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
             if range.is_some_and(|range| range.contains(&u64::MAX.to_string())) {
                 return Err(refused("the answer has an impossible Content-Range".to_owned()));
@@ -178,7 +175,7 @@ impl Network {
         let first = proxy.map_or(&target, |proxy| &proxy.address);
         let late = |_| io::Error::other("the server did not accept a connection in time");
         let stream = prepared(timeout(CONNECT, dial::tcp(first, None)).await.map_err(late)??)?;
-        // Without this option, only the time limit of a slow upload is less exact.
+        // If this option fails, the only effect is a less exact timeout for slow uploads.
         let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let handshakes = async {
             let is_proxy_secure = proxy.is_some_and(|proxy| proxy.is_secure);
@@ -244,7 +241,7 @@ impl Body {
         })
     }
 
-    /// The S3 client would reserve as much memory as the header `Content-Length` says.
+    /// Reads the whole body. The S3 client's own method would allocate as much as `Content-Length` says.
     async fn whole(mut self) -> Result<Bytes, HttpError> {
         let mut whole = Vec::new();
         while let Some(part) = self.next().await? {

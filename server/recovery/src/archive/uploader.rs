@@ -3,14 +3,14 @@
 //!
 //! Laws:
 //!  1. The driver's thread never waits for this thread.
-//!  2. The member's messages report the first failure, and the first success after it. They do so
-//!     for each [`Topic`] separately. The metrics count every failure.
+//!  2. The member logs the first failure, and the first success after it, for each [`Topic`]
+//!     separately. The metrics count every failure.
 //!  3. A snapshot takes bounded memory, whatever its size.
 //!  4. No order has a time limit, because a slow store may need any time. A request to a bucket
 //!     fails by itself when it makes no progress.
 //!
-//! Worked example: the bucket cannot be reached for a minute. The messages are one warning, and
-//! then "the archive can be written again".
+//! Worked example: the bucket cannot be reached for a minute. The member logs one warning, and then
+//! "the archive can be written again".
 
 use std::collections::VecDeque;
 use std::io;
@@ -38,11 +38,10 @@ use tracing::{info, warn};
 use super::keys::{PublicKeys, Sealing};
 use super::location::Folder;
 
-/// The pause between two attempts to open the archive.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// How long a snapshot waits for the repair of a damaged value. A failed one is made again from its
-/// beginning.
+/// How long a snapshot waits for the repair of a damaged value. A snapshot that fails starts again
+/// from its beginning.
 const REPAIR_PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long the thread waits at its end for file operations and name lookups. A name server that
@@ -60,7 +59,6 @@ type Job = (Order, Option<Snapshot>);
 
 type Finished = Arc<Mutex<Vec<Done>>>;
 
-/// The archive store of a real member.
 pub struct Uploader {
     orders: UnboundedSender<Job>,
     done: Finished,
@@ -72,7 +70,7 @@ impl Uploader {
     /// Starts the thread. It calls `open` until that succeeds, and calls `wake` after each order.
     ///
     /// # Errors
-    /// The system gives no thread or no event loop.
+    /// The thread or its event loop cannot be created.
     pub fn start(
         open: impl Fn() -> Result<Folder, String> + Send + 'static,
         keys: Option<PublicKeys>,
@@ -139,7 +137,6 @@ impl ArchiveStore for Uploader {
     }
 }
 
-/// The thread's state.
 struct Work {
     folder: Folder,
     keys: Option<PublicKeys>,
@@ -149,7 +146,7 @@ struct Work {
     fails: [AtomicBool; 4],
 }
 
-/// Requests that can fail while the others work.
+/// A kind of request that can fail while the other kinds work.
 #[derive(Clone, Copy)]
 enum Topic {
     Listings,
@@ -166,7 +163,7 @@ impl Work {
             job => job,
         } {
             let work = self.clone();
-            // A snapshot may take long, and pieces of the log are written meanwhile.
+            // A snapshot may take long, and log objects are written meanwhile.
             tokio::spawn(async move {
                 let done = work.carry_out(order, state).await;
                 work.done.lock().unwrap_or_else(PoisonError::into_inner).extend(done);
@@ -226,7 +223,7 @@ impl Work {
     }
 
     async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, String> {
-        // If the store cannot be reached, reading all data first would be wasted.
+        // Test first that the store can be reached, so that all data is not read in vain.
         self.folder.list(Some((name.timeline, name.end().at.index))).await?;
         let mut writer = self.folder.write(name, self.keys.is_some());
         let bytes = match self.make(state, &mut writer).await {

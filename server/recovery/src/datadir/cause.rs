@@ -1,7 +1,7 @@
-//! Gives the errors of a data directory their kinds.
+//! Classifies the errors of a data directory by kind.
 //!
-//! Law: the text for an error of the system has no advice. The start and the tools append the advice
-//! that fits the error's number.
+//! Law: the text of an OS error has no advice. The start and the tools append the advice that fits
+//! its errno.
 //!
 //! Worked example: the sync of a folder fails with EIO. The text is "cannot make d/member: ...", and
 //! [`advised`] adds that the disk reports an error.
@@ -12,18 +12,18 @@ use std::{fmt, io};
 use holdfast_core::store::{Cause, FaultKind, SystemError};
 use holdfast_storage::disk::advice;
 
-/// The system has refused `action` on `path`.
+/// The error for an `action` on `path` that the OS has refused.
 pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Cause {
     let kind = FaultKind::Disk(SystemError::of(error));
     kind.because(format_args!("cannot {action} {}: {error}", path.display()))
 }
 
-/// The flags do not fit the files. The text says what to do.
+/// The error for flags that do not match the files. The text says what to do.
 pub(crate) fn unfit(text: impl fmt::Display) -> Cause {
     FaultKind::Setting.because(text)
 }
 
-/// The text of an error below `place`, for callers that show only a text.
+/// The text of an error within `place`, with its advice, for callers that show only a text.
 pub(crate) fn advised(cause: Cause, place: &Path) -> String {
     match cause.kind {
         FaultKind::Disk(error) => format!("{cause}. {}", advice(error, &place.display())),
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_follows_from_the_number_of_the_error() {
+    fn the_advice_depends_on_the_errno() {
         let place = Path::new("d");
         for (number, wanted) in [
             (Errno::IO, "reports an error"),

@@ -79,7 +79,7 @@ impl Case {
 
 type Plan = fn(&Case) -> Vec<Step>;
 
-/// Calls `check` with a new case after each number of the plans' steps.
+/// Calls `check` once for each possible crash point in the plans' steps, each time with a new case.
 fn after_each_step(new: impl Fn() -> Case, plans: &[Plan], check: impl Fn(&Case, &str)) {
     for count in 0.. {
         let (case, mut left, mut last) = (new(), count, "nothing".to_owned());
@@ -127,7 +127,7 @@ fn an_interrupted_migration_is_finished() {
 }
 
 #[test]
-fn a_restore_counts_after_an_interrupted_migration() {
+fn a_restore_is_used_after_an_interrupted_migration() {
     for wal_dir in [None, Some("fast")] {
         let check = |case: &Case, after: &str| {
             case.move_in();
@@ -138,7 +138,7 @@ fn a_restore_counts_after_an_interrupted_migration() {
 }
 
 #[test]
-fn a_side_folder_that_is_moved_in_never_loses_to_a_copy_that_counts() {
+fn a_backup_moved_into_the_side_folder_is_never_silently_lost_to_a_migrated_copy() {
     after_each_step(
         || Case::released(None),
         &MIGRATION,
@@ -158,7 +158,7 @@ fn a_side_folder_that_is_moved_in_never_loses_to_a_copy_that_counts() {
 }
 
 #[test]
-fn a_member_that_has_run_replaces_nothing() {
+fn a_member_folder_that_was_used_does_not_replace_data_in_the_side_folder() {
     let case = Case::released(None);
     case.move_in();
     assert_eq!(case.served(), ["new"; 4]);
@@ -172,7 +172,7 @@ fn a_member_that_has_run_replaces_nothing() {
 }
 
 #[test]
-fn deleting_member_within_a_migration_never_leaves_a_part_of_the_data() {
+fn deleting_the_member_folder_during_a_migration_leaves_all_data_or_none() {
     for wal_dir in [None, Some("fast")] {
         let check = |case: &Case, after: &str| {
             let is_given_up = case.layout.side.join(layout::RETIRING).exists()
@@ -229,7 +229,7 @@ fn a_log_is_not_given_up_if_the_whole_data_directory_is_missing() {
 }
 
 #[test]
-fn a_log_that_was_begun_in_member_is_taken_out_before_the_migration() {
+fn a_wal_dir_inside_the_member_folder_is_moved_out_before_the_migration() {
     let extraction: Plan = |case| steps::log_extraction(&case.layout).expect("is possible");
     let check = |case: &Case, after: &str| {
         assert_eq!(case.served(), ["old"; 4], "{after}");
@@ -241,7 +241,7 @@ fn a_log_that_was_begun_in_member_is_taken_out_before_the_migration() {
 }
 
 #[test]
-fn any_file_of_etcd_keeps_the_data_out_of_member() {
+fn any_file_of_etcd_keeps_the_data_out_of_the_member_folder() {
     for file in ["snap/db", "snap/1.snap", "wal/0-0.wal", "wal/0.tmp"] {
         for wal_dir in [None, Some("fast"), Some("dir/member/wal")] {
             let case = Case::released(wal_dir);
@@ -257,7 +257,7 @@ fn any_file_of_etcd_keeps_the_data_out_of_member() {
 }
 
 #[test]
-fn member_may_be_a_link_to_another_file_system() {
+fn the_member_folder_may_be_a_link_to_another_file_system() {
     let case = Case::released(None);
     let disk = Scratch::new("layout-member");
     let other = disk.path();
@@ -334,7 +334,7 @@ fn files_are_made_on_a_file_system_without_a_size() {
 }
 
 #[test]
-fn nothing_moves_while_an_earlier_release_runs() {
+fn no_file_is_moved_while_an_earlier_release_runs() {
     let case = Case::released(None);
     let running = FileDisk::open_with(&case.layout.side, Default::default()).expect("opens");
     let directory = DataDir::prepare(&case.layout.data_dir).expect("is usable");
@@ -345,7 +345,7 @@ fn nothing_moves_while_an_earlier_release_runs() {
 }
 
 #[test]
-fn unclear_directories_are_refused() {
+fn ambiguous_data_directories_are_refused() {
     let refused = |file: &str, wanted: &str| {
         let case = Case::released(None);
         case.served();

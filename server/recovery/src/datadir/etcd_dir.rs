@@ -9,10 +9,11 @@
 //! ```
 //!
 //! Laws: (1) the files are not changed; (2) while they are read, no etcd can start there; (3) every
-//! refusal names the file and says what to do; (4) the files count that etcd's own start would
-//! choose.
+//! refusal names the file and says what to do; (4) the same files are used that etcd would choose
+//! at its start.
 //!
-//! By law 4, a database from the leader replaces the installed one if the log has accepted it.
+//! So a database received from the leader replaces the installed one, if the log records that
+//! snapshot (law 4).
 //!
 //! Worked example: etcd was killed. Its database ends with entry 90, its log with entry 93. `log`
 //! has the last three entries.
@@ -27,7 +28,6 @@ use rustix::io::Errno;
 
 use super::cause::{advised, failed};
 
-/// The data of a stopped etcd.
 pub struct EtcdDir {
     pub database: Database<File>,
     /// Everything in the database except the keys. The members are those that etcd would list.
@@ -81,7 +81,8 @@ impl EtcdDir {
         EtcdDir::read(&file, folder).map(Some)
     }
 
-    /// Reads the database `installed` or its successor, and the log in the folder `logs`.
+    /// Reads the database `installed`, or a newer one received from the leader, and the log in the
+    /// folder `logs`.
     fn read(installed: &Path, logs: &Path) -> Result<EtcdDir, String> {
         let snap = installed.parent().expect("the database is in a folder");
         let locked = locked(installed)?;
@@ -132,7 +133,7 @@ fn numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, St
     Ok(found)
 }
 
-/// Whether the data may be of an etcd before 3.`limit`. A young database has no version yet.
+/// Whether the data may be of an etcd before 3.`limit`. A new database has no version yet.
 pub(crate) fn may_be_before(limit: u32, state: &State) -> bool {
     let version = state.cluster_version.as_ref().or(state.storage_version.as_ref());
     let minor = version.and_then(|version| version.split('.').nth(1)?.parse::<u32>().ok());

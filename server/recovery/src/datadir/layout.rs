@@ -9,8 +9,8 @@
 //! |---|---|---|
 //! | nothing, or is missing | no data | `InMember`: a new or reset member |
 //! | nothing, or is missing | data | `ToMigrate` |
-//! | a copy in the making | data | `ToMigrate`: the copy begins again |
-//! | a copy in the making | no data | refused |
+//! | an incomplete copy | data | `ToMigrate`: the copy begins again |
+//! | an incomplete copy | no data | refused |
 //! | a finished copy | data without the [`FENCE`] | refused: the side folder was moved in after the copy |
 //! | a finished copy | anything else | `Migrated` |
 //! | Holdfast's data | no data | `InMember` |
@@ -44,20 +44,20 @@ pub(crate) const SUPERBLOCK: &str = "data/superblock";
 /// releases of Holdfast then refuse the directory, and a script that copies the database fails.
 pub(crate) const DATABASE: &str = "snap/db";
 
-/// In `member`: the copy of the side folder's data is incomplete.
+/// A file in `member` that says: the copy of the data from `holdfast` is incomplete.
 pub(super) const MIGRATING: &str = "migrating";
 
-/// In `member`: the copy is complete, and the original is still to be removed.
+/// A file in `member` that says: the copy is complete, and the original is still to be removed.
 pub(super) const MIGRATED: &str = "migrated";
 
-/// In `member`: a restore has made the data, and no member has run with it. Only such data replaces
-/// that of the side folder. A start removes the mark, which works on a full disk, too.
+/// A file in `member` that says: a restore has made the data, and no member has run with it. Only such
+/// data replaces the data in `holdfast`. A start removes the file, which works on a full disk, too.
 pub(super) const RESTORED: &str = "restored";
 
-/// In the side folder: collects the data that is given up.
+/// A folder in `holdfast` that collects the data that is given up.
 pub(super) const RETIRING: &str = "retiring";
 
-/// In the side folder: the log, while it is taken out of `member/wal`.
+/// A folder in `holdfast` that holds the log while it is moved out of `member/wal`.
 pub(super) const NEW_LOG: &str = "wal.inside";
 
 /// The text of `holdfast/disowned` that keeps earlier releases out. They print it. This release
@@ -65,7 +65,6 @@ pub(super) const NEW_LOG: &str = "wal.inside";
 pub(super) const FENCE: &str = "a newer release of Holdfast has used it; start that release, or \
                                 save a snapshot there and restore it with this one\n";
 
-/// The folders of a data directory.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub data_dir: PathBuf,
@@ -78,13 +77,13 @@ pub(crate) struct Layout {
 pub enum State {
     /// The member's data is in `member`, or will be made there.
     InMember,
-    /// `member` has files of etcd. The member's data is in the side folder, or will be made there.
+    /// `member` has files of etcd. The member's data is in `holdfast`, or will be made there.
     Beside,
-    /// The member's data is in the side folder, and belongs in `member`.
+    /// The member's data is in `holdfast`, and belongs in `member`.
     ToMigrate,
-    /// The side folder's data was copied to `member`, and is to be removed.
+    /// The data in `holdfast` was copied to `member`, and is to be removed.
     Migrated,
-    /// A restored `member` was moved in. The side folder's data is to be set aside.
+    /// A restored `member` was moved in. The data in `holdfast` is to be set aside.
     Replaced,
 }
 
@@ -94,10 +93,10 @@ impl Layout {
         Layout { data_dir: data_dir.to_path_buf(), member, side }
     }
 
-    /// Looks at the directory.
+    /// Inspects the directory to find where the member's data is.
     ///
     /// # Errors
-    /// It cannot be read, or it is not clear which data counts. The text says what to do.
+    /// The directory cannot be read, or it is not clear which data is valid. The text says what to do.
     pub fn state(&self, wal_dir: Option<&Path>) -> Result<State, Cause> {
         let (member, side) = (self.member.display(), self.side.display());
         if exists(&self.member)? && !self.member.is_dir() {
@@ -107,7 +106,8 @@ impl Layout {
             )));
         }
         if exists(&self.member.join(MIGRATED))? {
-            // A migration begins with the fence, so a side folder without it was moved in later.
+            // A migration first writes the note that keeps earlier releases out. So a side folder
+            // without that note was moved in later.
             if !self.is_fenced() {
                 self.refuse_rival()?;
             }
@@ -148,8 +148,8 @@ impl Layout {
         })
     }
 
-    /// Refuses a state in the side folder. An earlier release that the fence has stopped may leave
-    /// empty folders there, which do not count.
+    /// Refuses to go on if the side folder (`holdfast`) has data, too. Empty folders do not count,
+    /// because an earlier release that was refused there may leave them.
     fn refuse_rival(&self) -> Result<(), Cause> {
         if names(&self.side.join("data"))?.is_empty() {
             return Ok(());
@@ -162,7 +162,7 @@ impl Layout {
         )))
     }
 
-    /// Refuses to begin an empty member inside the folder `member` of another.
+    /// Refuses to create an empty member inside the `member` folder of another data directory.
     pub fn refuse_nesting(&self) -> Result<(), Cause> {
         if !self.data_dir.join(SUPERBLOCK).exists() || exists(&self.member)? || exists(&self.side)?
         {
@@ -199,7 +199,8 @@ impl Layout {
 
     fn member_has_own_data(&self) -> Result<bool, Cause> {
         let log = self.member.join("wal");
-        // A marked log belongs to the side folder if `--wal-dir` has named `member/wal`.
+        // A log that is marked as a `--wal-dir` belongs to the data in `holdfast`, even if it lies
+        // in `member/wal`.
         Ok(!names(&self.member.join("data"))?.is_empty()
             || (!log::is_marked(&log) && has_file(&log, &["seg"])?))
     }
@@ -208,8 +209,8 @@ impl Layout {
         Ok(exists(&self.side.join("data"))? || exists(&self.side.join("wal"))?)
     }
 
-    /// Whether the operator has given a part of the side folder a file system of its own. Its data
-    /// would not fit elsewhere, or would be on the wrong disk there.
+    /// Whether the operator has put a part of the side folder (`holdfast`) on its own file system.
+    /// That data would not fit elsewhere, or would be on the wrong disk there.
     pub fn side_is_apart(&self) -> bool {
         let device = |path: &PathBuf| fs::metadata(path).ok().map(|meta| meta.dev());
         let usual = [device(&self.data_dir), device(&self.member)];
@@ -243,7 +244,7 @@ impl Layout {
     }
 }
 
-/// Whether the name exists. A link need not lead anywhere.
+/// Whether the name exists. A dangling symbolic link counts.
 pub(super) fn exists(path: &Path) -> Result<bool, Cause> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(true),
@@ -252,9 +253,10 @@ pub(super) fn exists(path: &Path) -> Result<bool, Cause> {
     }
 }
 
-/// Whether the path is a mount point. A link to one is none.
+/// Whether the path is a mount point. A link to a mount point does not count.
 pub(super) fn is_mounted(path: &Path) -> bool {
-    // A bind mount may have the device of its parent. Linux reports it from 5.8 on.
+    // A bind mount may have the device of its parent. Linux 5.8 and later report such a mount point
+    // directly.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};

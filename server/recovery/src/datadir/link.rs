@@ -24,17 +24,18 @@ use super::layout::Layout;
 use super::log::{MARK, are_same, id_in};
 use super::steps::{self, Step};
 
-/// In a log directory: an [`Owner`]. Earlier releases ignore the file.
+/// The name of the file in a log directory that holds an [`Owner`]. Earlier releases ignore the file.
 pub(super) const OWNER: &str = "data-inode";
 
-/// What the last start has noted in the log directory. A rename keeps it true, and a copy does not.
+/// The inodes that the last start has recorded in the log directory. They still match after a
+/// rename, but not in a copy.
 #[derive(PartialEq, Eq)]
 struct Owner {
     /// The [`inode`] of the member's folder.
     folder: String,
-    /// The [`inode`] of the log's mark.
+    /// The [`inode`] of the log's file `data-dir`.
     mark: String,
-    /// The link's target if `--wal-dir` has made the link. Empty for a link of the operator.
+    /// The link's target if `--wal-dir` has made the link. Empty if the operator has made it.
     target: String,
 }
 
@@ -46,19 +47,20 @@ impl Owner {
     }
 }
 
-/// The directory that stands for `wal` in `folder` (law 1). It may belong to an [`original`].
+/// The directory that serves as `wal` of `folder`. In a copy, a link into the original maps to the
+/// same place in the copy (law 1). The result may still belong to an [`original`].
 pub(crate) fn place(folder: &Path) -> PathBuf {
     moved_along(folder).unwrap_or_else(|| folder.join("wal"))
 }
 
-/// The log that was copied or moved together with `folder`, if the link does not lead to it. A log
-/// outside of the data directory counts only if nothing is left at the former paths.
+/// Finds a log that was copied or moved together with `folder`, while the link still leads elsewhere. A
+/// log outside of the data directory is accepted only if nothing is left at the former paths.
 fn moved_along(folder: &Path) -> Option<PathBuf> {
     let link = folder.join("wal");
     let target = fs::read_link(&link).ok().filter(|target| target.is_absolute())?;
     let home = home(folder)?;
     if is_in_data_dir(&home) && named_by(&link).is_some_and(|named| is_in(folder, &named)) {
-        // A start has taken the linked log, so a log within the copy is outdated.
+        // A start has already used the linked log with this copy, so a log within the copy is outdated.
         return None;
     }
     // A copy of `member` under another name has no data directory.
@@ -84,7 +86,7 @@ pub(crate) fn original(folder: &Path) -> Option<PathBuf> {
     let named = named_by(&log)?;
     let id = |folder: &Path| id_in(folder).ok().flatten();
     if id(folder).zip(id(&log)).is_some_and(|(ours, theirs)| ours != theirs) {
-        // The check of the id refuses this log, and has better advice.
+        // The ids differ. The check of the log's id refuses this case, with better advice.
         return None;
     }
     let Layout { member, side, .. } = Layout::of(&named);
@@ -116,19 +118,19 @@ pub(super) fn is_from_flag(folder: &Path) -> bool {
     })
 }
 
-/// The data directory that has its log in this directory, if the mark names one.
+/// The data directory that has its log in `log`, if the file `data-dir` there names one.
 pub(super) fn user_of(log: &Path) -> Option<PathBuf> {
     let Layout { data_dir, member, side } = Layout::of(&named_by(log)?);
     [member, side].iter().any(|folder| are_same(&folder.join("wal"), log)).then_some(data_dir)
 }
 
-/// The data directory in the mark.
+/// The data directory that the log's file `data-dir` names.
 pub(super) fn named_by(log: &Path) -> Option<PathBuf> {
     let named = fs::read_to_string(log.join(MARK)).ok()?;
     Some(PathBuf::from(named.trim_end())).filter(|named| named.is_absolute())
 }
 
-/// Lets the mark name the data directory of `folder`.
+/// Writes the path of the data directory of `folder` into the log's file `data-dir`.
 pub(super) fn mark(folder: &Path, log: &Path) -> Result<(), Cause> {
     if named_by(log).is_some_and(|named| is_in(folder, &named)) {
         return Ok(());
@@ -161,8 +163,8 @@ pub(super) fn make(folder: &Path, log: &Path) -> Result<(), Cause> {
     ])
 }
 
-/// A target that leads to `log` for as long as the operator's paths do. A running member stops serving
-/// when its link leads nowhere.
+/// Chooses a link target that leads to `log` for as long as the operator's own paths stay valid. A
+/// running member stops serving if its link dangles.
 fn target(folder: &Path, log: &Path) -> io::Result<PathBuf> {
     let (from, to) = (folder.canonicalize()?, log.canonicalize()?);
     if folder.is_relative() && log.is_relative() {
@@ -176,7 +178,7 @@ fn target(folder: &Path, log: &Path) -> io::Result<PathBuf> {
     }
     let data_dir = data_dir_of(folder)?;
     match to.strip_prefix(data_dir.canonicalize()?) {
-        // `moved_along` expects the same spelling as in the mark.
+        // `moved_along` expects the same spelling as in the file `data-dir`.
         Ok(below) => Ok(data_dir.join(below)),
         Err(_) => path::absolute(log),
     }
@@ -205,7 +207,8 @@ fn is_in_data_dir(folder: &Path) -> bool {
     folder.ends_with("member") || folder.ends_with("holdfast")
 }
 
-/// The inode's number, and its birth time in nanoseconds or 0. Numbers alone are used again.
+/// The inode's number, and its creation time in nanoseconds or 0. The number alone is not enough,
+/// because numbers are reused.
 fn inode(path: &Path) -> String {
     let Ok(meta) = fs::metadata(path) else { return String::new() };
     let birth = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());

@@ -39,7 +39,8 @@ pub(super) const ID: &str = "log-id";
 
 pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
 
-/// In the member's folder: the log that was there before `--wal-dir` named a copy of it.
+/// The folder that keeps the old log in the member's folder, after `--wal-dir` has named a copy of
+/// that log.
 const FORMER: &str = "wal.former";
 
 /// The directory that the log of `folder` needs a link to. `--wal-dir=<data-dir>/member/wal` names
@@ -58,8 +59,8 @@ pub(super) fn wanted<'a>(
     wal_dir.filter(|path| folder.join("wal").is_symlink() || !is_usual(path))
 }
 
-/// Makes room for a new member's log, if `wal_dir` has the log of the member that was in this data
-/// directory before (law 4). `folder` has the new member's files.
+/// Sets the log in `wal_dir` aside, if it belongs to the previous member of this data directory
+/// (law 4). `folder` has the new member's files.
 pub(super) fn succeed(folder: &Path, wal_dir: &Path) -> Result<(), Obstacle> {
     let steps = succession(folder, wal_dir)?;
     if steps.is_empty() {
@@ -106,12 +107,13 @@ pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, Cau
     Ok(steps)
 }
 
-/// Refuses a log that belongs to other data than that in `folder` (law 5).
+/// Refuses a log whose id differs from that of `folder`, because it belongs to other data (law 5).
 pub(crate) fn check_id(folder: &Path) -> Result<(), String> {
     compare_ids(folder, &link::place(folder)).map(drop).map_err(|cause| advised(cause, folder))
 }
 
-/// Refuses two ids that differ. Returns whether both exist, because earlier releases wrote none.
+/// Fails if the ids of `folder` and `log` differ. Returns whether both have an id, because earlier
+/// releases wrote none.
 fn compare_ids(folder: &Path, log: &Path) -> Result<bool, Cause> {
     match (id_in(folder)?, id_in(log)?) {
         (Some(ours), Some(theirs)) if ours != theirs => Err(unfit(format!(
@@ -140,7 +142,8 @@ fn unmounted(folder: &Path) -> Cause {
     ))
 }
 
-/// Refuses a copy whose link leads to the log of its original (law 2). `or_else` ends the advice.
+/// Refuses a copy whose link leads to the log of its original (law 2). `or_else` is appended to the
+/// advice.
 pub(crate) fn refuse_copy(folder: &Path, or_else: &str) -> Result<(), Cause> {
     let Some(original) = link::original(folder) else { return Ok(()) };
     Err(unfit(format!(
@@ -191,7 +194,7 @@ pub(crate) fn is_marked(folder: &Path) -> bool {
     folder.join(MARK).exists()
 }
 
-/// The files in a folder, without the marks and without those of etcd.
+/// The files in a folder, except for those that identify a log directory and those of etcd.
 pub(super) fn own_files(folder: &Path) -> Result<Vec<PathBuf>, Cause> {
     let mut files = names(folder)?;
     files.retain(|file| {
@@ -241,7 +244,7 @@ pub(super) fn link_to_log(folder: &Path, wal_dir: Option<&Path>) -> Result<(), O
     take(folder, log, wal_dir.is_some()).map_err(Obstacle::OfLog)
 }
 
-/// Refuses to follow the link in `folder`. With `is_named`, `--wal-dir` is the link's own path.
+/// Checks that the link in `folder` may be followed. With `is_named`, `--wal-dir` is the link's own path.
 fn check_link(folder: &Path, is_named: bool) -> Result<(), Cause> {
     let place = link::place(folder);
     refuse_copy(folder, NAME_IT)?;
@@ -330,7 +333,7 @@ fn has_same_files(place: &Path, copy: &Path) -> Result<bool, Cause> {
     Ok(true)
 }
 
-/// Marks `log` as the log of `folder`, and links it.
+/// Records in `log` that it belongs to `folder`, and links `folder` to it.
 fn take(folder: &Path, log: &Path, has_flag: bool) -> Result<(), Cause> {
     let link = folder.join("wal");
     let noted = if are_same(&link, log) {
@@ -345,14 +348,14 @@ fn take(folder: &Path, log: &Path, has_flag: bool) -> Result<(), Cause> {
         link::make(folder, log)?;
         link::note_owner(folder, has_flag)
     };
-    // The member starts on a full disk, too. The next start tries again.
+    // A failure is only logged, so that the member can start on a full disk. The next start retries.
     if let Err(error) = noted {
         warn!(%error, "the owner of the log directory could not be noted");
     }
     Ok(())
 }
 
-/// Frees the name `wal` for a link to `log`, which has all files of that folder.
+/// Frees the name `wal` for a link to `log`. `log` already has all files of the folder `wal`.
 fn vacate(folder: &Path, log: &Path) -> Result<(), Cause> {
     let (inside, former) = (folder.join("wal"), folder.join(FORMER));
     if !has_log(&inside)? {
@@ -368,7 +371,7 @@ fn vacate(folder: &Path, log: &Path) -> Result<(), Cause> {
     Ok(())
 }
 
-/// Whether a folder has the mark of a log directory, or a file of a log.
+/// Whether a folder has the file `data-dir` of a log directory, or a file of a log.
 fn has_log(folder: &Path) -> Result<bool, Cause> {
     Ok(names(folder)?.iter().any(|file| file.ends_with(MARK) || has_extension(file, &["seg"])))
 }
@@ -377,7 +380,7 @@ pub(super) fn are_same(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
-/// A path for a message, which is right in any working directory.
+/// A path for a message, in a form that does not depend on the working directory.
 fn real(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_path_buf())
 }
@@ -415,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_stays_where_it_was_begun() {
+    fn a_start_is_refused_unless_wal_dir_names_the_directory_of_the_log() {
         let scratch = Scratch::new("wal-dir");
         let [data, fast, other] =
             ["data/holdfast", "fast/wal", "other"].map(|name| scratch.path().join(name));
@@ -435,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_begun_inside_stays_there() {
+    fn wal_dir_is_refused_while_the_log_is_inside_the_data_directory() {
         let scratch = Scratch::new("wal-inside");
         let (data, fast) = (scratch.path().join("holdfast"), scratch.path().join("fast"));
         link_to_log(&data, None).expect("there is nothing to do");
@@ -449,7 +452,7 @@ mod tests {
         link_to_log(&data, Some(&fast)).expect("an empty folder is no log");
     }
 
-    /// Does what the refusal says, for a log inside of the data directory, and then for one
+    /// Follows the advice in the refusal, for a log inside of the data directory, and then for one
     /// outside.
     #[test]
     fn a_log_that_was_moved_is_found_by_the_flag() {
@@ -475,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_of_a_neighbour_is_not_taken() {
+    fn the_log_of_another_data_directory_is_refused() {
         let scratch = Scratch::new("wal-neighbour");
         let [one, other] = ["one/holdfast", "other/holdfast"].map(|name| scratch.path().join(name));
         let log = scratch.path().join("fast");
@@ -487,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_were_set_aside_do_not_fill_a_directory() {
+    fn a_wal_dir_with_only_files_that_were_set_aside_counts_as_empty() {
         let scratch = Scratch::new("wal-aside");
         for folder in ["replaced", "lost", "leftover.0123abcd"] {
             scratch.write(&format!("{folder}/1.seg"), "x");

@@ -1,8 +1,8 @@
-//! Moves the files of a member aside that has lost its identity, so that it can start under a new id.
+//! Moves aside the files of a member that has lost its identity, so that it can start under a new id.
 //!
-//! The files go to `member/lost`. The files of the time before go to `member/lost.older`, and still
-//! older ones to `lost.older.1`, `lost.older.2` and so on. Each set may be the last copy of some
-//! writes, so none is deleted. A `data` or `wal` on another file system gets these folders itself.
+//! The files go to `member/lost`. The previous set goes to `member/lost.older`, and still older sets to
+//! `lost.older.1`, `lost.older.2` and so on. Each set may be the last copy of some writes, so none is
+//! deleted. If `data` or `wal` is on another file system, these folders are made inside it.
 //!
 //! Law: from the moment that `member/lost.new` exists, no start reads the files. Each start first
 //! finishes the move, because a part of a log would look like damage.
@@ -24,7 +24,7 @@ use super::steps::{Step, inside};
 /// The folders with the newest files that were moved aside, and with those before them.
 pub(super) const FOLDERS: [&str; 2] = ["lost", "lost.older"];
 
-/// Collects the files while they are moved.
+/// The folder that collects the files while they are moved.
 const COLLECTING: &str = "lost.new";
 
 /// Whether this is the name of a folder with files that were moved aside.
@@ -76,7 +76,7 @@ fn rotation(home: &Path) -> Result<Vec<Step>, Cause> {
     Ok(steps)
 }
 
-/// The path with the lowest number at its end that is not in use.
+/// `path` with the lowest numeric suffix that is not in use.
 fn numbered(path: &Path) -> Result<PathBuf, Cause> {
     for number in 1..u32::MAX {
         let free = path.with_added_extension(number.to_string());

@@ -1,8 +1,8 @@
 //! Tells whether etcd's files in `member` are the ones that were imported.
 //!
-//! The note of an import has the last entry of etcd's database. A different entry means other
-//! files. If no etcd has run with them, they are a restore that was moved in. Otherwise both
-//! programs may have acknowledged writes, and the operator must choose.
+//! An import writes a note with the last entry of etcd's database. If the database ends with
+//! another entry, these are other files. If no etcd has run with them, they are a restore that was
+//! moved in. Otherwise both programs may have acknowledged writes, and the operator must choose.
 //!
 //! All restores of etcdutl end with the same entry, and two restores of one snapshot are equal byte
 //! for byte. So a `member` that was imported right after a restore gets a *tag*: a file with a
@@ -24,23 +24,24 @@ use super::log;
 use super::steps::Step;
 use crate::datadir::etcd_dir::EtcdDir;
 
-/// In the side folder: the note that etcd's data was imported, or that this has begun.
+/// A file in `holdfast` that says: the import of etcd's data has begun, or is complete.
 pub(crate) const NOTE: &str = "taken-over";
 
-/// In the side folder: the note that the import is complete. It must not begin again if the
+/// A file in `holdfast` that says: the import is complete. The import must not be repeated if the
 /// superblock is lost, because etcd's files lack all later writes.
 pub(crate) const DONE: &str = "takeover-done";
 
-/// The tag's name in both folders.
+/// The name of the tag (a file with a random number) in both `member` and `holdfast`.
 pub(super) const TAG: &str = "holdfast-tag";
 
-/// A restore ends with one entry for each member. A longer log is not read at every start.
+/// A restore has one entry for each member. A database that ends later is no restore, so a start
+/// need not read its log.
 const RESTORED_ENTRIES_MAX: u64 = 64;
 
 /// Whether etcd's files are a restore that replaces a state in the side folder.
 ///
 /// # Errors
-/// They are neither that nor the files that were imported.
+/// etcd's files are neither a restore nor the files that were imported.
 pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
     let database = layout.member.join(DATABASE);
     if !exists(&layout.side.join(SUPERBLOCK))? || !exists(&database)? {

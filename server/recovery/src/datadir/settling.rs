@@ -1,7 +1,7 @@
 //! Tells when an operator has finished changing a data directory.
 //!
-//! A start that reads a half-copied member would take its identity for lost. A start that makes
-//! `member` again right after it was moved away would be in the way of the folder that replaces it.
+//! A start that reads a half-copied member would conclude that the member has lost its identity. A start
+//! that recreates `member` right after it was moved away would block the folder that replaces it.
 //!
 //! Worked example: `cp -a` brings the superblock, and the log during the next minute. The start
 //! begins again two seconds after the last file has stopped growing.
@@ -15,7 +15,7 @@ use super::layout::Layout;
 /// The files must stay the same for this long.
 const QUIET: Duration = Duration::from_secs(2);
 
-/// The wait for a missing folder. A new volume is empty, and stays so.
+/// How long to wait for a missing folder. The wait is limited, because a new volume stays empty.
 const ABSENT: Duration = Duration::from_secs(10);
 
 /// The longest wait. Another process may be running in the directory.
@@ -24,7 +24,6 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// Paths, with their lengths and the times of their last changes.
 type Listing = Vec<(PathBuf, u64, Option<SystemTime>)>;
 
-/// A wait for a directory that has changed.
 pub struct Settling {
     layout: Layout,
     wal_dir: Option<PathBuf>,
@@ -39,10 +38,11 @@ impl Settling {
         Settling { layout, wal_dir, seen: Listing::new(), since: Duration::ZERO }
     }
 
-    /// Lists the files, and returns whether the wait is over. `waited` is its length so far.
+    /// Lists the files, and returns whether the wait is over. `waited` is the time waited so far.
     pub fn is_over(&mut self, waited: Duration) -> bool {
         let (Layout { member, side, .. }, mut listing) = (&self.layout, Listing::new());
-        // A copy may be busy with `member/lost/data` while the other folders are incomplete.
+        // List three levels, because a copy may be writing `member/lost/data` while the other
+        // folders are incomplete.
         [member, side].into_iter().for_each(|folder| list(folder, 3, &mut listing));
         self.wal_dir.iter().for_each(|folder| list(folder, 1, &mut listing));
         listing.sort();
@@ -55,7 +55,7 @@ impl Settling {
     }
 }
 
-/// Leaves out what cannot be read, because the start reports that.
+/// Lists a folder. Skips files that cannot be read, because the start reports those.
 fn list(folder: &Path, depth: u32, listing: &mut Listing) {
     for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
         let Ok(meta) = fs::metadata(&path) else { continue };

@@ -9,8 +9,9 @@
 //!  3. A migration leaves the original untouched until the copy is complete. The copy consists of
 //!     hard links, so it takes no time and no space, unless `member` is on another file system.
 //!
-//! Worked example: `member/migrating` is written, all files are linked into `member`, and the mark
-//! is renamed to `migrated`. Then the side folder's files are removed, and at last the mark.
+//! Worked example: the file `member/migrating` is written, all files are linked into `member`, and
+//! `migrating` is renamed to `migrated`. Then the files of the side folder (`holdfast`) are
+//! removed, and at last `migrated`.
 
 use std::fs::{self, File};
 use std::io;
@@ -33,14 +34,14 @@ const README: &str = "Holdfast has no database file. Its data is in the folders 
 member.\nThe commands snapshot restore, snapshot status and hashkv of its etcdutl take the data \
 directory of a stopped member.\n";
 
-/// One change of a name.
+/// One change in the file system.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Makes a folder if it is missing.
     Folder(PathBuf),
-    /// Gives a file this text, all at once.
+    /// Writes this text to a file, atomically.
     Write(PathBuf, String),
-    /// Gives a file a second name, or copies it there.
+    /// Makes a hard link to a file, or else copies it.
     Copy(PathBuf, PathBuf),
     Link {
         target: PathBuf,
@@ -70,12 +71,12 @@ impl Step {
     }
 }
 
-/// Runs steps until one fails.
 pub(super) fn run(steps: &[Step]) -> Result<(), Cause> {
     steps.iter().try_for_each(Step::run)
 }
 
-/// Keeps earlier releases out of the side folder, also one that already waits for its lock.
+/// The steps that keep earlier releases out of the side folder (`holdfast`), even a process that
+/// already waits for its lock.
 pub(super) fn fence_side(layout: &Layout) -> Vec<Step> {
     let write = Step::Write(layout.side.join(DISOWNED), FENCE.to_owned());
     if layout.is_fenced() { Vec::new() } else { vec![write] }
@@ -112,7 +113,7 @@ pub(super) fn migration(layout: &Layout) -> Result<Vec<Step>, Cause> {
     Ok(steps)
 }
 
-/// From this step on, the copy in `member` counts.
+/// The step that makes the copy in `member` the valid data.
 pub(super) fn commit(layout: &Layout) -> Step {
     Step::Rename(layout.member.join(MIGRATING), layout.member.join(MIGRATED))
 }
@@ -134,8 +135,9 @@ pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, Cause> {
     Ok(paths.into_iter().map(Step::Remove).collect())
 }
 
-/// Gives the side folder's data up. It is removed after a migration, and kept in [`REPLACED`]
-/// otherwise. A mount point is refused here, because there is no way back after the first step.
+/// The steps that give up the data of the side folder (`holdfast`). The data is removed after a
+/// migration, and kept in [`REPLACED`] otherwise. A mount point is refused here, because there is
+/// no way back after the first step.
 pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, Cause> {
     if let Some(mount) = layout.mount_in_side() {
         let (mount, member, side) =
@@ -152,7 +154,7 @@ pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, Cause> {
     for name in ["data", "wal", NOTE, DONE, TAG, NEW_LOG, log::ID, "probe"] {
         let path = layout.side.join(name);
         if name == "wal" && path.is_symlink() {
-            // The directory of `--wal-dir` goes on with the member's new log.
+            // Remove only the link. The directory of `--wal-dir` stays in use for the member's new log.
             steps.push(Step::Remove(path));
         } else if exists(&path)? {
             steps.push(Step::Rename(path, retiring.join(name)));
@@ -210,10 +212,10 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     match fs::hard_link(from, to) {
         Ok(()) => {}
-        // Copying onto a second name of the same file would empty the original.
+        // Copying onto a hard link to the same file would truncate the original.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(error),
         Err(_) => {
-            // A write of a killed process holds the file's lock until it ends.
+            // Wait for pending writes of a killed process, which hold the file's lock until they end.
             File::open(from)?.lock_shared()?;
             fs::copy(from, to)?;
         }

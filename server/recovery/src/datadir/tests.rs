@@ -27,7 +27,7 @@ fn a_lock_ends_although_a_child_process_has_its_descriptor() {
 }
 
 #[test]
-fn one_in_use_is_waited_for() {
+fn a_start_waits_for_a_directory_that_is_in_use() {
     let scratch = Scratch::new("busy");
     let dir = DataDir::prepare(scratch.path()).expect("is usable");
     let first = dir.open(FileOptions::default()).expect("opens");
@@ -46,7 +46,7 @@ fn one_in_use_is_waited_for() {
 }
 
 #[test]
-fn one_that_was_disowned_is_not_used_again() {
+fn a_directory_that_is_marked_as_unusable_is_not_used_again() {
     let scratch = Scratch::new("disowned");
     let dir = DataDir::prepare(scratch.path()).expect("is usable");
     drop(dir.open(FileOptions::default()).expect("opens"));
@@ -58,7 +58,7 @@ fn one_that_was_disowned_is_not_used_again() {
 }
 
 #[test]
-fn loose_permissions_are_warned_of() {
+fn loose_permissions_cause_a_warning() {
     let scratch = Scratch::new("loose");
     fs::set_permissions(scratch.path(), fs::Permissions::from_mode(0o755)).expect("is ours");
     let dir = DataDir::prepare(scratch.path()).expect("is usable");
@@ -70,7 +70,7 @@ fn loose_permissions_are_warned_of() {
 }
 
 #[test]
-fn what_is_no_directory_is_refused() {
+fn a_path_that_is_not_a_usable_directory_is_refused() {
     let scratch = Scratch::new("file");
     scratch.write("data", "x");
     let path = scratch.path().join("data");

@@ -1,7 +1,7 @@
 //! Fits the sizes of a member's files to the file systems that hold them.
 //!
-//! Each size is its default, or a fixed share of its volume if that is less. The log may be on
-//! another volume than the data (`--wal-dir`). A size that fills both follows the smaller one. Left
+//! Each size is its default, or a fixed share of its volume if that is less. The log may be on another
+//! volume than the data (`--wal-dir`). A size that affects both volumes depends on the smaller one. Left
 //! out: the quota, and the room that the disk keeps free (`storage/src/disk/file.rs`).
 //!
 //! Laws:
@@ -25,7 +25,8 @@ use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import};
 use holdfast_storage::wal::WalOptions;
 use tracing::warn;
 
-/// The smallest volume on which the shares leave room for data. Smaller ones get its sizes.
+/// The smallest volume on which the shares leave room for data. Smaller volumes are treated as if
+/// they had this size.
 const VOLUME_MIN: u64 = 64 << 20;
 
 /// A file system on a volume of [`VOLUME_MIN`] reports at least this size.
@@ -50,9 +51,8 @@ impl Volumes {
         Volumes { data: size(disk.space()), log: size(disk.log_space()) }
     }
 
-    /// The sizes of the log's files.
     pub fn wal(self, wal: WalOptions) -> WalOptions {
-        // A power of two, so that spare files stay usable if the reported size changes a little.
+        // A power of two, so that files kept for reuse stay usable if the reported size changes a little.
         let file_bytes = 1 << share(self.log, 32).ilog2();
         let default = WalOptions::default().segment_bytes;
         WalOptions {
@@ -62,7 +62,6 @@ impl Volumes {
         }
     }
 
-    /// The settings of the storage engine.
     pub fn engine(self, engine: EngineOptions) -> EngineOptions {
         EngineOptions { rewrite_bytes: engine.rewrite_bytes.min(share(self.data, 8)), ..engine }
     }
@@ -109,7 +108,7 @@ impl Volumes {
 
     /// Refuses volumes on which a new member could not write at all.
     pub fn check_new(self, wal: WalOptions) -> Result<(), String> {
-        // Two segments take turns, and a checkpoint needs as much as one of them.
+        // The log alternates between two segments, and a checkpoint needs as much space as one segment.
         let data = wal.segment_bytes.min(share(VOLUME_MIN, 32));
         let log = 2 * wal.segment_bytes + wal.reserve_bytes + data;
         let (what, size, needed) = match self.log < log {
@@ -180,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn each_size_follows_the_volume_that_it_fills() {
+    fn each_size_depends_on_the_volume_that_holds_its_files() {
         let sizes = |volumes: Volumes| {
             let (wal, limits) =
                 (volumes.wal(WalOptions::default()), volumes.limits(Limits::default()));
@@ -195,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_settings_win() {
+    fn sizes_that_the_user_has_changed_are_kept() {
         let given = Limits { checkpoint_entries: 9000, catchup_entries: 4000, ..Limits::default() };
         let limits = volumes(64, 64).limits(given);
         assert_eq!((limits.checkpoint_entries, limits.catchup_bytes), (9000, None));

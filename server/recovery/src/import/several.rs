@@ -1,4 +1,4 @@
-//! The instructions for data of an etcd that has other members: commands that can be pasted.
+//! The instructions for moving an etcd cluster with several members: commands that can be pasted.
 //!
 //! Worked example: three members in `/var/lib/etcd` get three commands, each of which makes
 //! `/var/lib/etcd.holdfast`.
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_member_gets_its_command() {
+    fn the_advice_has_a_command_for_each_member() {
         let member = |id, name: &str| Member {
             id: MemberId(id),
             name: name.into(),

@@ -33,7 +33,6 @@ use crate::archive::location::{ArchiveLocation, Folder, Found};
 use crate::datadir::DataDir;
 use crate::datadir::volumes::Volumes;
 
-/// The opened archive of one cluster.
 pub struct Archived {
     runtime: Runtime,
     keys: Option<SecretKeys>,
@@ -144,8 +143,8 @@ impl Archived {
     /// the archive grows meanwhile.
     pub fn raise(&self, restored: Revision) -> u64 {
         let lost = self.catalog.newest_revision().0 - restored.0;
-        // The archive may lack the last revisions. So the result is above its newest revision by at
-        // least half of the reserve.
+        // The archive may lack the last revisions. So the result exceeds its newest revision by at
+        // least half of `REVISIONS_TO_SPARE`.
         let lost = u64::try_from(lost).unwrap_or(0) + REVISIONS_TO_SPARE / 2;
         (lost / REVISIONS_TO_SPARE + 1) * REVISIONS_TO_SPARE
     }
@@ -360,7 +359,6 @@ impl RestoredState {
 /// while it is read.
 const LOG_OBJECT_BYTES: usize = 8 << 20;
 
-/// Reads a stream on a thread that may block.
 struct Download<'r, S> {
     runtime: &'r Runtime,
     stream: S,

@@ -6,8 +6,9 @@
 //!
 //! Law: after each failure the task waits twice as long, up to [`PAUSE_MAX`]. It logs each new reason.
 //!
-//! Worked example: a read of a lone member finds a damaged block. A second later the block still has no
-//! patch, and the restore begins. The waiting read gets its value if the restore is fast enough.
+//! Worked example: a read on the only member of a cluster finds a damaged block. A second later the
+//! block is still not repaired, and the restore begins. The waiting read gets its value if the
+//! restore is fast enough.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -28,13 +29,11 @@ use tracing::{info, warn};
 
 use crate::restore::repair::{Patient, remove_leftovers, restore_own_state};
 
-/// The time between two looks, and the time that peers have before the archive is asked.
+/// The period of the check for damage. Peers get this long for a repair before the archive is used.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// The longest pause after a failure.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// The repair of one member's values.
 pub struct ArchivedValues {
     services: Rc<RefCell<EdgeServices>>,
     disk: Arc<dyn Disk>,
@@ -89,10 +88,12 @@ impl ArchivedValues {
         let copy = on_thread(move || restore_own_state(&patient, &flags, data_dir)).await?;
         let (state, timeline) = (self.state(), copy.timeline.0);
         let blocks = on_thread(move || {
-            // The whole value moves to the thread, so that its folder stays while the store is read.
+            // Moves all of `copy` into the closure, so that its temporary folder exists while the
+            // store is read.
             let copy = copy;
             let supply = || state.supply_values(&copy.store, copy.compacted);
-            // The first call reads other files, and may find further damage there.
+            // Call `supply` again if needed, because the first call reads other files and may find
+            // further damage there.
             Ok(supply()? + if state.lacks_values() { supply().unwrap_or(0) } else { 0 })
         });
         let blocks = blocks.await?;

@@ -29,7 +29,6 @@ use crate::datadir::cause::advised;
 use crate::datadir::log::{check_id, check_mounted};
 use crate::datadir::{refuse_disowned, refuse_unfinished_restore};
 
-/// The state of a member's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// No file has damage, and the member starts.
@@ -71,7 +70,7 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
         (findings.index, findings.values) = Default::default();
     }
     if start.end_of_copy().is_some_and(|end| last_readable <= end.index) {
-        // Only the end is missing, and the note says so.
+        // Only the end of the log is missing, and the start's recovery note already reports that.
         log = LogInspection::default();
     }
     let has_peers = has_peers.or(matches!(start, Start::Waits(_)).then_some(true));
@@ -90,7 +89,7 @@ pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     Ok((verdict, text))
 }
 
-/// Writes each finding with its consequence. Returns their number.
+/// Writes each damaged place with its consequence. Returns their number.
 fn list(
     text: &mut String,
     data: &Findings,
@@ -149,7 +148,7 @@ const IN_PLACE_OF_DISCARDED: &str =
 enum Start {
     /// The member has its state and its log, which ends with this entry.
     Succeeds(Position, Vec<RecoveryNote>),
-    /// The member waits for its peers to send this.
+    /// The member waits for its peers to send the data that the text names.
     Waits(&'static str),
     Refused(String),
 }

@@ -1,5 +1,5 @@
 //! Imports the data of a source into the store of a new member. Each kind of source has one method.
-//! That for an archive is in `moment.rs`.
+//! The method for an archive is in `moment.rs`.
 
 use std::fs::File;
 use std::path::Path;
@@ -62,7 +62,8 @@ impl Importer<'_> {
     /// Imports etcd's database, and applies the entries of etcd's log that the database lacks.
     pub(super) fn etcd(self, etcd: &EtcdDir) -> Result<Imported, String> {
         let Importer { config, new_state, store, progress } = self;
-        // The revision rises only after the log, because conditions in the log name old revisions.
+        // The revision is raised only after the log is applied, because conditions in the log name
+        // old revisions.
         let unraised = NewState { bump: None, ..new_state };
         let records = database::import(&etcd.database, &etcd.state, &unraised, store, progress)?;
         Replay { config, at: new_state.at, fate: MembersAfter::New }.run(etcd, store)?;

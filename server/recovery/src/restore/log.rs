@@ -5,7 +5,7 @@
 //!
 //! - etcd applies some requests without a check. They run with the permissions of the cluster itself.
 //! - etcd raises a lease's TTL to the minimum when it applies the request.
-//! - A remaining time of a lease names no entry of a grant.
+//! - A lease checkpoint of etcd does not name the entry that granted the lease.
 //! - A permission for a range may add to an earlier one, instead of replacing it ([`Grants`]).
 //! - etcd can miss the permission for a range whose end lies before its start.
 //! - Before etcd 3.7, a put in a transaction needs fewer permissions ([`is_doubtful`]).
@@ -93,7 +93,7 @@ impl Replay<'_> {
              user lacks the permission for the lease or the previous value of a put, which only late releases of \
              etcd 3.5 and 3.6 check. To be sure, start etcd on a copy of its files, stop it in order, and import that"
         );
-        // A restore is a command, which has no log.
+        // A restore runs as a command-line tool, which has no logger.
         match self.fate {
             MembersAfter::New => eprintln!("Warning: {warning}"),
             MembersAfter::Same | MembersAfter::Alone => warn!("{warning}"),
@@ -116,7 +116,7 @@ impl Replay<'_> {
             let is_open = entry.index > commit;
             if is_open && self.fate == MembersAfter::Same && has_other_voters(own, applier.store())
             {
-                break; // law 2
+                break; // law 2: the entry may be uncommitted
             }
             let index = entry.index;
             let applied = match entry.kind {
@@ -210,7 +210,7 @@ fn has_other_voters(own: u64, store: &impl Store) -> bool {
     machine::members(store).iter().any(|member| !member.is_learner && member.id != MemberId(own))
 }
 
-/// What decides about permissions in etcd, as of one entry of the log.
+/// The state that decides etcd's permission checks at one entry of the log.
 struct Rules {
     grants: Grants,
     /// Whether the entry may have been applied by an etcd before 3.7.
@@ -220,14 +220,15 @@ struct Rules {
 }
 
 impl Rules {
-    /// The release whose rules apply. The files name no patch release, so this takes a lenient one, which
-    /// loses no acknowledged write. The real release may differ in two cases. From 3.6.9 on, etcd can
-    /// refuse a nested range that ends before its start. Before 3.6.5, it sorts large roles differently.
+    /// The etcd release whose rules apply. The files name no patch release, so a lenient one is
+    /// assumed, which loses no acknowledged write. The real release may differ in two cases. From
+    /// 3.6.9 on, etcd can refuse a nested range that ends before its start. Before 3.6.5, it sorts
+    /// large roles differently.
     fn release(&self) -> Release {
         if self.may_be_lenient { Release(3, 6, 8) } else { Release(3, 7, 0) }
     }
 
-    /// Notes the cluster's version if the entry sets it. A young database does not have it yet.
+    /// Records the cluster's version if the entry sets it. A new database does not have it yet.
     fn follow_version(&mut self, entry: &Entry) {
         if let Ok(Logged { version: Some(Version { number }) }) = Logged::decode(&entry.data[..]) {
             let state = State { cluster_version: Some(number), ..State::default() };
@@ -249,7 +250,8 @@ struct Version {
     number: String,
 }
 
-/// Whether a user may run a transaction only if a put needs just the permission to write its key.
+/// Whether a transaction is permitted only by the lenient rule, under which a put needs just the
+/// permission to write its key.
 ///
 /// Late releases of 3.5 and 3.6 also check the put's lease and previous value, and the files do not
 /// name the release. The price: a transaction that such a release has refused is applied, with a

@@ -8,7 +8,8 @@
 //!
 //! Laws:
 //!  1. A timeline is not used if it differs from the member's log in any entry that was compared.
-//!  2. An entry is taken only if an anchor follows it, or lies in the same term.
+//!  2. An entry is taken from the archive only if an anchor (an entry that both logs share) follows
+//!     it, or lies in the same term.
 //!  3. Values are taken only from a state that ends at an anchor or before it.
 //!  4. The log is replaced only if the result has every entry up to the known end of the old log.
 //!
@@ -51,7 +52,7 @@ type Entries = BTreeMap<Index, Entry>;
 /// timeline, and the number of entries that it has given.
 ///
 /// # Errors
-/// The archive cannot give exactly the lost entries. The text says why. No file has changed then.
+/// The archive cannot supply exactly the lost entries. The text says why. No file has changed then.
 pub fn refill_log(disk: &dyn Disk, flags: &ArchiveFlags) -> Result<(Timeline, u64), String> {
     let member = Summary::read(disk).map_err(text)?;
     let (identity, after) = (log_identity(member.identity), member.checkpoint);
@@ -77,7 +78,8 @@ pub fn refill_log(disk: &dyn Disk, flags: &ArchiveFlags) -> Result<(Timeline, u6
     Ok((timeline, count as u64))
 }
 
-/// The log from `after` to `tail` (laws 2 and 4).
+/// Merges the member's and the archive's entries into a complete log from `after` to `tail` (laws 2
+/// and 4).
 fn merged(
     own: &Entries,
     theirs: &Entries,
@@ -109,7 +111,7 @@ pub(crate) struct ArchivedState {
     /// The state lacks the records that a compaction to this revision has made unreadable.
     pub compacted: Revision,
     pub timeline: Timeline,
-    /// The path of the first leads through the second.
+    /// The temporary folder, and the open folder through which its path leads.
     _folders: (TempDir, Arc<OpenFolder>),
 }
 
@@ -122,7 +124,8 @@ pub(crate) struct Patient {
     pub limits: Limits,
 }
 
-/// Restores the newest state that the member has had, too, in a new folder within `data_dir` (law 3).
+/// Restores the newest archived state that the member has also had, in a new folder within
+/// `data_dir` (law 3).
 ///
 /// # Errors
 /// The archive has no such state, or there is no room for it. The text says why.
@@ -163,7 +166,7 @@ pub(crate) fn restore_own_state(
 
 /// The restore must not fill the disk of the running member.
 fn check_room(plan: &Plan, DiskSpace { free, total }: DiskSpace) -> Result<(), String> {
-    /// The log of the restored state, and some room for the member's own writes.
+    /// Room for the log of the restored state, and for the member's own writes.
     const SPARE_BYTES: u64 = 256 << 20;
     let logs: u64 = plan.logs.iter().map(|log| log.bytes).sum();
     let needed = 2 * (plan.base.bytes + logs) + SPARE_BYTES.min(total / 4);
@@ -198,7 +201,7 @@ fn first_that_fits<T>(
 ) -> Result<T, String> {
     let mut reasons = Vec::new();
     for (timeline, inventory) in archived.catalog.timelines().rev() {
-        // Old archives have no owners, and old data directories have no birth.
+        // Old archives have no owners, and old data directories have no birth (random id).
         let owners: Vec<u64> = archived.catalog.owners_of(timeline).collect();
         if birth == 0 || owners.is_empty() || owners.contains(&birth) {
             match attempt(timeline, inventory) {
@@ -236,7 +239,8 @@ fn entries_of(
     Ok(entries)
 }
 
-/// The last anchor (law 1).
+/// The last anchor: an entry with commands that both logs share. Fails if the logs differ in any
+/// entry (law 1).
 fn last_anchor(own: &Entries, theirs: &Entries) -> Result<Position, String> {
     let mut anchor = None;
     for (entry, other) in own.values().filter_map(|one| Some((one, theirs.get(&one.at.index)?))) {

@@ -1,22 +1,23 @@
 //! Writes a snapshot of all that can be read from a damaged member, and lists what is lost.
 //!
-//! The storage crate loads the readable part of the checkpoint. [`replay`] applies the readable entries
-//! of the log ([`log`]). The result is written in the format of `snapshot save`. A young member needs
-//! no checkpoint, because its log still begins with the first entry.
+//! The storage crate loads the readable part of the checkpoint. [`replay`] applies the readable
+//! entries of the log ([`log`]). The result is written in the format of `snapshot save`. A member
+//! whose log still begins with the first entry needs no checkpoint.
 //!
 //! Laws:
 //!  1. No file of the member is changed.
 //!  2. A key is left out and listed if its newest value is lost, or if anything that can be read shows
 //!     that its value may be outdated. The report names the losses that can have changed any key.
-//!  3. Each revision that can be read from the snapshot has its original content. So the snapshot is
-//!     compacted at the last revision whose history is incomplete.
+//!  3. Each revision that can be read from the snapshot has its original content. So the snapshot
+//!     is compacted far enough that no readable revision needs a lost record.
 //!
-//! Memory holds the key index, the entries that are applied, and the names of doubtful keys.
+//! Memory holds the key index, the entries that are applied, and the names of *doubtful* keys,
+//! whose values may be outdated.
 //!
 //! The log replaces a damaged checkpoint only if it has at most 512 MiB. Lost rows of the key index
-//! come from the value files. Such a key is doubtful if its last change is older than the last
-//! compaction, which may have removed its deletion. A lease that only its keys still name gets a
-//! TTL of one hour.
+//! are rebuilt from the value files. Such a key may be outdated if its last change is older than
+//! the last compaction, which may have removed its deletion. A lease that only its keys still name
+//! gets a TTL of one hour.
 //!
 //! Worked example: `a` was put at r40 and `b` at r41 and r90, and the records of r40 and r41 are lost.
 //! The snapshot has `b`, and is compacted at r90. The report lists `a`, and the revisions 40 to 41.
@@ -49,7 +50,7 @@ use crate::datadir::link;
 use log::ReadableLog;
 use replay::{Doubt, Replayed, replay};
 
-/// The TTL of a lease that only its keys still name. It gives the owner time to renew the lease.
+/// The TTL of a lost lease to which keys are still attached. It gives the owner time to renew the lease.
 const UNKNOWN_TTL_SECONDS: i64 = 3600;
 
 pub struct Salvaged {
@@ -88,7 +89,7 @@ pub fn salvage_member(
     let log = match whole {
         Some(log) => {
             state = state.emptied();
-            // Only the log of a mixed cluster begins with an entry of etcd.
+            // Only the log of a cluster that etcd has founded begins with an entry of etcd.
             if log
                 .entries
                 .values()
@@ -131,7 +132,7 @@ fn folder_for<'a>(output: &'a Path, member: [&Path; 3]) -> Result<&'a Path, Stri
 }
 
 impl Salvaged {
-    /// Takes out of the state what the snapshot must not have (laws 2 and 3).
+    /// Removes the keys that may be outdated (law 2) and the incomplete revisions (law 3) from the state.
     fn select(
         mut state: Inspection,
         replayed: Replayed,
@@ -205,7 +206,7 @@ impl Salvaged {
         )
     }
 
-    /// Returns the number of keys that are left out.
+    /// Lists the keys that are left out, and returns their number.
     fn list_keys(&self, out: &mut dyn Write) -> io::Result<u64> {
         let (mut written, mut listed) = (Ok(()), self.lost_values);
         each_key(&self.state, &mut |key, row| {

@@ -17,7 +17,7 @@ use super::{archived::Archived, moment::ArchiveMoment};
 use crate::archive_folder;
 use crate::datadir::etcd_dir::EtcdDir;
 
-/// The checksum of a longer snapshot is verified while the snapshot is imported.
+/// A snapshot up to this size has its checksum verified first. A larger one is verified during its import.
 const CHECKED_FIRST_BYTES: u64 = 8 << 20;
 
 pub(super) enum OpenSource {

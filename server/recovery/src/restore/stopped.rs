@@ -50,7 +50,6 @@ mod overlay;
 /// The cache can be small, because the commands read the values in order.
 const CACHE_BYTES: usize = 8 << 20;
 
-/// The data of a stopped member.
 pub(super) struct Stopped {
     /// The state after the last entry of the log.
     pub state: Snapshot,
@@ -156,7 +155,7 @@ fn check_access(member: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Says what a path is that has no member's files.
+/// The error message for a path without a member's files. It says what the path is instead.
 fn no_member(path: &Path) -> String {
     let (name, data_dir) = (path.display(), data_dir_of(path).unwrap_or(path));
     match path.metadata() {
@@ -205,7 +204,8 @@ fn has_member_folder(path: &Path) -> bool {
 /// counts only if `has_data` holds for it.
 fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>, String> {
     let has_state = |folder: &&Path| has_data(folder);
-    // The folder `wal` of a data directory is a `--wal-dir`.
+    // A folder `wal` directly in a data directory is a `--wal-dir`, and does not make `path` a
+    // member's folder.
     let is_member = has_superblock(path) || has_data(path) && !has_member_folder(path);
     let is_data_dir = path.is_dir() && !path.ends_with(DATABASE) && !is_member;
     let Some(data_dir) = data_dir_of(path).or(is_data_dir.then_some(path)) else {
@@ -219,7 +219,7 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
     let folder = match layout.state(Some(&layout.side.join("wal"))) {
         Ok(State::Replaced) if has_data_of_etcd()? => return Ok(None),
         Ok(state) => layout.folder(state),
-        // The operator has chosen etcd's data.
+        // The path points into `member`, so the operator has chosen etcd's data.
         Err(why) if path != data_dir && has_data_of_etcd()? => {
             eprintln!("Warning: reading etcd's files, which lack all writes to Holdfast: {why}");
             return Ok(None);
@@ -257,7 +257,8 @@ fn locks(folder: &Path) -> Result<Vec<File>, String> {
     files.iter().filter_map(|file| lock(file, folder).transpose()).collect()
 }
 
-/// Takes a shared lock (law 2). A copy of the files may lack the lock file.
+/// Takes a shared lock, which fails while the member runs (law 2). A copy of the files may lack the
+/// lock file.
 fn lock(path: &Path, folder: &Path) -> Result<Option<File>, String> {
     let unreadable = |error| format!("cannot read {}: {error}", path.display());
     let file = match File::open(path) {

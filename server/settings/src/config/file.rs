@@ -23,7 +23,6 @@ use super::{ConfigError, size, url, value};
 use keys::Key;
 use yaml::{Setting, Value};
 
-/// The configuration file that values come from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     pub path: String,
@@ -98,8 +97,8 @@ fn text(bytes: io::Result<Vec<u8>>) -> Result<String, String> {
     Ok(text.trim_start_matches('\u{feff}').replace('\u{a0}', " "))
 }
 
-/// A key for a message. A password without quotes can become a part of a key: `password:x: y` and
-/// `password: {x: y}`.
+/// A key in a form that is safe to show in a message. An unquoted password can become part of a
+/// key: `password:x: y` and `password: {x: y}`.
 fn shown(key: &str) -> String {
     match key.split_once("password.") {
         Some((above, _)) => format!("{above}password"),
@@ -111,7 +110,6 @@ fn at(path: &str, line: usize, what: &str) -> ConfigError {
     ConfigError::unfit(format!("{path}:{line}: {what}"))
 }
 
-/// The settings that have been read so far.
 #[derive(Default)]
 struct FileSettings {
     values: Vec<(&'static Flag, String)>,
@@ -213,8 +211,8 @@ impl FileSettings {
         Ok(())
     }
 
-    /// Takes over the values under old names, and returns the warnings: one line for each value
-    /// without effect, but only one line for all keys that have no effect in etcd 3.7 either.
+    /// Adopts the values given under old names, and returns the warnings. Each value without effect
+    /// gets one line. All keys that etcd 3.7 ignores, too, share a single line.
     fn warnings(&mut self, path: &str) -> Vec<String> {
         for (flag, text, line) in std::mem::take(&mut self.renamed) {
             if self.lines.contains_key(flag.name) {
@@ -346,7 +344,6 @@ const LISTS: [&str; 9] = [
 /// explanation.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The most warnings about one file.
 const WARNINGS_MAX: usize = 50;
 
 pub(super) mod keys;

@@ -11,7 +11,7 @@ pub use names::{ONCE_EXPERIMENTAL, find, nearest, nearest_flag, of_variable, var
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
-    /// Go's booleans; the value needs `=`.
+    /// A boolean, as in Go: an explicit value must follow `=`.
     Switch,
     /// A number that is not negative.
     Count,
@@ -29,9 +29,9 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
     Served,
-    /// It is accepted, but has no effect. If it is set, a warning gives the reason (`help`).
+    /// The flag is accepted, but has no effect. If it is set, a warning gives the reason (`help`).
     Accepted,
-    /// It has no effect in etcd either.
+    /// The flag has no effect, neither here nor in etcd.
     Ignored,
 }
 

@@ -1,17 +1,17 @@
 //! Reads `--feature-gates`: etcd's list of `Name=bool` pairs.
 //!
-//! Law: a name that etcd does not know is an error; a gate that changes nothing here causes a
-//! warning with the reason; `AllAlpha` and `AllBeta` set all gates of their stage that are not
-//! named.
+//! Law: a name that etcd does not know is an error; a feature gate that changes nothing here causes
+//! a warning with the reason; `AllAlpha` and `AllBeta` set all feature gates of their stage that
+//! are not named.
 //!
-//! Worked example: `AllAlpha=true,InitialCorruptCheck=false` switches on every alpha gate but that
-//! one.
+//! Worked example: `AllAlpha=true,InitialCorruptCheck=false` switches on every alpha feature gate
+//! but that one.
 
 use std::collections::BTreeMap;
 
 use super::value;
 
-/// A gate of etcd 3.7.
+/// A feature gate of etcd 3.7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gate {
     pub name: &'static str,
@@ -26,11 +26,11 @@ const fn gate(name: &'static str, stage: &'static str, default: bool, inert: &'s
     Gate { name, stage, default, inert }
 }
 
-/// The number of gates. A type cannot use the length of [`GATES`] instead: an optimised build
-/// without incremental state then reports a cycle.
+/// The number of feature gates. A type cannot use the length of [`GATES`] instead: an optimised
+/// build without incremental state then reports a cycle.
 const GATES_COUNT: usize = 9;
 
-/// All gates, in the order of their names.
+/// All feature gates, in the order of their names.
 pub const GATES: [Gate; GATES_COUNT] = [
     gate("CompactHashCheck", "ALPHA", false, ""),
     gate("FastLeaseKeepAlive", "BETA", true, "a renewal never waits long for other writes"),
@@ -43,7 +43,7 @@ pub const GATES: [Gate; GATES_COUNT] = [
     gate("TxnModeWriteWithSharedBuffer", "BETA", true, "reads never copy a buffer"),
 ];
 
-/// The value of every gate, in the order of [`GATES`].
+/// The value of every feature gate, in the order of [`GATES`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureGates(pub [bool; GATES_COUNT]);
 
@@ -51,7 +51,7 @@ impl FeatureGates {
     /// Reads the flag's text.
     ///
     /// # Errors
-    /// etcd's message: a pair is malformed or unknown, or two gates do not fit together.
+    /// etcd's message: a pair is malformed or unknown, or two feature gates conflict.
     pub fn parse(text: &str) -> Result<FeatureGates, String> {
         let mut given = BTreeMap::new();
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
@@ -82,7 +82,7 @@ impl FeatureGates {
         Ok(gates)
     }
 
-    /// Switches a gate on, for an old flag that the gate has replaced.
+    /// Switches a feature gate on, for an old flag that it has replaced.
     pub fn switch_on(&mut self, name: &str) {
         if let Some(at) = GATES.iter().position(|gate| gate.name == name) {
             self.0[at] = true;
@@ -94,7 +94,7 @@ impl FeatureGates {
         at.is_some_and(|at| self.0[at])
     }
 
-    /// One line for each gate whose value changes nothing.
+    /// One line for each feature gate whose value changes nothing.
     pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
         let changed = GATES.iter().zip(self.0).filter(|(gate, value)| gate.default != *value);
         let inert = changed.filter(|(gate, _)| !gate.inert.is_empty());
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_values_and_stages_are_understood() {
+    fn names_values_and_stages_of_feature_gates_are_parsed() {
         let defaults = FeatureGates::parse("").expect("nothing is given");
         assert!(defaults.is_on("FastLeaseKeepAlive") && !defaults.is_on("CompactHashCheck"));
         let some = FeatureGates::parse("AllAlpha=true, InitialCorruptCheck=false,AllBeta=0");
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_refuses_is_refused() {
+    fn feature_gates_that_etcd_refuses_are_refused() {
         let cases = [
             ("Nope=true", "unrecognized feature gate: Nope"),
             ("CompactHashCheck", "missing bool value for CompactHashCheck"),

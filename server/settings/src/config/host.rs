@@ -46,8 +46,8 @@ fn default_ipv4(table: &str) -> Option<String> {
     routes.min().map(|(_, name)| name.to_owned())
 }
 
-/// The same for IPv6. Columns: destination and its length, source and its length, gateway, metric,
-/// two counters, flags, interface.
+/// The interface of the IPv6 default route with the smallest metric. Columns: destination and its
+/// length, source and its length, gateway, metric, two counters, flags, interface.
 fn default_ipv6(table: &str) -> Option<String> {
     let routes = table.lines().filter_map(|line| {
         let columns: Vec<&str> = line.split_whitespace().collect();
@@ -60,7 +60,7 @@ fn default_ipv6(table: &str) -> Option<String> {
     routes.min().map(|(_, name)| name.to_owned())
 }
 
-/// Whether a route is up and does not refuse (RTF_UP, RTF_REJECT).
+/// Whether a route is up and is not a reject route (RTF_UP, RTF_REJECT).
 fn is_used(flags: &str) -> bool {
     u32::from_str_radix(flags, 16).is_ok_and(|flags| flags & 0x1 != 0 && flags & 0x200 == 0)
 }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_route_with_the_smallest_metric_counts() {
+    fn the_default_route_with_the_smallest_metric_is_chosen() {
         let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
                      wlan0\t00000000\t0101A8C0\t0003\t0\t0\t600\t00000000\t0\t0\t0\n\
                      eth0\t00000000\t0100000A\t0003\t0\t0\t100\t00000000\t0\t0\t0\n\
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_that_refuses_is_none() {
+    fn a_reject_route_is_not_a_default_route() {
         let zero = "0".repeat(32);
         let route = |flags: &str, name: &str| {
             format!("{zero} 00 {zero} 00 {zero} 00000400 00000001 00000000 {flags} {name}\n")

@@ -70,7 +70,7 @@ mod tests {
     use crate::config::tests::run;
 
     #[test]
-    fn the_default_member_is_the_one_of_the_tutorials() {
+    fn the_default_member_has_the_same_ids_as_a_default_etcd() {
         let (member, cluster) = of(&run(&[]));
         assert_eq!(Hex::from(member).to_string(), "8e9e05c52164694d");
         assert_eq!(Hex::from(cluster).to_string(), "cdf818194e3a8c32");

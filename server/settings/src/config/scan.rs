@@ -158,7 +158,7 @@ pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
     }
 }
 
-/// A value without its plus sign, for the one count that etcd reads as a signed number.
+/// Strips the plus sign from the value of the only count flag that etcd parses as a signed number.
 fn unsigned<'a>(flag: &Flag, value: &'a str) -> &'a str {
     value.strip_prefix('+').filter(|_| flag.name == "max-learners").unwrap_or(value)
 }
@@ -223,7 +223,6 @@ impl Values {
         Ok(values)
     }
 
-    /// Checks and sets a value from the command line.
     fn set_argument(&mut self, flag: &'static Flag, value: &str) -> Result<(), ConfigError> {
         let value = unsigned(flag, value);
         check(flag, value).map_err(|error| usage(malformed(flag, value, &error)))?;
@@ -381,7 +380,7 @@ impl Values {
         }
     }
 
-    /// A number that counts things in memory.
+    /// The value of a numeric flag as a `usize`.
     pub fn size(&self, name: &str) -> usize {
         usize::try_from(self.count(name)).unwrap_or(usize::MAX)
     }
@@ -414,7 +413,7 @@ fn unknown_variable(variable: &str) -> String {
     format!("unrecognized environment variable {variable}{meant}")
 }
 
-/// Flags that count even if there is a file, as in etcd.
+/// Flags that apply even with `--config-file`, as in etcd.
 const FOR_THE_PROCESS: [&str; 2] = ["raft-read-timeout", "raft-write-timeout"];
 
 fn default(name: &str) -> &'static str {
@@ -435,7 +434,7 @@ mod tests {
     /// etcd 3.7 does not read the old variables. So they must neither prevent a start nor replace
     /// the values of the new ones.
     #[test]
-    fn variables_of_etcd_3_6_count_where_nothing_else_does() {
+    fn a_variable_of_etcd_3_6_is_used_only_if_no_flag_or_new_variable_is_set() {
         const OLD: &str = "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL";
         const NEW: &str = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL";
         for (args, env, seconds, warning) in [

@@ -6,10 +6,9 @@
 //!
 //! Worked example: `1.5 KiB` and `1.5Ki` are `1536`, `2kB` is `2000`, and `0x1B` stays `0x1B`.
 
-/// The values that such a setting takes, for messages.
+/// Describes the valid values of a size in error messages.
 pub const WANTED: &str = "a number of bytes, or a size such as 512MiB or 2GB";
 
-/// Whether the flag with this name is a number of bytes.
 pub fn is_bytes(flag: &str) -> bool {
     flag.split('-').any(|word| word == "bytes")
 }
@@ -36,7 +35,7 @@ fn bytes(text: &str) -> Option<u128> {
 
 fn unit_bytes(unit: &str) -> Option<u128> {
     let (prefix, base) = match *unit.to_ascii_uppercase().as_bytes() {
-        // `m` is a thousandth for Kubernetes, and a mebibyte for Docker.
+        // `m` is ambiguous: a thousandth for Kubernetes, and a mebibyte for Docker.
         _ if unit == "m" => return None,
         [b'B'] => return Some(1),
         [prefix] | [prefix, b'B'] => (prefix, 1000_u128),

@@ -39,7 +39,7 @@ fn texts(urls: &[MemberUrl]) -> Vec<&str> {
 }
 
 #[test]
-fn no_flags_are_etcd_s_defaults() {
+fn an_empty_command_line_gives_etcd_s_defaults() {
     let config = run(&[]);
     assert_eq!(config.name, "default");
     assert_eq!(config.data_dir, PathBuf::from("default.etcd"));
@@ -63,7 +63,7 @@ fn no_flags_are_etcd_s_defaults() {
 const ALLOW_LISTS: [&str; 3] =
     ["client-cert-allowed-hostname", "peer-cert-allowed-cn", "peer-cert-allowed-hostname"];
 
-/// `Values` relies on these properties of the table.
+/// `Values` relies on these properties of the table `FLAGS`.
 #[test]
 fn defaults_parse_and_no_flag_is_there_twice() {
     let mut names: Vec<&str> = FLAGS.iter().map(|flag| flag.name).collect();
@@ -155,7 +155,7 @@ fn every_served_flag_has_its_effect() {
 }
 
 #[test]
-fn memory_is_a_number_or_chosen() {
+fn memory_limits_are_unset_unless_their_flags_are_given() {
     let memory = |flags: &[&str]| {
         let config = run(flags);
         (config.memory_bytes, config.answer_memory_bytes)
@@ -165,7 +165,7 @@ fn memory_is_a_number_or_chosen() {
 }
 
 #[test]
-fn what_zero_and_less_mean_for_connections() {
+fn zero_and_negative_values_of_connection_flags_mean_off_or_the_default() {
     let config = run(&["--max-concurrent-streams=0", "--grpc-keepalive-interval=0s"]);
     assert_eq!(config.connections.concurrent_streams_max, u32::MAX);
     assert_eq!(config.connections.keepalive, None);
@@ -182,7 +182,7 @@ fn what_zero_and_less_mean_for_connections() {
 }
 
 #[test]
-fn syntax_is_go_s() {
+fn flags_follow_go_s_syntax() {
     for args in [
         &["-name", "m"][..],
         &["--name", "m"],
@@ -203,7 +203,7 @@ fn syntax_is_go_s() {
 }
 
 #[test]
-fn a_name_alone_makes_a_cluster_of_its_own() {
+fn a_name_without_an_initial_cluster_makes_a_cluster_of_one_member() {
     let config = run(&["--name=m", "--initial-advertise-peer-urls=http://10.0.0.9:2380"]);
     assert_eq!(config.data_dir, PathBuf::from("m.etcd"));
     assert_eq!(config.initial_cluster.len(), 1);
@@ -216,7 +216,7 @@ fn localhost_and_its_address_are_the_same() {
 }
 
 #[test]
-fn variables_are_flags() {
+fn environment_variables_set_flags() {
     let config = run_with(
         &["--heartbeat-interval=50"],
         &[
@@ -305,7 +305,7 @@ fn warnings_are_one_line_each() {
 }
 
 #[test]
-fn progress_is_told_ten_times_a_second_at_most() {
+fn the_watch_progress_interval_is_at_least_100_ms() {
     let interval = run(&["--watch-progress-notify-interval=-5s"]).watch_progress_interval;
     assert_eq!(interval, Duration::from_millis(100));
 }
@@ -485,7 +485,7 @@ fn auto_compaction_keeps_time_or_revisions() {
 }
 
 #[test]
-fn changes_of_members_are_checked_unless_switched_off() {
+fn strict_reconfig_check_is_on_by_default() {
     let strict = |args| run(args).limits.strict_reconfig_check;
     assert!(strict(&[]) && strict(&["--strict-reconfig-check=true"]));
     assert!(!strict(&["--strict-reconfig-check=false"]));
@@ -654,7 +654,7 @@ fn a_list_of_members_may_have_spaces() {
 }
 
 #[test]
-fn a_bad_initial_cluster_is_for_those_without_data() {
+fn a_bad_initial_cluster_is_recorded_but_does_not_fail_the_parsing() {
     for (args, flaw) in BAD_CLUSTERS {
         let config = run(args);
         assert_eq!(config.initial_flaw.as_deref(), Some(*flaw), "{args:?}");
@@ -724,7 +724,7 @@ fn a_refusal_is_one_line_in_the_log() {
 }
 
 #[test]
-fn text_that_is_no_text_is_refused_without_its_value() {
+fn input_that_is_not_utf8_is_refused_without_showing_its_value() {
     use std::os::unix::ffi::OsStringExt;
     let bytes = |text: &[u8]| OsString::from_vec(text.to_vec());
     let decoded = |args: &[&[u8]], env: &[(&str, &[u8])]| {

@@ -35,7 +35,6 @@ pub fn version_of_commit(commit: &str) -> String {
     )
 }
 
-/// The text of `--help`: the flags in groups, with their defaults.
 pub fn help() -> String {
     let mut text = String::from(HEAD);
     let served = FLAGS.iter().filter(|flag| flag.standing == Support::Served);

@@ -64,7 +64,6 @@ impl MemberUrl {
         self.text.starts_with("unix")
     }
 
-    /// Whether connections to the URL use TLS.
     pub fn is_secure(&self) -> bool {
         is_secure(&self.text)
     }
@@ -97,7 +96,7 @@ impl MemberUrl {
             || self.host().parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
-    /// Whether both URLs lead to the same place. Host names are compared as text.
+    /// Whether both URLs lead to the same address. Host names are compared as text.
     pub fn is_same_place(&self, other: &MemberUrl) -> bool {
         fn place(url: &MemberUrl) -> (bool, &str) {
             let host = if url.host() == "localhost" { "127.0.0.1" } else { url.host() };
@@ -107,8 +106,8 @@ impl MemberUrl {
     }
 }
 
-/// Whether two lists of URLs lead to the same places with the same schemes. If their texts differ,
-/// host names are resolved, as in etcd.
+/// Whether two lists of URLs lead to the same addresses with the same schemes. If their texts
+/// differ, host names are resolved, as in etcd.
 pub fn are_same_places<'a>(
     left: impl IntoIterator<Item = &'a str>,
     right: impl IntoIterator<Item = &'a str>,
@@ -164,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_names_addresses_the_first_of_ipv4_is_preferred() {
+    fn the_first_ipv4_address_of_a_host_name_is_preferred() {
         let place = |text: &str| text.parse::<SocketAddr>().expect("an address");
         let [four, six] = ["127.0.0.1:1", "[::1]:1"].map(place);
         for (places, expected) in [

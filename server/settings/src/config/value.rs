@@ -32,7 +32,7 @@ pub fn duration_ns(text: &str) -> Result<i64, String> {
     go_notation::parse_duration_ns(text).map_err(|_| MALFORMED.into())
 }
 
-/// The items of a text with commas, without the spaces around them. An empty text has none.
+/// Splits a text at commas, and trims the items. An empty text has no items.
 pub fn list(text: &str) -> Vec<&str> {
     if text.is_empty() { Vec::new() } else { text.split(',').map(str::trim).collect() }
 }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_go_s() {
+    fn durations_are_parsed_as_in_go() {
         let cases = [
             ("0", 0),
             ("10m", 600_000_000_000),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_go_s() {
+    fn numbers_are_parsed_as_in_go() {
         let good =
             [("0", 0), ("100", 100), ("0x10", 16), ("017", 15), ("0b101", 5), ("1_000", 1000)];
         for (text, value) in good {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_are_go_s() {
+    fn boolean_switches_are_parsed_as_in_go() {
         assert_eq!(switch("T"), Ok(true));
         assert_eq!(switch("False"), Ok(false));
         assert_eq!(switch("yes"), Err("parse error".to_owned()));

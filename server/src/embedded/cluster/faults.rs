@@ -1,4 +1,4 @@
-//! The faults that a test can order from a cluster.
+//! The faults that a test can inject into a cluster.
 //!
 //! Worked example: `tokio::join!(cluster.cut_off(ttl * 2), lock.lost())` shows that the holder of a
 //! lock notices its loss.
@@ -13,8 +13,9 @@ use tokio::time::sleep;
 use super::Cluster;
 use crate::error::Error;
 
-/// Faults. Each future ends with its fault, so run the code under test beside it. The relay cannot
-/// read TLS: `lose_answer`, `break_stream` and `compact_during_reconnect` leave such connections alone.
+/// Fault injection. Each future completes when its fault ends, so run the code under test
+/// concurrently. The relay cannot read TLS: `lose_answer`, `break_stream` and
+/// `compact_during_reconnect` leave such connections alone.
 ///
 /// Dropping a future ends its fault at once. But killed and stopped members stay down until
 /// [`Cluster::restart`].
@@ -25,7 +26,7 @@ impl Cluster {
         self.relay().lose_answer();
     }
 
-    /// Lets this number of messages of streams arrive, and breaks the connection that brings the next one.
+    /// Delivers `after` more stream messages, and breaks the connection that carries the next one.
     /// Watches and renewals of leases are streams. A further call adds a break after this one.
     pub fn break_stream(&self, after: usize) {
         self.relay().break_stream(after);
@@ -36,10 +37,10 @@ impl Cluster {
         self.relay().delay_answers(lasts).await;
     }
 
-    /// Lets the present connections of clients die without a sign. New connections work. After this time, a
-    /// dead connection breaks as soon as its client has sent something, such as a ping. One without an open
-    /// call breaks at once then. The others break a minute later, because the relay cannot see TCP
-    /// keep-alives.
+    /// Makes the open connections of clients half-open: they die silently. New connections work.
+    /// After `lasts`, a dead connection breaks once its client has sent something, such as a ping,
+    /// or at once if it has no open call. Other dead connections break a minute later, because the
+    /// relay cannot see TCP keep-alives.
     pub async fn leave_half_open(&self, lasts: Duration) {
         self.relay().leave_half_open(lasts).await;
     }
@@ -48,7 +49,7 @@ impl Cluster {
     /// and requests. The member handles them afterwards.
     pub async fn freeze_member(&self, index: usize, lasts: Duration) {
         let Some(member) = self.member(index) else { return sleep(lasts).await };
-        // The member serves clients on further threads, too.
+        // The relay pauses, too, because the member also serves clients on other threads.
         member.shared.control.frozen(self.relay().pause_member(index, lasts)).await;
     }
 
@@ -64,8 +65,8 @@ impl Cluster {
         self.relay().cut_off(u64::MAX, lasts).await;
     }
 
-    /// Delays all bytes between clients and members until this time has passed. The members see a
-    /// paused client, and the client gets answers that are out of date. Its own code goes on.
+    /// Delays all bytes between clients and members until this time has passed. The members see a paused
+    /// client, and the client gets answers that are out of date. The client's own code keeps running.
     pub async fn pause(&self, lasts: Duration) {
         self.relay().pause(lasts).await;
     }
@@ -95,7 +96,7 @@ impl Cluster {
         self.ready_unless_removed().await
     }
 
-    /// Stops a member in order, as a rolling upgrade does, and restarts it after this time.
+    /// Stops a member gracefully, as a rolling upgrade does, and restarts it after this time.
     ///
     /// # Errors
     /// Those of [`Cluster::restart`].

@@ -26,13 +26,15 @@ const BACKLOG: u32 = 4096;
 /// The pause after a failed accept. The process may have no descriptor left.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 
-/// A client in memory sends no pings. It notices a half-open connection when `Client::connect` would.
+/// The time until an in-memory client, which sends no pings, notices a half-open connection. It is
+/// the same as for `Client::connect`.
 const PROBES_IN_MEMORY: Duration = PINGS.0.saturating_add(PINGS.1);
 
-/// The relay's kernel answers TCP keep-alives, which would end a half-open connection of a real network.
+/// The time until a half-open TCP connection breaks. It stands in for TCP keep-alives, which the
+/// relay's kernel answers.
 const PROBES_OVER_TCP: Duration = Duration::from_secs(60);
 
-/// Dropping it closes all connections, and waits for the thread.
+/// Dropping this handle closes all connections, and joins the thread.
 #[derive(Debug)]
 pub(super) struct RelayThread {
     pub handle: RelayHandle,
@@ -86,7 +88,7 @@ impl RelayHandle {
         outer
     }
 
-    /// Takes connections for a member until it ends. They wait until the member is ready.
+    /// Accepts connections for a member until the member ends. The connections wait until it is ready.
     pub fn listen(
         &self,
         address: SocketAddr,

@@ -1,11 +1,11 @@
-//! Compares etcd's hash of all keys and their history.
+//! Compares etcd's hash of all keys and their old revisions with this member's.
 //!
 //! Laws:
 //!  1. Two hashes are compared only if both sides are compacted at the same revision.
-//!  2. Without a living key, etcd's hash depends on the progress of its compaction. Such a hash proves no
-//!     difference, and is never told to etcd's own checks.
-//!  3. For a large store, etcd is only asked for the hash of its last compaction but one. It has that hash
-//!     in memory, or refuses the revision, and reads no data.
+//!  2. If no key is live, etcd's hash depends on the progress of its compaction. Such a hash proves
+//!     no difference, and is never served to etcd's corruption checks.
+//!  3. For a large store, etcd is only asked for the hash of its second-to-last compaction. It has
+//!     that hash in memory, or refuses the revision, and reads no data.
 //!
 //! Worked example: the hashes were equal at revision 900, and differ at 1,000. The member reports that
 //! at once. Seven more hashes then show that revision 941 is the first that differs.
@@ -24,7 +24,7 @@ use holdfast_storage::snapshot::Snapshot;
 
 use super::Pair;
 
-/// The equal hashes that are kept for etcd's own checks.
+/// How many hashes that matched etcd's are kept to answer etcd's corruption checks.
 const VERIFIED_MAX: usize = 16;
 
 /// The compacted revision at the last round.
@@ -32,7 +32,7 @@ const VERIFIED_MAX: usize = 16;
 pub(super) struct Compactions(Revision);
 
 impl Compactions {
-    /// Compares the hashes of the last compaction but one (law 3).
+    /// Compares the hashes of the second-to-last compaction, which etcd has in memory (law 3).
     pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), String> {
         let state = pair.state_behind_etcd().await?;
         let earlier = std::mem::replace(&mut self.0, state.mark().compacted);
@@ -84,7 +84,7 @@ impl Pair<'_> {
         }
     }
 
-    /// etcd's hash, if this member's is equal.
+    /// Returns etcd's hash if this member computes the same one, or else `None`.
     async fn confirmed(
         &self,
         state: &Snapshot,
@@ -133,9 +133,9 @@ impl Pair<'_> {
     }
 }
 
-/// Whether a key is known to live since a revision. Only then are all hashes of etcd at that revision
-/// comparable with Holdfast's. etcd's hash takes a key for dead at a revision that has deleted it and
-/// then put it. The search gives up after 10,000 keys.
+/// Whether some key is known to have been live since `revision`. Only then are all hashes of etcd
+/// at that revision comparable with Holdfast's. etcd's hash treats a key as deleted at a revision
+/// that has deleted it and then put it. The search gives up after 10,000 keys.
 fn has_key_since(state: &dyn View, revision: Revision) -> bool {
     let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
     let (mut is_found, mut rows) = (false, 0..10_000);

@@ -1,4 +1,5 @@
-//! Compares the living keys of a large store with etcd's, one range at a time. A range does not stop etcd's writes.
+//! Compares the live keys of a large store with etcd's, one range at a time. Reading a range does
+//! not block etcd's writes.
 //!
 //! Laws: (1) both sides read a range at the same revision; (2) the ranges of a pass cover all possible
 //! keys, so a key that only etcd has is found, too.
@@ -25,14 +26,16 @@ use super::source::Source;
 const RANGE_KEYS: usize = 1000;
 const RANGE_BYTES: usize = 2 << 20;
 
-/// How long a round reads: in the first pass, for which the operator waits, and in later ones.
+/// How long one round of comparison reads: in the first pass over the keys, for which the operator
+/// waits, and in later passes.
 const FIRST_WORK: Duration = Duration::from_secs(4);
 const WORK: Duration = Duration::from_millis(500);
 
 /// The first possible key, and etcd's mark for a range without an end.
 const ZERO: Bytes = Bytes::from_static(b"\0");
 
-/// A pass that is under way: the revision of its first range, the next key, and the keys so far.
+/// The progress of a pass over all keys: the revision of its first range, the next key, and the
+/// number of keys so far.
 #[derive(Default)]
 pub(super) struct Pass(Option<(Revision, Bytes, usize)>);
 

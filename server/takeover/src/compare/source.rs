@@ -1,7 +1,7 @@
 //! Calls the client URLs of an etcd, for the parts of a comparison that its peer URLs do not serve.
 //!
-//! Law: after a failure, the next client for that etcd has the member's other certificate. The
-//! client URLs of a cluster may trust either of the two.
+//! Law: this member has a client and a peer certificate, and an etcd's client URLs may trust
+//! either. So after a failure, the next client for that etcd uses the other one.
 //!
 //! Worked example: etcd refuses `--cert-file`, which is only for servers. The next round uses `--peer-cert-file`.
 
@@ -26,15 +26,14 @@ const USER_VARIABLE: &str = "HOLDFAST_TAKEOVER_USER";
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// For each etcd: the number of clients so far, and the last one if it works.
+/// For each etcd: the number of clients created so far, and the last client if it works.
 #[derive(Default)]
 pub(super) struct Sources(BTreeMap<MemberId, (usize, Option<Source>)>);
 
-/// The client for one etcd.
 pub(super) struct Source {
     name: String,
     client: Client,
-    /// A revision of etcd's users and roles, and their rows.
+    /// The cached users and roles of etcd: their auth revision, and a description of each by its name.
     pub users: (u64, BTreeMap<String, String>),
 }
 
@@ -53,14 +52,14 @@ impl Sources {
         })
     }
 
-    /// Keeps a client that works.
+    /// Keeps a working client for the next round.
     pub fn keep(&mut self, pair: &Pair<'_>, source: Source) {
         self.0.entry(pair.etcd.id).or_default().1 = Some(source);
     }
 }
 
 impl Source {
-    /// Makes a call. An error says what to do.
+    /// Makes a call. An error includes advice for the operator.
     pub async fn ask<Q: Message, A: Message + Default>(
         &self,
         method: &Rpc<Q, A>,

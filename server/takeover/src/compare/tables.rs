@@ -1,12 +1,12 @@
-//! Compares members, leases, users and roles with an etcd's. No hash covers them, and etcd tells them only
-//! for the present moment, mostly at its client URLs.
+//! Compares members, leases, users and roles with an etcd's. No hash covers them, and etcd serves
+//! only their current state, mostly at its client URLs.
 //!
-//! Law: this member reads one state from before etcd's answers, and one from after them. A row differs if
-//! it is the same in both states, and another in etcd, [`ATTEMPTS`] times in a row.
+//! Law: this member reads its own state before and after etcd's answers. A row counts as different
+//! if both states agree on it and etcd disagrees, [`ATTEMPTS`] times in a row.
 //!
 //! etcd's revision must lie between those of the two states.
 //!
-//! Leaves out the hashes of passwords, which etcd does not tell.
+//! Leaves out the hashes of passwords, which etcd does not expose.
 //!
 //! Worked example: lease 7 is granted and revoked between the two states, and etcd lists it. The second
 //! attempt finds it on neither side, so it is no difference.
@@ -28,7 +28,7 @@ use super::source::Source;
 
 const ATTEMPTS: usize = 5;
 
-/// The leases whose TTL one comparison asks for. Each needs a call.
+/// The number of leases whose TTL one comparison asks for. Each needs a call.
 const TTLS: usize = 16;
 
 /// What is compared: a description of each row, by its name.
@@ -136,7 +136,7 @@ impl Source {
     }
 }
 
-/// The rows that are equal in both states and not in etcd, each with its two values.
+/// Returns the rows on which both local states agree and etcd disagrees, each with the two values.
 fn differences(states: [Snapshot; 2], mut theirs: Rows, leases: Vec<i64>, sample: &[i64]) -> Rows {
     theirs.extend(leases.into_iter().map(lease_row));
     let [before, after] = states.map(|state| own_rows(&state, sample));
@@ -164,7 +164,7 @@ fn own_rows(view: &Snapshot, sample: &[i64]) -> Rows {
 
 fn member_rows(members: Vec<Member>) -> Rows {
     let row = |Member { id, name, peer_urls, client_urls, is_learner }| {
-        // etcd knows the name of a founder before that member has started.
+        // etcd knows the name of an initial member before that member has started.
         let name = if Vec::is_empty(&client_urls) { String::new() } else { name };
         let role = if is_learner { "learner" } else { "voter" };
         (

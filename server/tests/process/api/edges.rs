@@ -17,7 +17,6 @@ use crate::security::users::{log_in, populate, with};
 
 const TWO_MORE: &str = "--edge-threads=2";
 
-/// The longest wait for something that should happen soon.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Opens connections that stay open. Every second one belongs to the same edge.
@@ -73,7 +72,7 @@ async fn written_and_read(channels: &[Channel], rounds: std::ops::Range<usize>) 
 }
 
 #[tokio::test]
-async fn connections_are_spread_and_what_one_was_told_another_reads() {
+async fn connections_are_spread_over_edges_and_each_reads_the_others_writes() {
     let server = Server::start("edges", &[TWO_MORE]).await;
     let said = server.line("edge threads beside").await;
     assert!(said.contains(r#""threads":2"#), "{said}");
@@ -102,7 +101,7 @@ async fn connections_are_spread_and_what_one_was_told_another_reads() {
 }
 
 #[tokio::test]
-async fn an_edge_starts_with_its_first_connection_and_knows_what_came_before() {
+async fn an_edge_starts_with_its_first_connection_and_sees_earlier_writes_and_logins() {
     let flags = ["--edge-threads=8", "--bcrypt-cost=4"];
     let server = Server::start("edges-late", &flags).await;
     let mut open = channels(&server, 1).await;
@@ -113,7 +112,8 @@ async fn an_edge_starts_with_its_first_connection_and_knows_what_came_before() {
     pb::AuthClient::new(open[0].clone()).user_delete(deletion).await.expect("is deleted");
     let written = KvClient::new(open[0].clone()).put(with(&root, put("a", "1"))).await;
     let header = written.expect("is put").into_inner().header;
-    // The connection that has waited for the start may have overlapped with the first one.
+    // The connection that waited for the member's start may have overlapped with the first one, and
+    // started a second edge.
     assert!(matches!(worked(&server).len(), 1 | 2), "{:?}", worked(&server));
     for _ in 0..8 {
         let channel = server.channel().await;
@@ -135,8 +135,8 @@ async fn revision_at(channel: &Channel) -> i64 {
     found.into_inner().header.unwrap_or_default().revision
 }
 
-/// The router's tests and the simulator reach the short moments between the threads' steps with
-/// certainty. This test runs the real threads, and a member with one edge for comparison.
+/// The router's tests and the simulator hit the races between the threads deterministically. This
+/// test runs the real threads, and a member with one edge for comparison.
 #[tokio::test]
 async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
     for edges in [TWO_MORE, "--edge-threads=0"] {
@@ -185,7 +185,7 @@ async fn a_compaction_right_after_a_large_deletion_cancels_no_watcher() {
     let revision = revision_at(&channels[0]).await + 2;
     let [mut deleter, mut putter] = [0, 0].map(|at| KvClient::new(channels[at].clone()));
     let all = pb::DeleteRangeRequest { range_end: "l".into(), ..delete("k") };
-    // The three requests leave together. The compaction is refused if it overtakes another one.
+    // The three requests are sent concurrently. The compaction is refused if it overtakes another of them.
     let compaction = || pb::CompactionRequest { revision, physical: true };
     let (deleted, written, compacted) = tokio::join!(
         deleter.delete_range(all),
@@ -202,7 +202,6 @@ async fn a_compaction_right_after_a_large_deletion_cancels_no_watcher() {
     }
 }
 
-/// The bytes of all value files below a folder.
 fn value_bytes(folder: &std::path::Path) -> u64 {
     let bytes = |entry: std::fs::DirEntry| match entry.path().extension() {
         Some(kind) if kind == "values" => entry.metadata().map_or(0, |file| file.len()),
@@ -214,10 +213,11 @@ fn value_bytes(folder: &std::path::Path) -> u64 {
 #[tokio::test]
 async fn edges_without_clients_keep_no_reclaimed_files() {
     let server = Server::start("edges-idle", &["--edge-threads=4", "--snapshot-count=50"]).await;
-    // One further edge starts and loses its client. Another one stays dormant.
+    // One extra edge starts and loses its client. Another edge never starts.
     let first = channels(&server, 2).await.remove(0);
     let (mut kv, folder) = (KvClient::new(first), server.layout.data_dir(0));
-    // Space is reclaimed when 256 MiB are unreadable. The value must not shrink when compressed.
+    // Space is reclaimed when 256 MiB can no longer be read by any client. The value must be
+    // incompressible.
     let mut rng = holdfast_core::support::rng::Rng::new(1);
     let value: Vec<u8> = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();
     let large = pb::PutRequest { value: value.into(), ..put("a", "") };
@@ -252,7 +252,7 @@ pub async fn keep_alive(
 }
 
 #[tokio::test]
-async fn leases_locks_and_tokens_are_the_members() {
+async fn leases_locks_and_tokens_are_shared_by_all_edges() {
     let server = Server::start("edges-shared", &[TWO_MORE, "--bcrypt-cost=4"]).await;
     let channels = channels(&server, 4).await;
     let lease = |n: usize| LeaseClient::new(channels[n].clone());

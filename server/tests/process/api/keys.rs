@@ -95,7 +95,7 @@ async fn transactions_take_one_branch_at_one_revision() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_in_etcds_words() {
+async fn invalid_requests_are_refused_with_etcds_messages() {
     let server = Server::start("refused", &[]).await;
     let mut kv = server.kv().await;
     let invalid = Code::InvalidArgument;
@@ -143,7 +143,7 @@ async fn what_makes_no_sense_is_refused_in_etcds_words() {
 }
 
 #[tokio::test]
-async fn compaction_gives_up_history_for_good() {
+async fn compaction_discards_old_revisions_permanently() {
     let mut server = Server::start("compaction", &[]).await;
     let mut kv = server.kv().await;
     for value in 0..5 {
@@ -166,7 +166,7 @@ async fn compaction_gives_up_history_for_good() {
 }
 
 #[tokio::test]
-async fn requests_are_bounded() {
+async fn oversized_requests_are_refused() {
     let server = Server::start("sizes", &[]).await;
     let mut kv = server.kv().await;
     let oversized = pb::PutRequest { value: vec![7; 1_600_000].into(), ..put("big", "") };

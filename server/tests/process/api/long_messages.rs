@@ -17,7 +17,7 @@ use crate::rig::{Server, delete, put, range};
 const KEYS: usize = 1500;
 const VALUE_BYTES: usize = 64 << 10;
 
-/// Half of the store. An answer that is built as a whole takes more than this.
+/// The allowed growth of memory: half of the store's size. An answer that is built as a whole takes more.
 const GROWTH_MAX: u64 = (KEYS * VALUE_BYTES / 2) as u64;
 
 /// A member whose store is three times its budget, and its peak of memory after the writes.
@@ -97,7 +97,7 @@ impl Filled {
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let (requests, sent) = mpsc::channel(1);
         requests.send(pb::WatchRequest { request_union }).await.expect("there is room");
-        // A stream that is not read must not take the window of another one.
+        // An unread stream must not use up the flow-control window of another stream.
 
         let mut client = pb::WatchClient::new(connect(&self.server).await);
         let responses = client.watch(ReceiverStream::new(sent)).await.expect("opens").into_inner();
@@ -178,7 +178,8 @@ async fn a_large_delete_reaches_its_watchers_whole_even_if_a_compaction_follows(
     check(pairs!(events.iter().flat_map(|event| &event.prev_kv)), 0..KEYS);
     assert_eq!(whole.next().await.events.len(), 1, "the put follows");
     let (mut response, mut events) = (fragmented.next().await, Vec::new());
-    // The rest of the revision is unread while its values leave the disk.
+    // The compaction removes the values from the disk while the watchers have not read the rest of
+    // the revision.
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
     loop {
         assert!(prost::Message::encoded_len(&response) <= 2 << 20);

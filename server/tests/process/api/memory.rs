@@ -23,7 +23,7 @@ const LISTS: usize = 48;
 /// The sum of the values in each list.
 const LIST_BYTES: usize = VALUES * VALUE_BYTES;
 
-/// A longer list would be sent in pieces.
+/// The number of values in a list. A longer list would be sent in pieces.
 const VALUES: usize = 400;
 const VALUE_BYTES: usize = 8 << 10;
 
@@ -46,8 +46,8 @@ fn resident(server: &Server) -> u64 {
     metric(server, "process_resident_memory_bytes")
 }
 
-/// Requests the list on a connection of its own, with small windows. Returns the response with its
-/// headers. Nothing of its body is read.
+/// Requests the list on a connection of its own, with small flow-control windows. Returns the
+/// response with its headers. Nothing of its body is read.
 async fn ask(url: String) -> http::Response<Body> {
     let endpoint = Endpoint::from_shared(url.clone()).expect("a URL");
     let endpoint = endpoint.initial_stream_window_size(16 << 10);
@@ -67,7 +67,7 @@ async fn ask(url: String) -> http::Response<Body> {
 }
 
 #[tokio::test]
-async fn lists_that_nobody_takes_wait_and_are_refused_and_others_pass() {
+async fn unread_lists_make_further_lists_wait_or_fail_while_small_calls_succeed() {
     let budget = format!("--answer-memory-bytes={BUDGET_BYTES}");
     let flags = [&budget, "--heartbeat-interval=50", "--election-timeout=500"];
     let server = Server::start("memory", &flags).await;
@@ -273,7 +273,7 @@ async fn a_connection_whose_writes_fill_the_memory_still_serves_its_other_calls(
 }
 
 #[tokio::test]
-async fn long_reads_that_wait_are_bounded_by_their_bytes() {
+async fn waiting_reads_with_long_keys_are_limited_by_their_total_bytes() {
     let (_server, channel) = without_quorum("busy-reads").await;
     let (mut flood, key) = (JoinSet::new(), "k".repeat(60_000));
     for _ in 0..1_200 {

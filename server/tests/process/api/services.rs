@@ -51,7 +51,7 @@ async fn until_put(kv: &mut KvClient) {
 }
 
 #[tokio::test]
-async fn a_full_member_refuses_what_adds_and_clears_its_alarm_when_there_is_room() {
+async fn a_full_member_refuses_puts_and_clears_its_alarm_when_there_is_room() {
     let mut server = Server::start("quota", &["--quota-backend-bytes=53248"]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
     let (count, status) = fill(&mut kv).await;
@@ -80,7 +80,7 @@ async fn a_full_member_refuses_what_adds_and_clears_its_alarm_when_there_is_room
 }
 
 #[tokio::test]
-async fn a_sticky_alarm_waits_for_its_operator() {
+async fn a_sticky_alarm_stays_until_the_operator_clears_it() {
     let flags = ["--quota-backend-bytes=20000", "--sticky-nospace-alarm"];
     let server = Server::start("sticky", &flags).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
@@ -103,7 +103,7 @@ async fn a_sticky_alarm_waits_for_its_operator() {
 }
 
 #[tokio::test]
-async fn corrupt_stops_writes_and_not_local_reads() {
+async fn the_corrupt_alarm_stops_writes_but_not_local_reads() {
     let server = Server::start("corrupt", &[]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
     kv.put(put("a", "1")).await.expect("is put");
@@ -167,7 +167,7 @@ async fn hashes_are_etcds_and_outlast_restarts() {
 }
 
 #[tokio::test]
-async fn leadership_goes_only_to_who_can_have_it() {
+async fn move_leader_refuses_an_unknown_member_and_accepts_the_current_leader() {
     let server = Server::start("move-leader", &[]).await;
     let mut client = maintenance(&server).await;
     let request = pb::MoveLeaderRequest { target_id: 1 };
@@ -180,7 +180,7 @@ async fn leadership_goes_only_to_who_can_have_it() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_whole_padded_and_signed() {
+async fn a_snapshot_is_complete_padded_and_followed_by_its_checksum() {
     let server = Server::start("snapshot", &[]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
     for number in 0..300 {
@@ -224,7 +224,7 @@ async fn stream_all(
 }
 
 #[tokio::test]
-async fn the_pieces_of_a_streamed_range_are_the_range() {
+async fn the_pieces_of_a_streamed_range_add_up_to_the_answer_of_range() {
     let server = Server::start("range-stream", &["--max-request-bytes=20000"]).await;
     let mut kv = server.kv().await;
     for number in 0..300 {
@@ -268,7 +268,7 @@ async fn lease(server: &Server, id: i64) -> i64 {
 }
 
 #[tokio::test]
-async fn a_lock_is_held_by_one_and_then_by_the_next() {
+async fn a_lock_passes_from_its_holder_to_the_next_waiter() {
     let server = Server::start("lock", &[]).await;
     let mut kv = server.kv().await;
     let mut locks = lpb::LockClient::new(server.channel().await);

@@ -14,7 +14,6 @@ use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb};
 use crate::rig::{Server, delete, get, put, range, refused};
 
-/// The longest wait for a message.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub struct Watching {
@@ -32,7 +31,7 @@ impl Watching {
         Watching::open_as(channel, request, Request::new).await
     }
 
-    /// The same. `call` adds metadata to the call.
+    /// Like `open`, but `call` adds metadata to the request.
     pub async fn open_as(
         channel: Channel,
         request: pb::WatchCreateRequest,
@@ -91,7 +90,7 @@ pub fn watch(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
 }
 
 #[tokio::test]
-async fn a_watch_tells_history_then_the_present() {
+async fn a_watch_sends_past_events_and_then_new_ones() {
     let server = Server::start("watch", &[]).await;
     let mut kv = server.kv().await;
     kv.put(put("a", "1")).await.expect("is put");
@@ -119,7 +118,7 @@ async fn a_watch_tells_history_then_the_present() {
 }
 
 #[tokio::test]
-async fn watches_end_as_they_should() {
+async fn a_watch_is_cancelled_when_invalid_on_request_or_after_a_compaction() {
     let server = Server::start("watch-ends", &[]).await;
     let mut kv = server.kv().await;
     let chosen = |key| pb::WatchCreateRequest { watch_id: 5, ..watch(key, 0) };
@@ -240,7 +239,7 @@ async fn revoking_a_lease_removes_its_keys_at_once() {
 }
 
 #[tokio::test]
-async fn operators_learn_how_a_member_is() {
+async fn maintenance_calls_report_a_members_status_and_alarms() {
     let server = Server::start("operators", &[]).await;
     let channel = server.channel().await;
     let mut maintenance = MaintenanceClient::new(channel.clone());
@@ -274,7 +273,7 @@ async fn operators_learn_how_a_member_is() {
 }
 
 #[tokio::test]
-async fn a_member_that_stops_says_so_to_those_who_watch() {
+async fn a_stopping_member_notifies_its_watchers() {
     let mut server = Server::start("watch-stop", &[]).await;
     let (mut watching, _) = Watching::open(server.channel().await, watch("a", 0)).await;
     let mut health = hpb::HealthClient::new(server.channel().await);
@@ -292,7 +291,7 @@ async fn a_member_that_stops_says_so_to_those_who_watch() {
             let second = stream.message().await.expect("goes on").expect("says something");
             assert_eq!(second.status(), NotServing);
         }
-        // An unknown service gets no message that it stops serving.
+        // The health watch of an unknown service gets no NOT_SERVING message.
         assert_eq!(stream.message().await.expect_err("ends").code(), Code::Unavailable);
     }
     let ended = tokio::time::timeout(PATIENCE, watching.responses.message()).await;

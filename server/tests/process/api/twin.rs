@@ -21,9 +21,10 @@ fn scripts() -> Vec<PathBuf> {
     recorded::files().expect("there are scripts")
 }
 
-/// A new member's id is a hash of its URLs and of the time in whole seconds. Two recordings add the same
-/// URLs twice within one second. etcd refuses the second call, because the id exists or was removed.
-/// If the clock reaches the next second during a replay, the id is new, and only the URLs can be refused.
+/// Whether a difference is caused by the clock. A new member's id is a hash of its URLs and of the
+/// time in whole seconds. Two recordings add the same URLs twice within one second. etcd refuses
+/// the second call, because the id exists or was removed. If the clock reaches the next second
+/// during a replay, the id is new, and only the URLs can be refused.
 fn is_of_next_second(difference: &str) -> bool {
     let answers = [
         r#"NotFound "etcdserver: member not found" | ok"#,
@@ -33,7 +34,7 @@ fn is_of_next_second(difference: &str) -> bool {
 }
 
 #[tokio::test]
-async fn what_etcd_answered_is_what_holdfast_answers() {
+async fn holdfast_gives_the_answers_recorded_from_etcd() {
     let parent = scratch("twin");
     let mut found = Vec::new();
     for path in scripts() {

@@ -22,7 +22,6 @@ fn keys(server: &Server, flags: &[&str]) -> Value {
     answer["kvs"].take()
 }
 
-/// Waits until an archive ends with a revision.
 fn await_revision(from: &[&str], revision: u32) {
     let (start, wanted) = (Instant::now(), format!(" to {revision}, from "));
     loop {
@@ -35,7 +34,7 @@ fn await_revision(from: &[&str], revision: u32) {
     }
 }
 
-/// Starts a member with the restored data of a moment.
+/// Starts a member with the data restored to a point in time.
 async fn restored(name: &str, from: &[&str], moment: &[&str]) -> Server {
     let mut server = Server::prepare(name, &[]);
     let data_dir = server.layout.data_dir(0).to_string_lossy().into_owned();
@@ -215,7 +214,7 @@ async fn an_encrypted_archive_needs_its_key() {
         for entry in fs::read_dir(folder).expect("it is listed") {
             let path = entry.expect("it is listed").path();
             if path.is_dir() {
-                // The objects of members and the completion records are empty.
+                // The objects named `member` and `complete` are empty.
                 let is_empty = path.ends_with("member") || path.ends_with("complete");
                 folders.extend((!is_empty).then_some(path));
                 continue;
@@ -232,8 +231,8 @@ async fn an_encrypted_archive_needs_its_key() {
     assert_eq!(ctl(&new, &["get", "a"]), "a\nconfidential\n");
 }
 
-/// First a file stands in the place of the folder for snapshots. Then a file stands in the place of
-/// the archive's directory.
+/// First a file blocks the path of the folder for snapshots. Then a file blocks the path of the
+/// archive's directory.
 #[tokio::test]
 async fn a_member_serves_while_its_archive_fails() {
     let place = scratch("archive-failing");

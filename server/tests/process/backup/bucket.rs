@@ -14,7 +14,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::rig::{Server, binary, ctl, scratch};
 
-/// The error of a tool that has listed an empty bucket.
+/// The error that a tool prints when it has reached the bucket and found it empty.
 const REACHED: &str = "no archive found";
 
 /// Lists the archive. Returns the error.
@@ -60,7 +60,7 @@ fn answer_with_tls(config: &Arc<ServerConfig>, stream: TcpStream) -> io::Result<
 }
 
 #[test]
-fn a_slip_in_a_variable_is_mended_or_named() {
+fn whitespace_around_a_variable_is_trimmed_and_an_invalid_variable_is_named() {
     let endpoint = empty_bucket();
     for (name, value) in [
         ("AWS_ACCESS_KEY_ID", "id\n"),
@@ -123,7 +123,7 @@ fn variables_name_a_proxy() {
         mock_s3::serve(|head, it| answer(head, it, 400, "<Error><Code>Direct</Code></Error>"));
     let (plain, secure) = (format!("http://{store}"), format!("https://{store}"));
     let (tunnel, forward) = (format!("CONNECT {store} "), format!("GET {plain}/bucket?"));
-    // The proxy also plays the store behind it.
+    // The proxy also plays the S3 server behind it.
     let proxy = mock_s3::serve(move |head, stream| {
         if header(head, "proxy-authorization") != Some("Basic YW5uOmFAYg==") {
             return answer(head, stream, 407, "");

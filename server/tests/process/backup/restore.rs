@@ -78,7 +78,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     for revision in ["3", "4", "5", "6", "7"] {
         let at = ["--rev", revision];
         assert_eq!(keys(&new, &at)["kvs"], keys(&server, &at)["kvs"], "at revision {revision}");
-        // Only the source remembers the hash from before its compaction.
+        // Only the original member remembers the hash from before its compaction.
         if revision != "3" {
             assert_eq!(hash(&new, &at), hash(&server, &at), "at revision {revision}");
         }
@@ -118,7 +118,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let text = refused(&[]);
     assert!(text.starts_with(&format!("Error: expected sha256 {stored}, got [")), "{text}");
     assert!(text.contains(&format!("{}: the snapshot is damaged", paths[0])), "{text}");
-    // The checksum of a long file is verified beside the import, which succeeds here.
+    // The checksum of a long file is verified in parallel with the import, which succeeds here.
     let (database, sum) = whole.split_at(whole.len() - 32);
     fs::write(&file, [database, &vec![0; 9 << 20], sum].concat()).expect("is written");
     assert!(refused(&[]).starts_with(&format!("Error: expected sha256 {stored}, got [")));

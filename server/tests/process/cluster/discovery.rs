@@ -12,7 +12,7 @@ use crate::rig::name_server::NameServer;
 use crate::rig::{Cluster, Server, binary, ctl, has_all, put};
 
 #[tokio::test]
-async fn a_domain_names_its_clients_endpoints() {
+async fn srv_records_of_a_domain_give_the_client_endpoints() {
     let server = NameServer::start(&[
         ("_etcd-client._tcp.one.test", 0, 0, 2379, "plain.one.test"),
         ("_etcd-client-ssl._tcp.one.test", 2, 0, 2379, "b.one.test"),
@@ -37,7 +37,7 @@ async fn a_domain_names_its_clients_endpoints() {
 }
 
 #[tokio::test]
-async fn a_long_answer_comes_by_tcp() {
+async fn a_long_dns_answer_is_fetched_over_tcp() {
     let name = "_cut._tcp.test";
     let hosts: Vec<String> = (0..200).map(|at| format!("host-{at}.long.test")).collect();
     let rows: Vec<_> = hosts.iter().map(|host| (name, 0, 0, 2379, host.as_str())).collect();
@@ -111,14 +111,14 @@ async fn members_find_each_other_through_another_cluster() {
     let unknown = ["--discovery-token=other", &endpoints];
     start(&mut cluster, 2, &unknown, None);
     has_all(&cluster.ends(2, 1), &["size key not found", "/_etcd/registry/other/_config/size 3"]);
-    // A member with data does not ask the service.
+    // A member with data does not ask the discovery service.
     service.kill();
     start(&mut cluster, 0, &flags, None);
     assert_eq!(names(&cluster, 0).await, ["m1", "m2"]);
 }
 
 #[tokio::test]
-async fn a_file_gives_a_token_for_the_other_cluster() {
+async fn a_configuration_file_gives_the_auth_token_for_the_discovery_cluster() {
     let service = Server::start("registry-users", &["--bcrypt-cost=4"]).await;
     ctl(&service, &["put", "/_etcd/registry/abc/_config/size", "1"]);
     ctl(&service, &["user", "add", "root:pw"]);

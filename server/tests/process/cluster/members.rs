@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 /// The steps of an operator.
 impl Cluster {
-    /// Prepares places for members. The `first` ones begin the cluster.
+    /// Prepares directories and ports for `places` members. The `first` ones found the cluster.
     fn begin(name: &str, places: usize, first: usize) -> Cluster {
         let mut cluster = Cluster::prepare(name, places);
         let all: Vec<usize> = (0..first).collect();
@@ -90,8 +90,8 @@ impl Cluster {
         (said, well)
     }
 
-    /// Repeats a change until it is made, because a request is lost if its leader fails, and a busy
-    /// machine sometimes elects a new one. `made` is a part of the refusal if the change was
+    /// Retries a change until it is made, because a request is lost if its leader fails, and a busy
+    /// machine sometimes elects a new one. `made` is a part of the error that means the change was
     /// already made.
     fn change(&self, at: usize, args: &[&str], made: &str) -> String {
         let start = Instant::now();
@@ -106,7 +106,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-async fn a_learner_joins_is_promoted_and_the_old_leader_goes_for_good() {
+async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() {
     let mut cluster = Cluster::begin("members", 3, 2);
     cluster.put(0, "before").await;
     let url = cluster.peer_url(2);
@@ -160,7 +160,8 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     std::fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
     for state in ["new", "existing"] {
         cluster.start_in(2, &[0, 1, 2], state, &[]);
-        // Its peers refuse it before it starts, or when it connects if none has answered in time.
+        // The peers refuse the wiped member before it starts, or when it connects if none has
+        // answered in time.
         let said = cluster.ends(2, 1);
         let told = ["has already been bootstrapped", "is not the one the cluster knows it by"];
         assert!(told.iter().any(|told| said.contains(told)), "{said}");
@@ -174,8 +175,8 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     assert!(said.contains(unknown), "{said}");
 }
 
-/// No peer runs that could refuse the reset member before its start. With its vote, the member that
-/// lacks a write would win the election.
+/// No peer is running that could refuse the wiped member before its start. With the wiped member's
+/// vote, the member that lacks a write would win the election.
 #[tokio::test]
 async fn a_member_whose_folder_was_deleted_does_not_vote() {
     let mut cluster = Cluster::begin("reset", 3, 3);
@@ -183,7 +184,8 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
         cluster.says(at, "ready to serve client requests").await;
         cluster.put(at, "a").await;
     }
-    // Member 1 may lag. It can refuse the reset member only if its log has that member's birth.
+    // Member 1 may lag. It can refuse the wiped member only if its log has that member's birth (the
+    // random id of its data directory).
     for _ in 0..2 {
         cluster.put(1, "a").await;
     }
@@ -205,9 +207,9 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
     assert!(cluster.has(1, "b").await);
 }
 
-/// The flags of this member name no other member that it could ask.
+/// The founder's flags name no other member that it could ask.
 #[tokio::test]
-async fn who_founded_a_cluster_alone_does_not_go_on_without_its_data() {
+async fn the_sole_founder_of_a_grown_cluster_is_refused_after_losing_its_data() {
     let mut cluster = Cluster::begin("founder", 3, 1);
     cluster.put(0, "a").await;
     for (at, name) in [(1, "m1"), (2, "m2")] {
@@ -230,11 +232,11 @@ async fn who_founded_a_cluster_alone_does_not_go_on_without_its_data() {
 /// The usual way from one member to several. The joining member begins with the cluster's first
 /// state, which still has the first member's old URL.
 #[tokio::test]
-async fn a_member_that_has_moved_takes_another_in() {
+async fn a_new_member_joins_after_the_first_one_has_changed_its_peer_url() {
     let mut cluster = Cluster::begin("moved", 3, 1);
     cluster.put(0, "before").await;
     let id = format!("{:x}", cluster.id(0).await);
-    // Only the port of the third place is used.
+    // No third member runs. Only its port is used.
     let url = cluster.peer_url(2);
     cluster.change(0, &["member", "update", &id, "--peer-urls", &url], " updated in cluster ");
     cluster.kill(0);
@@ -248,7 +250,7 @@ async fn a_member_that_has_moved_takes_another_in() {
 }
 
 #[tokio::test]
-async fn one_of_three_is_forced_to_go_on_alone() {
+async fn force_new_cluster_lets_one_of_three_members_go_on_alone() {
     let mut cluster = Cluster::begin("force-new", 3, 3);
     cluster.put(0, "kept").await;
     let start = Instant::now();
@@ -272,10 +274,10 @@ async fn one_of_three_is_forced_to_go_on_alone() {
     assert!(well && said.contains(r#""members":[{"ID":"#), "{said}");
 }
 
-/// Equal members run all comparisons of hashes. The hash of a compacted revision is still answered,
+/// Members with equal data run all hash checks. The hash of a compacted revision is still answered,
 /// no alarm is raised, and a restarted member serves clients.
 #[tokio::test]
-async fn members_compare_their_hashes_and_find_nothing() {
+async fn members_with_equal_data_pass_their_hash_checks() {
     let mut cluster = Cluster::begin("hashes", 3, 0);
     let checks = [
         "--metrics=extensive",
@@ -328,7 +330,7 @@ async fn end<T: prost::Message + Default>(mut stream: Streaming<T>) -> (Code, St
     tokio::time::timeout(PATIENCE, end).await.expect("it ends")
 }
 
-/// This holds for every thread. Streams that do not require a leader go on.
+/// The streams end on every edge thread. Streams that do not require a leader go on.
 #[tokio::test]
 async fn streams_that_require_a_leader_end_when_there_is_none() {
     let mut cluster = Cluster::begin("leaderless", 2, 0);

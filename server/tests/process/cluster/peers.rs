@@ -21,7 +21,6 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 const ESTABLISHED: &str = "established TCP streaming connection with remote peer";
 
-/// Waits for a line that contains `text`.
 async fn line(cluster: &Cluster, at: usize, text: &str) -> Value {
     let log = cluster.says(at, text).await;
     serde_json::from_str(log.lines().find(|line| line.contains(text)).expect("it was found"))
@@ -71,7 +70,7 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
         asking.send(&question).expect("the link is open");
     }
     out.write_all(&asking.take_output()).expect("the member reads");
-    // A summary has only positions and their fingerprints.
+    // A summary is no leak: it has only log positions and hashes of the log up to them.
     let is_answer = |event: &LinkEvent| {
         !matches!(event, LinkEvent::Alive | LinkEvent::Message(Message::Summary(_)))
     };

@@ -1,8 +1,8 @@
 //! Tests of etcd's flags with the real binary: their effects, their variables and their refusals.
 //!
-//! Leaves out the table of all spellings and refusals (`server/settings/src/config/tests.rs`). The size of a
-//! compaction's slices cannot be seen from outside: `core/tests/scripts/compaction/physical` tests
-//! it.
+//! Leaves out the table of all spellings and refusals (`server/settings/src/config/tests.rs`). How
+//! much a compaction does per turn cannot be seen from outside:
+//! `core/tests/scripts/compaction/physical` tests it.
 
 use std::fs;
 use std::process::{Command, Output, Stdio};
@@ -39,7 +39,7 @@ async fn bounds(server: &Server, bytes: usize, ops: usize) {
 }
 
 #[tokio::test]
-async fn requests_and_transactions_have_the_bounds_that_are_set() {
+async fn requests_and_transactions_have_the_configured_limits() {
     let server = Server::start("bounds", &["--max-request-bytes=1000", "--max-txn-ops=3"]).await;
     bounds(&server, 1000, 3).await;
 }
@@ -51,7 +51,7 @@ async fn a_bound_of_0_operations_leaves_only_empty_transactions() {
 }
 
 #[tokio::test]
-async fn one_dash_or_two_an_equals_sign_or_a_space_and_the_last_value_wins() {
+async fn flags_take_one_or_two_dashes_and_equals_or_a_space_and_the_last_value_wins() {
     let given = ["-max-request-bytes", "10", "--max-txn-ops=9", "-max-txn-ops=3"];
     let server =
         Server::start("syntax", &[&given[..], &["--max-request-bytes=1000"]].concat()).await;
@@ -59,7 +59,7 @@ async fn one_dash_or_two_an_equals_sign_or_a_space_and_the_last_value_wins() {
 }
 
 #[tokio::test]
-async fn variables_stand_for_flags_and_unknown_ones_are_told_of() {
+async fn variables_set_flags_and_unknown_ones_cause_a_warning() {
     let mut server = Server::prepare("variables", &[]);
     let data = server.layout.dir.join("elsewhere");
     let peer = server.peer_url(0);
@@ -150,7 +150,7 @@ fn last_words(output: &Output) -> String {
 }
 
 #[test]
-fn what_is_not_understood_ends_with_a_sentence_and_a_code() {
+fn an_invalid_command_line_ends_with_a_message_and_an_exit_code() {
     for (args, variables, code, sentence) in REFUSALS {
         let output = run(args, variables);
         let said = last_words(&output);
@@ -180,7 +180,7 @@ fn called(name: &str, args: &[&str]) -> (Option<i32>, String) {
     while child.try_wait().expect("it is ours").is_none() && start.elapsed() < PATIENCE {
         std::thread::sleep(Duration::from_millis(5));
     }
-    // If it has started a server by mistake, that would run for ever.
+    // A server that was started by mistake would run for ever.
     drop(child.kill());
     let output = child.wait_with_output().expect("it has ended");
     assert_eq!(fs::read_dir(scratch.path()).expect("is read").count(), 0, "{name} {args:?}");
@@ -208,7 +208,7 @@ fn a_command_line_tool_never_starts_a_server() {
 }
 
 #[tokio::test]
-async fn the_token_is_part_of_who_a_member_is() {
+async fn the_cluster_token_determines_the_cluster_id_and_the_member_id() {
     let mut server = Server::prepare("token", &[]);
     let mut seen = Vec::new();
     for token in ["one", "other", "one"] {
@@ -225,7 +225,7 @@ async fn the_token_is_part_of_who_a_member_is() {
 }
 
 #[tokio::test]
-async fn checkpoints_come_after_so_many_entries() {
+async fn checkpoints_come_after_the_configured_number_of_entries() {
     let server = Server::start("snapshot-count", &["--snapshot-count=10"]).await;
     let usual = Server::start("snapshot-usual", &[]).await;
     for server in [&server, &usual] {
@@ -239,7 +239,7 @@ async fn checkpoints_come_after_so_many_entries() {
 }
 
 #[tokio::test]
-async fn idle_watches_report_progress_as_often_as_is_set() {
+async fn idle_watches_report_progress_at_the_configured_interval() {
     let server = Server::start("progress", &["--watch-progress-notify-interval=100ms"]).await;
     let (requests, receiver) = mpsc::channel(1);
     let create =
@@ -300,7 +300,7 @@ async fn logged(level: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_log_goes_where_it_should_from_the_level_that_is_set() {
+async fn the_log_has_the_configured_output_and_level() {
     let levels = ["debug", "info", "warn", "error"];
     let [debug, info, warn, error] = levels.map(logged);
     let (debug, info, warn, error) = tokio::join!(debug, info, warn, error);
@@ -395,7 +395,7 @@ async fn caught_up(name: &str, catchup: &str) -> String {
 }
 
 #[tokio::test]
-async fn history_is_compacted_after_the_retention() {
+async fn old_revisions_are_compacted_after_the_retention() {
     let server = Server::start("auto-compaction", &["--auto-compaction-retention=500ms"]).await;
     let mut kv = server.kv().await;
     for value in ["1", "2", "3"] {
@@ -415,7 +415,7 @@ async fn history_is_compacted_after_the_retention() {
 }
 
 #[tokio::test]
-async fn entries_are_kept_for_members_that_were_away() {
+async fn snapshot_catchup_entries_let_a_returning_member_catch_up_without_a_snapshot() {
     let (entries, snapshot) = tokio::join!(
         caught_up("catchup-all", "--snapshot-catchup-entries=5000"),
         caught_up("catchup-none", "--snapshot-catchup-entries=1"),

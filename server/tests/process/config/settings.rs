@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Cluster, Server, binary, get, has_all, put};
 
-/// The file lies in the data directory, as with RKE2. The directory contains nothing else.
+/// The configuration file is the only file in the data directory, as with RKE2.
 #[tokio::test]
 async fn a_file_in_the_data_directory_starts_a_member() {
     let mut server = Server::prepare("config-file", &[]);
@@ -51,7 +51,7 @@ async fn a_file_in_the_data_directory_starts_a_member() {
 }
 
 #[tokio::test]
-async fn the_log_has_a_directory_of_its_own() {
+async fn wal_dir_puts_the_log_in_a_directory_of_its_own() {
     let mut server = Server::prepare("wal-dir", &[]);
     let log = server.layout.dir.join("fast/wal");
     let flag = format!("--wal-dir={}", log.display());
@@ -87,7 +87,7 @@ fn a_log_directory_that_cannot_be_used_is_not_blamed_on_the_data_directory() {
     }
 }
 
-/// The log is first moved out of the data directory, and then once more.
+/// The log is first moved out of the data directory, and then moved a second time.
 #[tokio::test]
 async fn a_log_can_be_moved_while_the_member_is_stopped() {
     let mut server = Server::start("wal-moved", &[]).await;
@@ -117,7 +117,7 @@ async fn by_socket(file: &Path) -> Channel {
 }
 
 #[tokio::test]
-async fn clients_may_come_by_a_unix_socket() {
+async fn clients_may_connect_through_a_unix_socket() {
     let mut server = Server::prepare("unix", &["--edge-threads=1"]);
     let urls = format!("--listen-client-urls={},unix://client.sock", server.layout.client_url(0));
     server.layout.flags.push(urls);
@@ -135,7 +135,7 @@ async fn clients_may_come_by_a_unix_socket() {
 
 /// The first member is reached only by its socket, also by the member that joins.
 #[tokio::test]
-async fn members_may_meet_at_unix_sockets() {
+async fn members_may_connect_to_each_other_through_unix_sockets() {
     let mut cluster = Cluster::with_flags("unix-peers", 2, &[]);
     let dir = cluster.layout.dir.clone();
     let url = |at: usize| format!("unix://{}", dir.join(format!("{at}.sock")).display());
@@ -160,7 +160,7 @@ async fn members_may_meet_at_unix_sockets() {
 }
 
 #[tokio::test]
-async fn a_log_for_people_goes_to_a_file_that_rotates() {
+async fn a_log_in_console_format_goes_to_a_file_that_rotates() {
     let mut server = Server::prepare("console", &[]);
     let file = server.layout.dir.join("etcd.log");
     server.layout.flags.extend([

@@ -59,7 +59,7 @@ async fn the_console_is_on_for_loopback_and_behind_its_flag_elsewhere() {
 }
 
 #[tokio::test]
-async fn other_origins_and_odd_questions_get_nothing() {
+async fn the_console_refuses_other_origins_and_invalid_requests() {
     let mut server = Server::start("console-origins", &[]).await;
     for (line, fields, status) in [
         ("GET /", "host: localhost\r\naccept: text/html\r\n", 307),
@@ -150,7 +150,7 @@ async fn a_user_sees_only_what_the_user_may_read() {
 }
 
 #[tokio::test]
-async fn versions_end_at_a_compaction_and_a_watch_ends_in_a_flood() {
+async fn the_version_list_ends_at_a_compaction_and_too_many_events_end_a_watch() {
     let server = Server::start("console-versions", &[]).await;
     let mut kv = server.kv().await;
     for version in 1..=14 {
@@ -178,7 +178,7 @@ async fn versions_end_at_a_compaction_and_a_watch_ends_in_a_flood() {
 }
 
 #[tokio::test]
-async fn the_treemap_explains_each_stored_byte_and_samples_a_long_history() {
+async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() {
     let server = Server::start("console-treemap", &[]).await;
     let (mut kv, large) = (server.kv().await, "x".repeat(20_000));
     let treemap = || ask(&server, "", "treemap", "").json();

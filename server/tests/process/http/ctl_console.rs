@@ -53,7 +53,7 @@ impl Drop for Console {
 }
 
 #[tokio::test]
-async fn only_its_own_pages_get_answers() {
+async fn ctl_console_answers_only_its_own_web_pages() {
     let server = Server::start("ctl-console", &["--enable-console=false"]).await;
     let endpoints = format!("--endpoints={}", server.layout.client_url(0));
     let [console, other] = [(); 2].map(|()| Console::start(&[&endpoints]));
@@ -92,7 +92,7 @@ async fn only_its_own_pages_get_answers() {
 }
 
 #[tokio::test]
-async fn a_member_needs_no_flag_and_answers_no_browser_at_that_path() {
+async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that_path() {
     let port = free_port().expect("there is one");
     let http = format!("--listen-client-http-urls=http://127.0.0.1:{port}");
     let flags = ["--enable-console=false", "--enable-grpc-gateway=false", "--host-whitelist=db"];
@@ -114,7 +114,7 @@ async fn a_member_needs_no_flag_and_answers_no_browser_at_that_path() {
 }
 
 #[tokio::test]
-async fn it_uses_the_certificate_of_the_command() {
+async fn ctl_console_uses_the_certificate_of_its_command_line() {
     let mut server = Server::prepare("ctl-console-tls", &["--client-cert-auth", "--bcrypt-cost=4"]);
     let (flags, tls) = mutual_tls(&server);
     let url = format!("https://127.0.0.1:{}", server.layout.ports[0].0);
@@ -143,7 +143,7 @@ async fn it_uses_the_certificate_of_the_command() {
 }
 
 #[tokio::test]
-async fn it_logs_in_again_and_lets_the_page_log_in() {
+async fn ctl_console_logs_in_again_and_lets_the_web_page_log_in() {
     let mut server = Server::start("ctl-console-users", &["--bcrypt-cost=4"]).await;
     populate(&server.channel().await).await;
     let endpoints = format!("--endpoints={}", server.layout.client_url(0));
@@ -161,7 +161,7 @@ async fn it_logs_in_again_and_lets_the_page_log_in() {
     for console in [&root, &nobody] {
         assert_eq!(console.request("POST /TOKEN/api/session", &bob, "").json()["user"], "bob");
     }
-    // This ends all tokens. The page's own login must not turn into the command's.
+    // This invalidates all tokens. The web page's own login must not fall back to the command's.
     for line in ["user delete bob", "auth disable", "auth enable"] {
         ctl(&server, &[&["--user=root:r"], &line.split(' ').collect::<Vec<_>>()[..]].concat());
     }
@@ -171,7 +171,7 @@ async fn it_logs_in_again_and_lets_the_page_log_in() {
 }
 
 #[tokio::test]
-async fn it_goes_on_with_another_endpoint_and_says_why_none_answers() {
+async fn ctl_console_fails_over_to_another_endpoint_and_says_why_none_answers() {
     let mut cluster = Cluster::prepare("ctl-console-three", 3);
     cluster.start_missing();
     cluster.wait_until_ready().await.expect("they answer");

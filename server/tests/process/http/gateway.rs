@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use crate::http::web::{self, post, post_with, send};
 use crate::rig::{Server, get, http_get, put};
 
-/// The longest wait for something that should happen by itself.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Sends a request that must succeed. Returns the JSON of the answer.
@@ -121,8 +120,7 @@ async fn answers_and_errors_have_etcds_form() {
     assert_eq!((late.status, late.json()), (504, expected));
 }
 
-/// Patroni first reads the version, splits it at the points, and gives up if a part is not a
-/// number.
+/// Patroni first reads the version, splits it at the dots, and gives up if a part is not a number.
 #[tokio::test]
 async fn a_new_cluster_has_its_version_when_it_serves() {
     let mut server = Server::prepare("version", &[]);
@@ -174,7 +172,7 @@ fn watch(port: u16, key: &str) -> web::Response {
 }
 
 /// The memory for large requests is a quarter of the memory for answers. Each of these watches
-/// needs half of it, but only until it is created.
+/// needs half of that quarter, but only until the watch is created.
 #[tokio::test]
 async fn an_open_watch_holds_no_memory_for_its_request() {
     let server = Server::start("room", &["--answer-memory-bytes=4194304"]).await;
@@ -183,7 +181,6 @@ async fn an_open_watch_holds_no_memory_for_its_request() {
     let _watches = [(); 4].map(|()| watch(port, &key));
 }
 
-/// Waits until this many watch streams are open.
 pub async fn until_watches(port: u16, count: usize) {
     let wanted = format!("\netcd_debugging_mvcc_watch_stream_total {count}\n");
     let start = Instant::now();
@@ -194,7 +191,7 @@ pub async fn until_watches(port: u16, count: usize) {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_until_its_client_goes() {
+async fn a_watch_goes_on_until_its_client_disconnects() {
     let mut server = Server::start("watch", &[]).await;
     let port = server.layout.ports[0].0;
     let mut kv = server.kv().await;
@@ -255,7 +252,7 @@ async fn a_snapshot_comes_in_pieces() {
 }
 
 #[tokio::test]
-async fn rights_are_those_of_grpc() {
+async fn the_gateway_checks_permissions_as_grpc_does() {
     let server = Server::start("rights", &[]).await;
     let port = server.layout.ports[0].0;
     let ask = |path: &str, body: Value| ask(port, path, &body);
@@ -287,7 +284,7 @@ async fn rights_are_those_of_grpc() {
 }
 
 #[tokio::test]
-async fn large_and_odd_requests_harm_nobody() {
+async fn oversized_and_malformed_requests_are_refused_without_harm() {
     let server = Server::start("odd", &[]).await;
     let port = server.layout.ports[0].0;
     let value =
@@ -315,7 +312,7 @@ async fn large_and_odd_requests_harm_nobody() {
     assert!(!server.said().contains("panicked"), "{}", server.said());
 }
 
-/// The results are those of etcd 3.7.1. An entry of the log holds 64 levels.
+/// The results are those of etcd 3.7.1. A log entry holds at most 64 levels of nesting.
 #[tokio::test]
 async fn transactions_are_nested_as_deep_as_over_grpc() {
     let server = Server::start("deep", &[]).await;

@@ -126,7 +126,6 @@ fn as_json(kind: &MessageDescriptor, message: &impl Message, style: &SerializeOp
     message.serialize_with_options(serde_json::value::Serializer, style).expect("it is valid")
 }
 
-/// The member that gets JSON.
 struct Pair {
     port: u16,
     style: SerializeOptions,

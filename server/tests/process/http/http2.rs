@@ -1,4 +1,5 @@
-//! Tests of pages over HTTP/2 with TLS. As in etcd 3.7.1, each request decides whether it is gRPC.
+//! Tests of plain HTTP requests over HTTP/2 with TLS. As in etcd 3.7.1, gRPC is recognised per
+//! request, not per connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -95,7 +96,7 @@ impl Client {
         response.await.expect("the head comes")
     }
 
-    /// The status and the body of a page. A request with a body is a POST.
+    /// The status and the body of an HTTP response. A request with a body is a POST.
     async fn page(&self, path: &str, body: &str) -> (u16, String) {
         let method = if body.is_empty() { Method::GET } else { Method::POST };
         let mut response = self.send((method, path), "application/json", body.as_bytes()).await;
@@ -133,7 +134,7 @@ const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
 const WATCH: &[u8] = br#"{"create_request":{"key":"YQ=="}}"#;
 
 #[tokio::test]
-async fn one_connection_serves_calls_and_pages_on_every_edge() {
+async fn one_connection_serves_grpc_and_http_on_every_edge() {
     let cluster = started("h2-mixed", 1, &[]);
     cluster.says(0, "serving client traffic securely").await;
     let mut open = Vec::new();
@@ -151,7 +152,7 @@ async fn one_connection_serves_calls_and_pages_on_every_edge() {
         open.push(client);
     }
     let client = &open[1];
-    // The request and the answer are larger than the windows.
+    // The request and the answer are larger than the flow-control windows.
     let value = "QUFB".repeat(400_000);
     let put = format!(r#"{{"key":"Yg==","value":"{value}"}}"#);
     assert_eq!(client.page("/v3/kv/put", &put).await.0, 200);
@@ -168,7 +169,7 @@ async fn one_connection_serves_calls_and_pages_on_every_edge() {
 
 /// A client that never reads must not hold the memory of many answers.
 #[tokio::test]
-async fn a_connection_gets_few_pages_at_a_time() {
+async fn a_connection_has_few_http_requests_served_at_a_time() {
     let cluster = started("h2-turns", 1, &["--enable-pprof"]);
     cluster.says(0, "serving client traffic securely").await;
     let client = Client::of(&cluster, cluster.layout.ports[0].0).await;
@@ -187,7 +188,7 @@ async fn a_connection_gets_few_pages_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_member_without_a_quorum_serves_probes_and_no_call() {
+async fn a_member_without_a_quorum_serves_probes_and_no_grpc_call() {
     let mut cluster = started("h2-early", 2, &[]);
     let client = Client::of(&cluster, cluster.layout.ports[0].0).await;
     assert_eq!(client.page("/livez", "").await, (200, "ok\n".into()));
@@ -207,7 +208,7 @@ async fn a_member_without_a_quorum_serves_probes_and_no_call() {
 }
 
 #[tokio::test]
-async fn ports_for_one_purpose_serve_only_that() {
+async fn separate_ports_for_grpc_http_and_metrics_serve_nothing_else() {
     let [pages, metrics] = [(); 2].map(|()| free_port().expect("a port is free"));
     let flags = [
         format!("--listen-client-http-urls={}", Scheme::Https.url(pages)),
@@ -226,7 +227,7 @@ async fn ports_for_one_purpose_serve_only_that() {
 }
 
 #[tokio::test]
-async fn a_proxy_serves_calls_and_pages_on_one_connection() {
+async fn a_proxy_serves_grpc_and_http_on_one_connection() {
     let server = Server::start("h2-proxy", &[]).await;
     let mut proxy = Proxy::prepare("h2-proxy-front");
     let [certificate, key] = certificates(&proxy.cluster);

@@ -1,4 +1,4 @@
-//! Tests of the requests that browsers send for pages of other origins, on each kind of port.
+//! Tests of the requests that browsers send for web pages of other origins, on each kind of port.
 
 use ::http::Request;
 use holdfast_client::secure::{ClientTls, Secure};
@@ -72,7 +72,8 @@ async fn over_http2(secure: &Secure, url: &str, line: &str, fields: Fields<'_>) 
     sent.expect("it is open").0.await.expect("it answers").status().as_u16()
 }
 
-/// Asserts that only programs, the own origin and perhaps the named one get the `status`.
+/// Asserts that only non-browser clients, the server's own origin, and the listed origin if
+/// `is_named`, get `status`. All others get 403.
 async fn check(secure: &Secure, url: &str, line: &str, status: u16, is_named: bool) {
     let cases = FOREIGN.map(|it| (it, false)).into_iter().chain(HARMLESS.map(|it| (it, true)));
     for (fields, passes) in cases.chain([(NAMED, is_named)]) {
@@ -88,7 +89,7 @@ async fn check(secure: &Secure, url: &str, line: &str, status: u16, is_named: bo
 }
 
 #[tokio::test]
-async fn a_certificate_serves_no_page_of_another_origin() {
+async fn a_web_page_of_another_origin_cannot_use_a_client_certificate() {
     // `--trusted-ca-file` alone demands certificates, too.
     for (flag, has_own_port) in [("--client-cert-auth", false), ("--cors=*", true), (LIST, false)] {
         let mut server = Server::prepare("origins-tls", &[flag]);
@@ -110,7 +111,7 @@ async fn a_certificate_serves_no_page_of_another_origin() {
             ("POST /v3/maintenance/status", 200),
             ("GET /v3/watch", 101),
             ("GET /debug/vars", 200),
-            // A browser asks this before a gRPC call.
+            // A browser sends this preflight request before a gRPC call.
             ("OPTIONS /etcdserverpb.KV/Put", 200),
         ] {
             check(&secure, url, line, status, flag == LIST).await;
@@ -120,7 +121,7 @@ async fn a_certificate_serves_no_page_of_another_origin() {
 }
 
 #[tokio::test]
-async fn a_certificate_serves_no_page_of_another_origin_at_a_proxy() {
+async fn a_web_page_of_another_origin_cannot_use_a_client_certificate_at_a_proxy() {
     let server = Server::start("origins-behind", &[]).await;
     let mut proxy = Proxy::prepare("origins-proxy");
     let (mut flags, client) = mutual_tls(&proxy.cluster);
@@ -133,7 +134,7 @@ async fn a_certificate_serves_no_page_of_another_origin_at_a_proxy() {
 }
 
 #[tokio::test]
-async fn a_list_keeps_other_origins_from_the_gateway() {
+async fn a_cors_list_keeps_other_origins_from_the_gateway() {
     for (flag, status, stored) in [(LIST, 403, ""), ("--cors=*", 200, "a\n\n")] {
         let server = Server::start("origins-list", &[flag]).await;
         let put = |path, fields: Fields<'_>| {

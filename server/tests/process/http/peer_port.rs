@@ -1,4 +1,4 @@
-//! Tests of the pages at the peer URLs. The expected answers are those of etcd 3.7.1.
+//! Tests of the HTTP endpoints at the peer URLs. The expected answers are those of etcd 3.7.1.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,7 +16,7 @@ fn get(port: u16, path: &str) -> Response {
 }
 
 #[tokio::test]
-async fn the_peer_port_has_etcds_pages() {
+async fn the_peer_port_has_etcds_http_endpoints() {
     let server = Server::start("peer-pages", &[]).await;
     let (client, peer) = server.layout.ports[0];
     let spare = Server::prepare("peer-pages-learner", &[]);
@@ -61,7 +61,7 @@ async fn the_peer_port_has_etcds_pages() {
 
 /// A browser may offer its client certificate to this port, too.
 #[tokio::test]
-async fn the_peer_port_answers_no_page_of_another_origin() {
+async fn the_peer_port_answers_no_web_page_of_another_origin() {
     let server = Server::start("peer-origin", &[]).await;
     for (field, status) in [
         ("origin: http://other", 403),
@@ -74,7 +74,7 @@ async fn the_peer_port_answers_no_page_of_another_origin() {
 }
 
 #[tokio::test]
-async fn pages_need_a_peers_certificate_and_no_quorum() {
+async fn the_peer_ports_http_endpoints_need_a_peer_certificate_and_no_quorum() {
     let mut cluster = Cluster::prepare("peer-pages-tls", 3);
     let (dir, authority) = (cluster.layout.dir.clone(), Authority::new("ca"));
     let own = Tls::make(&dir.join("own"), &authority).expect("they are written");
@@ -83,7 +83,7 @@ async fn pages_need_a_peers_certificate_and_no_quorum() {
     let other = Tls::read(&dir.join("other").to_string_lossy()).expect("they are read");
     cluster.use_tls(own.clone());
     cluster.start(0);
-    // The client port opens after the pages of the peer port.
+    // The client port opens after the HTTP endpoints of the peer port.
     let client = cluster.layout.client_address(0);
     while TcpStream::connect(client).is_err() {
         cluster.check_alive().expect("it starts");

@@ -30,7 +30,6 @@ impl Response {
         String::from_utf8(body).expect("the body is text")
     }
 
-    /// The JSON of a body that is sent in chunks.
     pub fn chunked_json(mut self) -> Value {
         let chunks = std::iter::repeat_with(|| self.chunk()).take_while(|chunk| !chunk.is_empty());
         serde_json::from_str(&chunks.collect::<String>()).expect("the chunks together are JSON")
@@ -65,7 +64,6 @@ impl Response {
         String::from_utf8(chunk).expect("it is text")
     }
 
-    /// The connection, to send more or to close it.
     pub fn stream(&mut self) -> &mut TcpStream {
         self.body.get_mut()
     }

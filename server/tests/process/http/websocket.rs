@@ -1,4 +1,4 @@
-//! Tests of the JSON gateway over WebSockets, as pages in browsers use it.
+//! Tests of the JSON gateway over WebSockets, as web pages use it.
 
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use tokio_tungstenite::{WebSocketStream, client_async};
 use crate::http::gateway::{ask, until_watches};
 use crate::rig::{Server, http_get, put};
 
-/// The longest wait for something that should happen by itself.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 type Socket = WebSocketStream<TcpStream>;
@@ -56,7 +55,7 @@ async fn send(socket: &mut Socket, value: Value) {
 }
 
 #[tokio::test]
-async fn a_page_watches_and_renews_a_lease() {
+async fn a_websocket_client_watches_and_renews_a_lease() {
     let server = Server::start("ws", &[]).await;
     let port = server.layout.ports[0].0;
     let mut watch = open(port, "/v3/watch").await;
@@ -108,7 +107,7 @@ async fn a_call_with_one_answer_ends_its_connection() {
 }
 
 #[tokio::test]
-async fn a_token_is_a_protocol_or_a_cookie() {
+async fn a_token_is_accepted_as_a_websocket_protocol_or_as_a_cookie() {
     let server = Server::start("ws-token", &[]).await;
     let port = server.layout.ports[0].0;
     let ask = |path: &str, body: Value| ask(port, path, &body);
@@ -133,7 +132,7 @@ async fn a_token_is_a_protocol_or_a_cookie() {
 }
 
 #[tokio::test]
-async fn what_is_no_good_websocket_is_refused() {
+async fn invalid_websocket_requests_are_refused() {
     let server = Server::start("ws-bad", &["--cors=http://page:80"]).await;
     let port = server.layout.ports[0].0;
     for (fields, status) in [

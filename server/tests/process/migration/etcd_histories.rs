@@ -1,8 +1,8 @@
 //! Holdfast must serve what etcd itself serves from the same files.
 //!
-//! A real etcd cluster goes through a random history, and is killed. Then etcd starts from one copy
-//! of its files. Holdfast takes a second copy over, and restores a third. Their keys at every
-//! revision, leases, members, users' rights and the number of v2 keys are compared.
+//! A real etcd cluster runs a random workload, and is killed. Then etcd starts from one copy of its
+//! files. Holdfast takes a second copy over, and restores a third. Their keys at every revision,
+//! leases, members, users' rights and the number of v2 keys are compared.
 //!
 //! `CONTRIBUTING.md` says how to get etcd, and lists the variables of this test. Without etcd, only
 //! the recorded cases in `server/tests/fixtures/etcd-histories` run. Each has the files of one
@@ -41,7 +41,7 @@ struct Case {
 }
 
 #[test]
-fn random_histories_of_real_etcds_arrive_whole() {
+fn data_from_random_workloads_on_real_etcds_is_migrated_completely() {
     for trial in Trial::wanted().inspect_err(|reason| skipped(reason)).unwrap_or_default() {
         println!("{}", trial.name());
         let case = history::run(&trial);
@@ -51,7 +51,7 @@ fn random_histories_of_real_etcds_arrive_whole() {
 }
 
 #[test]
-fn recorded_histories_of_real_etcds_arrive_whole() {
+fn data_from_recorded_workloads_on_real_etcds_is_migrated_completely() {
     let files = fs::read_dir(records()).expect("the fixtures are there");
     let files: Vec<PathBuf> = files.map(|file| file.expect("is listed").path()).collect();
     assert!(!files.is_empty());
@@ -61,8 +61,9 @@ fn recorded_histories_of_real_etcds_arrive_whole() {
     }
 }
 
-/// With the nearly empty database of another case, the first case has a snapshot to install, and the
-/// second one has its transaction only in the log. Both must end with the same state as before.
+/// Replaces the database of two recorded cases with a nearly empty one. The first case then has a
+/// snapshot to install, and the second has its transaction only in the log. Both must end with the
+/// same state as before.
 #[test]
 fn an_older_database_makes_no_difference() {
     let load = |seed: u64| Case::load(&records().join(format!("3.5.16-seed-{seed}.json.gz")));

@@ -88,7 +88,7 @@ fn a_voter_ends_the_outage_of_a_single_etcd_and_replaces_it() {
 }
 
 #[test]
-fn a_replaced_shadow_gets_no_vote_and_does_not_prevent_an_import() {
+fn a_replaced_holdfast_learner_stays_a_learner_and_does_not_prevent_an_import() {
     for mut pair in Pair::each("guest-replace", &[]) {
         pair.add("--learner");
         pair.prints(ETCD, "takeover status", "Next step: promote");
@@ -111,7 +111,7 @@ fn a_replaced_shadow_gets_no_vote_and_does_not_prevent_an_import() {
     }
 }
 
-/// The etcd needs the other voter for each commit.
+/// The etcd needs the vote of the Holdfast member for each commit.
 #[test]
 fn oversized_entries_do_not_stop_the_etcd() {
     let flags = ["--max-request-bytes=30000000", "--max-txn-ops=1000", "--election-timeout=3000"];

@@ -120,7 +120,7 @@ async fn an_interrupted_import_starts_over() {
     let (mut server, data_dir) = etcd("import-again", "3.7");
     let segment = data_dir.join("holdfast/wal/0000000000000001.seg");
     write(&segment, b"half of a log");
-    // Without the note, this could be the log of a member that has lost its superblock.
+    // Without the file `taken-over`, this could be the log of a member that has lost its superblock.
     has_all(&server.refuses(), &["data/superblock is missing"]);
     write(&data_dir.join("holdfast/taken-over"), b"4");
     start(&mut server).await;
@@ -164,7 +164,7 @@ async fn the_log_may_be_in_a_directory_of_its_own() {
     has_hashes(&server, "3.7");
 }
 
-/// A field of a message in protobuf.
+/// Encodes one protobuf field.
 fn field(tag: u32, parts: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
     prost::encoding::bytes::encode(tag, &parts.concat(), &mut bytes);
@@ -177,7 +177,7 @@ fn append(file: &Path, requests: &[Vec<u8>]) {
     let (last, term) = Log::new(vec![(LOG.to_owned(), &log[..])], 0).expect("is sound").last();
     let (mut end, mut sum) = (0_usize, 0_u32);
     while let length @ 1.. = usize::from(u16::from_le_bytes([log[end], log[end + 1]])) {
-        // The sum follows the frame, the record's type and its own tag.
+        // The checksum follows the frame, the record's type and its own tag.
         sum = prost::encoding::decode_varint(&mut &log[end + 11..]).expect("is sound") as u32;
         end += 8 + length.next_multiple_of(8);
     }
@@ -196,7 +196,8 @@ fn append(file: &Path, requests: &[Vec<u8>]) {
     fs::write(file, log).expect("is written");
 }
 
-/// ann may only write "blind", and may also read "own". She asks for the previous values of both.
+/// The user ann may only write the key "blind", and may read and write "own". She asks for the
+/// previous values of both.
 #[tokio::test]
 async fn a_transaction_that_etcd_may_have_refused_is_a_warning() {
     let by = |user: &[u8], auth_revision: u8, request: Vec<u8>| {
@@ -258,7 +259,7 @@ fn add_member(file: &Path) {
 }
 
 #[tokio::test]
-async fn several_members_get_commands_that_move_them() {
+async fn data_of_an_etcd_with_several_members_is_refused_with_migration_commands() {
     let (mut server, data_dir) = etcd("import-several", "3.7");
     add_member(&data_dir.join(DATABASE));
     let said = server.refuses();

@@ -1,4 +1,5 @@
-//! Tests of a member beside a scripted leader of etcd. The scenario `takeover` of `jepsen` has real ones.
+//! Tests of a shadow (a Holdfast learner in an etcd cluster) beside a scripted etcd leader. The
+//! scenario `takeover` of `jepsen` uses real etcds.
 
 mod leader;
 
@@ -13,7 +14,7 @@ use crate::http::web::{Response, send};
 use crate::rig::{Cluster, has_all, run};
 use leader::{HEADERS, LEADER, Leader, SHADOW};
 
-/// The leader is member 0, and the shadow member 1.
+/// The scripted etcd leader is member 0, and the Holdfast learner is member 1.
 struct Pair {
     cluster: Cluster,
     leader: Leader,
@@ -45,7 +46,7 @@ impl Pair {
         self.cluster.start_as(1, command.arg("--initial-cluster-state=existing"));
     }
 
-    /// Starts the shadow, and lets the leader make itself known.
+    /// Starts the Holdfast learner, and lets the leader contact it.
     async fn start(name: &str) -> Pair {
         let mut pair = Pair::prepare(name);
         pair.launch();
@@ -62,7 +63,7 @@ impl Pair {
             .append(NORMAL, [b"\x22\x03\x0a\x01", &[key][..], b"\xa2\x06\x02\x08\x07"].concat());
     }
 
-    /// Repeats a command at the shadow until it succeeds and prints something.
+    /// Repeats a command at the Holdfast learner until it succeeds and prints something.
     fn wait_for(&mut self, command: &str) {
         let line = format!("--endpoints={} {command}", self.cluster.client_url(1));
         let words: Vec<&str> = line.split(' ').collect();
@@ -80,7 +81,7 @@ impl Pair {
     }
 }
 
-/// etcd's hashes from revision 1 on, for one put without a value of each key.
+/// etcd's hashes from revision 1 on, if each key is put once with an empty value.
 fn hashes(keys: &[u8]) -> Vec<u32> {
     let mut all = vec![crc32c::crc32c(b"key")];
     for (revision, key) in (2..).zip(keys) {
@@ -96,7 +97,7 @@ fn hashes(keys: &[u8]) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn a_shadow_tells_only_an_equal_hash_and_reports_the_first_difference() {
+async fn a_shadow_learner_serves_only_hashes_equal_to_etcds_and_reports_the_first_difference() {
     let mut pair = Pair::start("shadow-hashes").await;
     let hash = |revision| {
         pair.ask(LEADER, "GET /members/hashkv", &json!({"revision": revision}).to_string())
@@ -126,7 +127,7 @@ async fn a_shadow_tells_only_an_equal_hash_and_reports_the_first_difference() {
 
 /// etcd's leader raises the cluster's version to the lowest one that its members name.
 #[tokio::test]
-async fn a_shadow_names_the_release_of_its_etcd() {
+async fn a_shadow_learner_reports_the_release_of_its_etcd() {
     let mut pair = Pair::start("shadow-release").await;
     pair.leader.state().release = "3.6.7";
     let port = pair.cluster.layout.ports[1].1;
@@ -134,9 +135,9 @@ async fn a_shadow_names_the_release_of_its_etcd() {
     pair.cluster.blocking_wait_until(1, || named().then_some(())).expect("it follows");
 }
 
-/// etcd answers a removed member's post with status 500, like any other failure.
+/// etcd answers a removed member's HTTP POST with status 500, like any other failure.
 #[tokio::test]
-async fn a_refused_post_does_not_end_a_shadow() {
+async fn a_refused_http_post_does_not_stop_a_shadow_learner() {
     let mut pair = Pair::start("shadow-posts").await;
     pair.leader.state().refused_posts = 3;
     let is_over = || (pair.leader.state().refused_posts == 0).then_some(());
@@ -180,7 +181,7 @@ async fn answers_at_the_peer_url_cannot_mislead_an_etcd() {
 }
 
 #[tokio::test]
-async fn a_shadow_survives_a_kill_and_ends_when_it_is_removed() {
+async fn a_shadow_learner_survives_a_kill_and_ends_when_it_is_removed() {
     let mut pair = Pair::start("shadow-ends").await;
     pair.cluster.kill(1);
     pair.put(b'b');
@@ -227,7 +228,7 @@ async fn a_stalled_member_sends_its_clients_away_and_still_tells_its_status() {
 }
 
 #[test]
-fn a_member_joins_only_a_new_etcd_and_only_once() {
+fn a_member_refuses_to_join_a_too_old_etcd_or_to_join_twice() {
     let mut pair = Pair::prepare("shadow-refusals");
     pair.leader.state().members[1]["clientURLs"] = json!([pair.cluster.client_url(1)]);
     pair.launch();

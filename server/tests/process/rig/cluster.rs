@@ -10,11 +10,10 @@ use tonic::transport::Channel;
 
 use super::{binary, scratch};
 
-/// Places for members in a folder of their own.
 pub struct Cluster(harness::Cluster);
 
 impl Cluster {
-    /// A cluster whose members have two further edges. No member runs yet.
+    /// A cluster whose members have two extra edge threads. No member runs yet.
     pub fn prepare(name: &str, size: usize) -> Cluster {
         Cluster::with_flags(name, size, &["--edge-threads=2"])
     }

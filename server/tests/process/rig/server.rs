@@ -1,8 +1,8 @@
 //! A cluster of one member, which is what most tests need.
 //!
-//! The member has further edges, as on every machine with more than two cores, unless a test gives
-//! other flags. A [`Server`] keeps a connection to one edge open, so that a test's first
-//! connection goes to another one.
+//! The member has extra edge threads, as on every machine with more than two cores, unless a test
+//! gives other flags. A [`Server`] keeps a connection to one edge open, so that a test's first
+//! connection goes to another edge.
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
@@ -14,10 +14,9 @@ use tonic::transport::Channel;
 use super::{Cluster, START_MAX};
 use crate::proto::etcdserverpb::KvClient;
 
-/// A member and its directory.
 pub struct Server {
     pub cluster: Cluster,
-    /// The member's first connection.
+    /// A connection that occupies one edge, so that a test's first connection goes to another.
     occupant: Option<Channel>,
 }
 
@@ -48,13 +47,11 @@ impl Server {
         self.answers().await;
     }
 
-    /// Waits until the member answers.
     pub async fn answers(&mut self) {
         self.occupant = self.wait_until_ready().await.expect("it answers").pop();
         assert!(self.occupant.is_some(), "it was not started");
     }
 
-    /// Kills the member, as `kill -9` does.
     pub fn kill(&mut self) {
         self.cluster.kill(0);
     }

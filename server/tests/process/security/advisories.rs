@@ -143,7 +143,7 @@ async fn cve_2026_73500_no_port_waits_for_a_handshake_for_ever() {
     let (client, peer) = cluster.layout.ports[0];
     let mut waiting = Vec::new();
     for port in [client, peer, http, metrics] {
-        // Nothing, and the beginning of a ClientHello.
+        // One client sends nothing, and one sends only the beginning of a ClientHello.
         for bytes in [&[][..], &[0x16, 3, 1, 2, 0, 1]] {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
             stream.write_all(bytes).expect("it reads");

@@ -80,7 +80,7 @@ fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn garbage_on_either_port_harms_nobody() {
+async fn garbage_on_either_port_does_not_affect_other_clients() {
     let mut server = Server::start("garbage", &[]).await;
     let mut kv = server.kv().await;
     let (client, peer) = server.layout.ports[0];
@@ -105,7 +105,7 @@ async fn garbage_on_either_port_harms_nobody() {
 }
 
 #[tokio::test]
-async fn half_a_greeting_does_not_hold_a_connection() {
+async fn a_connection_with_half_an_http2_preface_is_closed() {
     let server = Server::start("half", &[]).await;
     let mut stream = TcpStream::connect(("127.0.0.1", server.layout.ports[0].0)).expect("listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above 0");
@@ -116,7 +116,7 @@ async fn half_a_greeting_does_not_hold_a_connection() {
 #[tokio::test]
 async fn a_peer_of_another_cluster_is_refused_on_both_sides() {
     let mut server = Server::start("cluster", &[]).await;
-    // According to its flags, its second member has the server's address. The tokens differ.
+    // The other cluster's flags give its second member the server's address. The cluster tokens differ.
     let mut other = Cluster::with_flags("cluster-other", 2, &["--initial-cluster-token=other"]);
     other.layout.ports[1] = server.layout.ports[0];
     other.start(0);

@@ -1,7 +1,8 @@
 //! Gives the server, the tools and the proxies damaged and misplaced secrets, and searches all
 //! their output for the content: as text, as a list of bytes, in hexadecimal digits and in base64.
 //!
-//! Each case names a text that the output must have, so a case that misses its parser fails.
+//! Each case names a text that the output must have, so a case fails if its input never reaches the
+//! parser.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -69,8 +70,9 @@ impl Trial {
         fs::write(self.server.layout.dir.join(name), content).expect("it is ours");
     }
 
-    /// Runs the program until its output has a part of `wanted` (`a|b`), and searches it. `line` has
-    /// the arguments and the variables (`AWS_…=…`, `ETCD…=…`), in which `§` stands for `secret`.
+    /// Runs the program until its output has one alternative of `wanted` (`a|b`), and searches the
+    /// output for leaks. `line` has the arguments and the variables (`AWS_…=…`, `ETCD…=…`), in
+    /// which `§` stands for `secret`.
     fn run(&self, line: &str, secret: &str, wanted: &str) {
         let layout = &self.server.layout;
         let mut command = Command::new(binary());
@@ -131,7 +133,7 @@ impl Trial {
         all.any(|part| self.parts.contains(part))
     }
 
-    /// The key as it arrives through shells, templates and editors.
+    /// Variants of the key, mangled as by shells, templates and editors.
     fn damaged_keys(&self) -> Vec<Vec<u8>> {
         let key = &self.key;
         let texts = [
@@ -147,7 +149,7 @@ impl Trial {
     }
 }
 
-/// A text, and what it means as lists of numbers, as hexadecimal digits and as base64.
+/// Returns the output, and its decodings from lists of numbers, from hexadecimal digits and from base64.
 fn decodings(output: &[u8]) -> Vec<Vec<u8>> {
     let text = String::from_utf8_lossy(output);
     let numbers = text.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok());
@@ -165,7 +167,7 @@ fn decodings(output: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_search_finds_each_encoding() {
+fn the_search_for_leaks_finds_each_encoding() {
     let trial = Trial::new("secrets-search");
     for secret in [PASSWORD.as_bytes(), &trial.der, trial.key.as_bytes()] {
         let digits = secret.iter().map(|byte| format!("{byte:02X}")).collect();
@@ -177,7 +179,7 @@ fn the_search_finds_each_encoding() {
     assert!(trial.leaks(&PASSWORD.as_bytes()[3..12]) && !trial.leaks(b"no private key is in it"));
 }
 
-/// The parser of these keys accepts some damaged forms.
+/// The expected output for JWT keys: an error or a start, because their parser accepts some damaged forms.
 const JWT: &str = "--auth-token|ready to serve";
 
 /// Command lines that take the path of a secret file, and a text of the error.

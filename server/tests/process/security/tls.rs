@@ -188,7 +188,7 @@ fn a_mirror_has_certificates_of_its_own_for_the_destination() {
 }
 
 #[tokio::test]
-async fn a_client_without_a_good_certificate_is_refused_and_told_of() {
+async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
     let mut cluster = Secured::prepare("tls-refused", 1);
     let crl = cluster.path("revoked.crl");
     fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
@@ -219,9 +219,8 @@ async fn a_client_without_a_good_certificate_is_refused_and_told_of() {
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
 }
 
-/// The certificates change while a watch is open. The watch goes on, and later clients are checked
-/// with the new certificates. In between, the files are from half of a rotation, which must change
-/// nothing.
+/// The certificates change while a watch is open. The watch goes on, and later clients are checked with
+/// the new certificates. In between, only some of the files are replaced, which must change nothing.
 #[tokio::test]
 async fn certificates_change_under_an_open_watch() {
     let mut cluster = Secured::prepare("tls-rotation", 1);
@@ -253,13 +252,13 @@ async fn certificates_change_under_an_open_watch() {
 }
 
 #[tokio::test]
-async fn a_port_serves_what_its_urls_say() {
+async fn a_port_serves_tls_or_plain_text_as_its_urls_say() {
     let mut cluster = Secured::prepare("tls-plain", 1);
     let port = cluster.members.layout.ports[0].0;
     let flags = cluster.mutual();
     cluster.start(0, &flags);
     cluster.ctl(0, &["put", "a", "1"]);
-    // The greeting of TLS 1.1, and the mere beginning of a handshake.
+    // A ClientHello of TLS 1.1, and an incomplete handshake.
     let hello =
         [&[0x16, 3, 1, 0, 45, 1, 0, 0, 41, 3, 2][..], &[7; 32], &[0, 0, 2, 0xc0, 0x13, 1, 0]];
     let mut slow = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
@@ -292,7 +291,7 @@ async fn a_port_serves_what_its_urls_say() {
 }
 
 #[tokio::test]
-async fn a_certificate_s_name_is_its_user() {
+async fn a_certificate_s_common_name_is_its_user() {
     let mut cluster = Secured::prepare("tls-users", 1);
     let flags = cluster.mutual();
     cluster.start(0, &flags);
@@ -403,7 +402,7 @@ impl Secured {
         endpoint.connect_with_connector(connector).await.expect("both trust each other")
     }
 
-    /// Requests a page. Returns its headers and its body.
+    /// Makes an HTTP request. Returns the headers and the body of the response.
     async fn page(&self, at: usize, tls: &[String], path: &str) -> (String, String) {
         let mut stream = self.target(at, tls, true).connect().await.expect("both trust each other");
         let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");

@@ -69,7 +69,7 @@ pub async fn populate(channel: &Channel) {
 }
 
 #[tokio::test]
-async fn a_login_is_needed_and_rights_are_looked_at() {
+async fn a_login_is_needed_and_permissions_are_checked() {
     let server = Server::start("users", CHEAP).await;
     let channel = server.channel().await;
     let mut kv = server.kv().await;
@@ -126,9 +126,9 @@ async fn a_login_is_needed_and_rights_are_looked_at() {
     kv.put(put("z", "1")).await.expect("nobody asks any more");
 }
 
-/// Anybody can read the page, even a client that may read no key.
+/// Anybody can read the metrics text, even a client that may read no key.
 #[tokio::test]
-async fn metrics_name_keys_only_to_operators_where_users_have_rights() {
+async fn with_authentication_on_metrics_show_keys_only_to_operators() {
     let spare = Server::prepare("usage-port", &[]).layout.ports[0].0;
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{spare}");
     let server = Server::start("usage", &[CHEAP[0], &flag]).await;
@@ -167,7 +167,7 @@ async fn only_root_gets_the_report_of_a_take_over() {
 }
 
 #[tokio::test]
-async fn streams_are_their_openers() {
+async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     let server = Server::start("users_streams", CHEAP).await;
     let channel = server.channel().await;
     populate(&channel).await;
@@ -235,7 +235,7 @@ where
 }
 
 #[tokio::test]
-async fn a_token_holds_on_every_member_and_ends_with_the_process() {
+async fn a_token_is_valid_on_every_member_until_that_member_restarts() {
     let mut cluster = Cluster::prepare("users_three", 3);
     cluster.layout.flags.extend(CHEAP.iter().map(|flag| flag.to_string()));
     cluster.start_missing();
@@ -277,7 +277,7 @@ async fn a_token_holds_on_every_member_and_ends_with_the_process() {
 }
 
 #[tokio::test]
-async fn signed_tokens_end_with_a_change_of_users() {
+async fn signed_tokens_become_invalid_when_users_change() {
     let key = concat!(env!("CARGO_MANIFEST_DIR"), "/member/src/auth/jwt/testdata/p256.pem");
     let flag = format!("--auth-token=jwt,sign-method=ES256,priv-key={key},ttl=1h");
     let server = Server::start("users_jwt", &[&flag, "--bcrypt-cost=4"]).await;
@@ -305,7 +305,7 @@ async fn signed_tokens_end_with_a_change_of_users() {
 }
 
 #[tokio::test]
-async fn no_password_and_no_token_is_written_down() {
+async fn no_password_or_token_is_logged_and_no_password_is_stored() {
     let mut server =
         Server::start("users_secrets", &["--bcrypt-cost=4", "--log-level=debug"]).await;
     let channel = server.channel().await;

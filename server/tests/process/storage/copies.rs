@@ -1,4 +1,4 @@
-//! Tests of members that start from copies of their files, and of losses that look like copies.
+//! Tests of members that start from copies of their files, and of data losses that look like such copies.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,6 @@ type Backup = BTreeMap<PathBuf, Vec<u8>>;
 
 const ACCEPT: &str = "--accept-copy=";
 
-/// Puts the keys with these numbers.
 async fn write(kv: &mut KvClient, keys: std::ops::Range<u32>) {
     for nth in keys {
         kv.put(put(&format!("key-{nth:03}"), "value")).await.expect("is put");
@@ -45,19 +44,19 @@ fn unpack(backup: &Backup, is_in_place: bool) {
     }
 }
 
-/// Lets a backup end with the witness that the member has now.
+/// Adds the member's current `wal/end`, which names the log's durable end, to a backup.
 fn add_witness(backup: &mut Backup, member: &Path) {
     let witness = member.join("wal/end");
     backup.insert(witness.clone(), fs::read(witness).expect("is read"));
 }
 
-/// A member with 20 keys, and a copy with the segments of 10 keys and the witness of all.
+/// A member with 20 keys, and a copy whose segments have 10 keys but whose `wal/end` covers all 20.
 async fn copied_while_running(name: &str) -> (Server, Backup) {
     let mut server = Server::start(name, &[]).await;
     write(&mut server.kv().await, 0..10).await;
     let mut backup = files(&server.layout.member_dir(0));
     write(&mut server.kv().await, 10..20).await;
-    // A start writes the witness.
+    // A start writes the file `wal/end`.
     server.kill();
     server.restart().await;
     server.kill();
@@ -91,7 +90,7 @@ async fn the_copy_of_a_running_member_starts_and_names_its_revision() {
 }
 
 #[tokio::test]
-async fn a_log_that_lacks_its_end_in_the_same_files_needs_the_operators_consent() {
+async fn a_log_that_lost_its_end_in_place_starts_only_with_the_operators_flag() {
     let (mut server, backup) = copied_while_running("copy-consent").await;
     unpack(&backup, true);
     let said = server.refuses();
@@ -160,7 +159,7 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
     write(&mut server.kv().await, 0..150).await;
     server.kill();
     let (whole, data_dir) = (files(&server.layout.member_dir(0)), text(&server.layout.data_dir(0)));
-    // The segment's directory lists the batch of the first key, and not that of the second.
+    // The directory inside the segment lists the batch of the first key, but not that of the second.
     for (key, outcome) in
         [(b"key-005", "a start is refused"), (b"key-145", "`util salvage` can save")]
     {

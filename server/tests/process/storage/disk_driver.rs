@@ -42,9 +42,9 @@ async fn each_driver_goes_on_where_the_other_stopped() {
     }
 }
 
-/// io_uring fails its test, because the file for it cannot be made.
+/// The start's probe of io_uring fails, because the file for the probe cannot be created.
 #[tokio::test]
-async fn without_a_working_ring_there_is_the_pool() {
+async fn without_a_working_io_uring_the_thread_pool_is_used() {
     let mut server = Server::start("no-ring", &[]).await;
     server.kill();
     let in_the_way = server.layout.member_dir(0).join("probe");

@@ -38,8 +38,8 @@ async fn with_damaged_value(name: &str, size: usize) -> Cluster {
     cluster
 }
 
-/// One stream with these watchers of all keys, by their start revisions and whether they want
-/// previous values. Their ids count from 0.
+/// Opens one stream with watchers of all keys. Each is given as its start revision, and whether it
+/// wants previous values. Their ids count from 0.
 async fn watch(channel: Channel, watchers: &[(i64, bool)]) -> Streaming<pb::WatchResponse> {
     let create = |&(start_revision, prev_kv): &(i64, bool)| {
         let (key, range_end) = ("key-".into(), "key.".into());
@@ -66,7 +66,6 @@ async fn next(responses: &mut Streaming<pb::WatchResponse>) -> pb::WatchResponse
     responses.message().await.expect("the stream goes on").expect("it has no end")
 }
 
-/// The bytes of a snapshot.
 async fn save(channel: Channel) -> Result<Vec<u8>, Status> {
     let pieces = MaintenanceClient::new(channel).snapshot(pb::SnapshotRequest::default()).await?;
     let (mut pieces, mut file) = (pieces.into_inner(), Vec::new());
@@ -85,7 +84,7 @@ async fn backups_hashes_and_watches_wait_for_the_repair() {
         hashed.expect("it waits").into_inner().hash
     };
     let wanted = hash_kv(cluster.channel(1).await).await;
-    // The only good copy is out of reach until the damage is found.
+    // The only good copy of the value is unreachable until the damage is found.
     cluster.signal(1, Signal::STOP).expect("it runs");
     let mut responses = watch(channel.clone(), &[(2, false)]).await;
     // One backup more than there are threads for them.
@@ -118,7 +117,7 @@ async fn a_value_that_stays_damaged_cancels_only_the_watchers_that_need_it() {
     let cluster = with_damaged_value("stays-damaged", 1).await;
     let channel = cluster.channel(0).await;
     let backup = tokio::spawn(save(channel.clone()));
-    // Watcher 1 needs the damaged value as history, and watcher 2 as a previous value.
+    // Watcher 1 needs the damaged value for a past event, and watcher 2 as a previous value.
     let mut responses = watch(channel.clone(), &[(0, false), (2, false), (0, true)]).await;
     let mut kv = KvClient::new(channel);
     kv.put(put("key-0", "new")).await.expect("it is put");

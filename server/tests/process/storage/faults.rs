@@ -18,8 +18,8 @@ const BLOCK: usize = 4096;
 /// The first bytes of every batch.
 const BATCH: &[u8] = b"HFWB";
 
-/// A member that was killed after 40 acknowledged puts. The pause before that is long enough for a
-/// seal of its log.
+/// A member that was killed after 40 acknowledged puts. It had time to write a seal (a batch that
+/// proves the earlier ones durable).
 async fn killed(name: &str) -> Server {
     let mut server = Server::start(name, &[]).await;
     let mut kv = server.kv().await;
@@ -55,8 +55,8 @@ fn batches(server: &Server) -> (PathBuf, Vec<usize>) {
     panic!("no segment has batches");
 }
 
-/// Whether there is a header. A header contains the number of its own block (FORMAT.md), and a
-/// descriptor is a copy of a header elsewhere.
+/// Whether a batch header is at `at`. A header contains the number of its own block (FORMAT.md),
+/// unlike a descriptor, which is a copy of a header elsewhere.
 fn is_header(bytes: &[u8], at: usize) -> bool {
     let block = bytes[at + 28..at + 32].try_into().expect("4 bytes");
     u32::from_le_bytes(block) as usize * BLOCK == at
@@ -69,7 +69,7 @@ fn place(server: &Server, segment: &Path) -> String {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_what_was_durable_is_refused() {
+async fn a_log_with_a_flipped_bit_in_a_durable_batch_is_refused() {
     let mut server = killed("rot").await;
     let (segment, batches) = batches(&server);
     let at = batches[batches.len() / 2];
@@ -100,7 +100,8 @@ async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
     let mut server = killed("lost").await;
     let (segment, batches) = batches(&server);
     let (place, whole) = (place(&server, &segment), fs::read(&segment).expect("is read"));
-    // The last batch is the seal. The one before it has the last put.
+    // The last batch is the seal, which only marks earlier batches as durable. The one before it
+    // has the last put.
     for kept in [0, batches[batches.len() - 2]] {
         let mut bytes = whole.clone();
         bytes[kept..].fill(0);
@@ -133,7 +134,7 @@ async fn after_an_orderly_stop_the_loss_of_the_last_write_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_torn_last_batch_is_cut_loudly() {
+async fn a_torn_last_batch_is_cut_off_and_reported() {
     let mut server = killed("torn").await;
     let (segment, batches) = batches(&server);
     let last = *batches.last().expect("there are batches");
@@ -146,7 +147,7 @@ async fn a_torn_last_batch_is_cut_loudly() {
 }
 
 #[tokio::test]
-async fn a_directory_has_one_user() {
+async fn a_second_process_waits_for_a_data_directory_that_is_in_use() {
     let mut server = Server::start("one-user", &[]).await;
     let data = server.layout.data_dir(0).display().to_string();
     let mut second = Cluster::with_flags("one-user-second", 1, &["--data-dir", &data]);
@@ -162,7 +163,7 @@ async fn a_directory_has_one_user() {
 }
 
 #[tokio::test]
-async fn a_killed_member_is_followed_by_the_next_at_once() {
+async fn a_member_can_restart_right_after_a_kill() {
     let mut server = Server::start("at-once", &[]).await;
     for round in 0..10 {
         server.kv().await.put(put("a", &round.to_string())).await.expect("is put");
@@ -200,7 +201,7 @@ async fn a_directory_of_another_member_is_refused() {
 }
 
 #[tokio::test]
-async fn a_member_of_an_existing_cluster_does_not_start_over() {
+async fn an_empty_member_with_the_cluster_state_existing_founds_no_cluster() {
     let mut server = Server::prepare("existing", &["--initial-cluster-state=existing"]);
     let data = server.layout.data_dir(0).display().to_string();
     has_all(

@@ -53,7 +53,7 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     let unread = waiting.try_read(&mut [0]).expect_err("a connection without a call gets no byte");
     assert_eq!(unread.kind(), io::ErrorKind::WouldBlock);
 
-    // The full member refuses a login, which says nothing about the password.
+    // The member with the full disk refuses a login, which must not be taken for a wrong password.
     has_all(&ctl(0, &["user", "add", "root:secret"]), &["created"]);
     has_all(&ctl(0, &["auth", "enable"]), &["Enabled"]);
     let both = format!("--endpoints={},{}", cluster.client_url(2), cluster.client_url(0));

@@ -63,7 +63,7 @@ async fn backup(server: &mut Server) -> String {
     file
 }
 
-/// Restores beside the data directory, and moves `member` in.
+/// Restores into another folder, and moves its `member` into the data directory.
 fn move_in(server: &Server, source: &str, flags: &[&str]) {
     let staging = server.layout.dir.join("staging");
     util(&[&["snapshot", "restore", source, "--data-dir", &text(&staging)], flags].concat());
@@ -79,7 +79,7 @@ fn with_wal_dir(name: &str) -> Server {
 }
 
 #[tokio::test]
-async fn moving_member_in_restores_and_deleting_it_resets() {
+async fn moving_the_member_folder_in_restores_and_deleting_it_resets() {
     for mut server in [Server::prepare("runbook", &[]), with_wal_dir("runbook-wal-dir")] {
         let snapshot = backup(&mut server).await;
         move_in(&server, &snapshot, &[]);
@@ -148,7 +148,7 @@ async fn the_directory_of_an_earlier_release_is_migrated() {
 }
 
 #[tokio::test]
-async fn a_backup_from_before_the_upgrade_is_not_passed_over() {
+async fn files_put_back_from_before_the_upgrade_are_not_silently_ignored() {
     let mut server = Server::prepare("earlier-backup", &[]);
     let side = server.layout.data_dir(0).join("holdfast");
     unpack("side-folder", &side);
@@ -160,7 +160,7 @@ async fn a_backup_from_before_the_upgrade_is_not_passed_over() {
 }
 
 #[tokio::test]
-async fn a_restore_into_the_directory_of_an_earlier_release_counts() {
+async fn a_restore_into_the_directory_of_an_earlier_release_takes_effect() {
     let snapshot = &mut Server::prepare("earlier-source", &[]);
     let snapshot = backup(snapshot).await;
     for is_by_etcd in [false, true] {
@@ -178,7 +178,7 @@ async fn a_restore_into_the_directory_of_an_earlier_release_counts() {
 }
 
 #[tokio::test]
-async fn each_restore_of_etcd_counts_once_and_its_files_may_be_deleted() {
+async fn each_restore_of_etcd_takes_effect_once_and_its_files_may_be_deleted() {
     for mut server in [Server::prepare("by-etcd", &[]), with_wal_dir("by-etcd-wal-dir")] {
         let member = server.layout.member_dir(0);
         assert_eq!(state(&mut server).await, "");
@@ -268,7 +268,7 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
 #[tokio::test]
 async fn a_restore_tells_the_time_of_a_change_that_is_in_the_checkpoint() {
     let mut server = Server::start("rescue-time", &[]).await;
-    // A member that stops makes a checkpoint from 1 MiB of log on.
+    // A stopping member makes a checkpoint if it has at least 1 MiB of log.
     for _ in 0..12 {
         ctl(&server, &["put", "state", &"x".repeat(100_000)]);
     }

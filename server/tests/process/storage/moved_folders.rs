@@ -32,7 +32,7 @@ fn state(server: &Server) -> String {
 }
 
 #[tokio::test]
-async fn a_restore_that_is_moved_in_under_a_running_member_stays_whole_and_so_does_the_member() {
+async fn moving_a_restore_in_under_a_running_member_damages_neither() {
     let mut server = Server::start("swapped-folder", &["--snapshot-count=2"]).await;
     let [backup, staging, aside] =
         ["backup.db", "staging", "aside"].map(|name| server.layout.dir.join(name));
@@ -70,7 +70,7 @@ async fn a_restore_that_is_moved_in_under_a_running_member_stays_whole_and_so_do
 }
 
 #[tokio::test]
-async fn a_member_serves_only_while_all_its_folders_have_their_paths() {
+async fn a_member_serves_only_while_none_of_its_folders_is_moved_away() {
     let mut server = Server::prepare("moved-folders", &["--snapshot-count=2"]);
     let (log, aside) = (server.layout.dir.join("log"), server.layout.dir.join("aside"));
     server.layout.flags.push(format!("--wal-dir={}", log.display()));
@@ -95,7 +95,7 @@ async fn a_member_serves_only_while_all_its_folders_have_their_paths() {
 }
 
 #[tokio::test]
-async fn a_fence_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fence() {
+async fn fencing_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fencing() {
     let mut server = Server::start("fenced-lock", &[]).await;
     let mut locks = lpb::LockClient::new(server.channel().await);
     let door = || lpb::LockRequest { name: "door".into(), lease: 0 };
@@ -106,7 +106,7 @@ async fn a_fence_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fen
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     rename_file(&server.layout.member_dir(0), &server.layout.dir.join("aside")).expect("is moved");
-    // The call has written its key, so a client must not take it for one that can be repeated.
+    // The lock call has already written its key, so the error must not suggest that a retry is safe.
     refused(waiting.await.expect("no panic"), Code::Unavailable, "etcdserver: server stopped");
     refuses_writes(&mut server).await;
 

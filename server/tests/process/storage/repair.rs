@@ -85,7 +85,8 @@ impl Damaged {
     async fn survives(&mut self, case: Case) -> Option<bool> {
         let (kind, damage, leads, stops) = case;
         self.write().await;
-        // A member must know that its last write is durable, and no torn one.
+        // Gives the member time to record that its last write is durable, so that damage is not
+        // taken for a torn write.
         tokio::time::sleep(Duration::from_millis(1_200)).await;
         let at = (self.cluster.leader().await.expect("one leads") + usize::from(!leads)) % 3;
         let seen = self.cluster.layout.log_text(at).len();

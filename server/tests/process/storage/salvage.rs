@@ -86,14 +86,15 @@ impl Lone {
         self.server.restart().await;
     }
 
-    /// Kills the member when it has noted that its last write is durable, and no torn one.
+    /// Kills the member after it has recorded that its last write is durable, so that damage is not
+    /// taken for a torn write.
     async fn kill(&mut self) {
         tokio::time::sleep(Duration::from_millis(1_200)).await;
         self.server.kill();
     }
 
-    /// A page file, change files, several value files, and entries after the checkpoint. The member
-    /// is a restored one, so its log does not begin with the first entry.
+    /// A member with a page file of the key index, change files, several value files, and entries
+    /// after the checkpoint. It was restored, so its log does not begin with the first entry.
     async fn with_history(name: &str) -> Lone {
         let mut lone = Lone::start(name, &[]).await;
         let empty = text(&lone.server.layout.dir.join("empty.db"));
@@ -118,7 +119,8 @@ impl Lone {
         lone.put(keys("log", 5..10), "late").await;
         ctl(&lone.server, &["put", "log-000", "--ignore-value"]);
         lone.kill().await;
-        // Each case reads all files four times, so the spare segment and the reserve go.
+        // Removes the unused segment and the reserve file for speed, because each case reads all
+        // files four times.
         let mut segments = lone.server.segments();
         for file in segments.split_off(1).into_iter().chain(lone.files("reserve")) {
             fs::remove_file(file).expect("is removed");
@@ -147,7 +149,7 @@ impl Lone {
         found.unwrap_or_else(|| panic!("no {ending} has {wanted}"))
     }
 
-    /// The same for the random part of a key's newest value.
+    /// Like `find`, for the random part of a key's newest value.
     fn value(&self, ending: &str, key: &str) -> (PathBuf, usize) {
         let value = &self.pairs[key];
         self.find(ending, &value[value.len() - 40..value.len() - 28])
@@ -218,7 +220,7 @@ impl Damage {
         }
     }
 
-    /// Returns the former content of the file.
+    /// Applies the damage. Returns the file's previous content.
     fn inflict(&self) -> Vec<u8> {
         let before = fs::read(self.file()).expect("is read");
         let mut bytes = before.clone();
@@ -244,7 +246,8 @@ struct Outcome {
 }
 
 impl Outcome {
-    /// Asserts the exit codes, and that the snapshot has no stale value and the report every other key.
+    /// Asserts the exit codes, that the snapshot has no stale value, and that the report lists
+    /// every key that the snapshot lacks.
     fn is(&self, codes: (i32, i32), check: &[&str], salvage: &[&str]) -> &BTreeSet<String> {
         assert_eq!((self.check.0, self.salvage.0), codes, "{}{}", self.check.1, self.salvage.1);
         has_all(&self.check.1, check);
@@ -308,7 +311,7 @@ async fn damaged_values_cost_only_their_keys() {
     has_all(&ctl(&restored, &["user", "list"]), &["alice"]);
 }
 
-/// The steps of TROUBLESHOOTING.md for a value of which no copy is left.
+/// Follows the steps of TROUBLESHOOTING.md for a value of which no copy is left.
 #[tokio::test]
 async fn a_member_heals_when_its_lost_keys_are_written_again() {
     let mut lone = Lone::with_history("salvage-rewrite").await;
@@ -415,9 +418,9 @@ async fn a_log_with_all_entries_makes_up_for_the_whole_checkpoint() {
     assert!(outcome.is((3, 0), &["data/superblock"], &["revision 12, 9 keys"]).is_empty());
 }
 
-/// A file in place of a folder causes such an error for root, too.
+/// A file in place of a folder causes an I/O error that is not damage, even for root.
 #[tokio::test]
-async fn an_error_that_is_no_damage_brings_no_advice_for_damage() {
+async fn an_io_error_that_is_not_damage_gets_no_advice_about_damage() {
     let mut lone = Lone::start("salvage-obstacle", &[]).await;
     lone.put(keys("key", 0..1), "kept").await;
     lone.server.stop().await;
@@ -441,7 +444,7 @@ async fn an_error_that_is_no_damage_brings_no_advice_for_damage() {
 }
 
 #[tokio::test]
-async fn other_paths_are_explained() {
+async fn check_and_salvage_explain_why_a_path_is_unsuitable() {
     let (server, place) = (Server::start("salvage-paths", &[]).await, scratch("salvage-places"));
     let [etcd, earlier] = ["etcd", "earlier"].map(|name| place.path().join(name));
     unpack("restored-by-etcd/alone", &etcd.join("member"));
@@ -466,6 +469,6 @@ async fn other_paths_are_explained() {
     has_all(&run_util(&["salvage", &dir, "-o", &format!("{dir}/a.db")]).1, &["must not change"]);
     has_all(&util(&["salvage", &dir, "-o", &output]), &["revision 3, 2 keys", "nothing is lost"]);
     has_all(&run_util(&["salvage", &dir, "-o", &output]).1, &["exists already"]);
-    // The abbreviation is older than the command `salvage`.
+    // `s` must abbreviate `snapshot`, although `salvage` begins with it, too.
     has_all(&util(&["s", "status", &output]), &[", 3, 2, "]);
 }

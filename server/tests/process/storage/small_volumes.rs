@@ -91,7 +91,7 @@ async fn a_cluster_on_64_mib_takes_writes_across_kills() {
     cluster.wait_until_ready().await.expect("they answer");
     let leader = cluster.leader().await.expect("one leads");
     let (mut kv, follower) = (KvClient::new(cluster.channel(leader).await), (leader + 1) % 3);
-    // Each life of the follower is shorter than the log that it may keep.
+    // Between two kills, the follower gets less log than it is allowed to keep.
     for bytes in [1_500_000, 100_000].repeat(7) {
         churn(&mut kv, bytes, 1).await;
         cluster.kill(follower);
@@ -166,7 +166,7 @@ async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_ever
     for name in ["data/superblock", "wal/end"] {
         fs::remove_file(member.join(name)).expect("is removed");
     }
-    // One MiB is missing for a second copy.
+    // The volume is one MiB too small for a second copy of the files.
     let mebibytes = (2 * (bytes_in(&member.join("data")) + bytes_in(&member.join("wal")))) >> 20;
     let size = format!("remount,size={}m", mebibytes - 1);
     assert!(
@@ -188,7 +188,7 @@ fn bytes_in(folder: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn the_log_follows_its_own_volume() {
+async fn the_log_adapts_to_the_size_of_its_own_volume() {
     let mut server = Server::prepare("small-log", &[]);
     let log = server.layout.data_dir(0).with_extension("wal");
     let Some(_small) = Small::mount(&log, 64) else { return skipped(MAY_NOT_MOUNT) };

@@ -1,7 +1,7 @@
 //! Tests the metrics of a working cluster: everything that etcd's alerts and dashboards use, and
 //! every name in docs/monitoring/METRICS.md with its type, labels and buckets.
 //!
-//! A test that has three members anyway calls [`load`] and [`check`].
+//! Another test, which has three members anyway, calls [`load`] and [`check`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -110,7 +110,7 @@ pub async fn load(channels: &[Channel], ports: &[u16]) {
     }
 }
 
-/// Checks the pages of all members.
+/// Checks the metrics text of each member.
 pub fn check(ports: &[u16]) {
     for port in ports {
         let page = Page::of(*port);
@@ -184,8 +184,8 @@ impl Page {
         (labels, bounds)
     }
 
-    /// Checks that the page has all metrics that a file of the manual uses, except for those of
-    /// members with TLS or an archive.
+    /// Checks that the metrics text has all metrics that a file of the manual uses, except for
+    /// those of members with TLS or an archive.
     fn has_all_of(&self, file: &str) {
         let text = manual(file);
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');

@@ -61,7 +61,7 @@ async fn a_profile_names_what_a_member_is_busy_with() {
 }
 
 #[tokio::test]
-async fn profiles_are_for_those_who_want_them() {
+async fn profiles_are_served_only_if_they_are_enabled() {
     let server = Server::start("profile-pages", &["--enable-pprof"]).await;
     let port = server.layout.ports[0].0;
     for (path, status, text) in [

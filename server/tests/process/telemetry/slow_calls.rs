@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Server, delete, get, put, range};
 
-/// The first log line with this message and this text. The call is repeated until there is one,
-/// because a starting member may have used up the log lines of a second.
+/// Returns the first log line with this message and this text. The call is repeated until there is
+/// one, because a starting member may have reached its limit of such lines per second.
 async fn line(server: &Server, message: &str, text: &str, call: impl AsyncFn()) -> Value {
     let message = format!(r#""msg":"{message}""#);
     let start = Instant::now();
@@ -25,7 +25,7 @@ async fn line(server: &Server, message: &str, text: &str, call: impl AsyncFn()) 
     }
 }
 
-/// The keys of a log line, except for those of every line.
+/// The keys of a log line, except for those that every line has.
 fn keys(line: &Value) -> Vec<&str> {
     let others = ["level", "ts", "caller", "msg", "left_out"];
     let keys = line.as_object().expect("an object").keys().map(String::as_str);

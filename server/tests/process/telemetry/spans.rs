@@ -13,7 +13,6 @@ use tonic::Request;
 
 use crate::rig::{Server, get, put};
 
-/// The longest wait for something that should happen by itself.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Receives spans as a collector does, and passes them to the test.

@@ -1,4 +1,4 @@
-//! Tests of `ctl top`, and with it of the report of the load that the console shows, too.
+//! Tests of `ctl top`. They also cover the load report that the console shows.
 
 use std::time::{Duration, Instant};
 

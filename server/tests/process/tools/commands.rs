@@ -31,7 +31,7 @@ fn ctl(server: &Server, args: &[&str], input: &str) -> (Option<i32>, String, Str
 }
 
 #[tokio::test]
-async fn ctl_tells_what_a_member_refuses() {
+async fn ctl_prints_the_refusals_of_a_member() {
     let server = Server::start("ctl", &[]).await;
     let many: String = (0..129).map(|at| format!("put k{at} v\n")).collect();
     let refusals: [(&[&str], &str, &str); 9] = [
@@ -64,7 +64,7 @@ async fn ctl_tells_what_a_member_refuses() {
 }
 
 #[tokio::test]
-async fn ctl_looks_after_a_member() {
+async fn ctl_runs_the_maintenance_commands() {
     let server = Server::start("ctl-maintenance", &[]).await;
     let url = server.layout.client_url(0);
     let nothing = (Some(0), String::new(), String::new());
@@ -156,7 +156,7 @@ async fn ctl_leads_until_a_signal_and_resigns() {
 }
 
 #[tokio::test]
-async fn ctl_looks_after_users_and_roles() {
+async fn ctl_manages_users_and_roles() {
     let server = Server::start("ctl_users", &["--bcrypt-cost=4"]).await;
     let done = |args: &[&str], printed: &str| done(&server, args, printed);
     let fails = |args: &[&str], code: i32, sentence: &str| fails(&server, args, code, sentence);
@@ -197,7 +197,8 @@ async fn ctl_looks_after_users_and_roles() {
     ctl_logs_in(&server);
 }
 
-/// The second half. Authentication is on, and bob may read and write keys that begin with k.
+/// The second half of the test of users and roles. Authentication is on, and bob may read and write
+/// keys that begin with k.
 fn ctl_logs_in(server: &Server) {
     let as_root = ["--user", "root:r"];
     let done = |args: &[&str], printed: &str| done(server, args, printed);
@@ -256,7 +257,7 @@ fn fails(server: &Server, args: &[&str], code: i32, sentence: &str) {
 }
 
 #[tokio::test]
-async fn ctl_check_puts_and_takes_back() {
+async fn ctl_check_writes_its_keys_and_deletes_them_again() {
     let server = Server::start("ctl-check", &[]).await;
     let url = server.layout.client_url(0);
     let (code, said, why) = ctl(&server, &["check", "perf", "--load", "xs"], "");
@@ -316,7 +317,7 @@ async fn ctl_finds_its_endpoints_by_dns() {
 }
 
 #[tokio::test]
-async fn ctl_checks_at_a_rate() {
+async fn ctl_check_perf_keeps_to_its_rate_limit() {
     let server = Server::start("ctl-rate", &[]).await;
     let line = ["--endpoints", &server.layout.client_url(0), "check", "perf"];
     let line = line.map(|word| word.as_bytes().to_vec());
@@ -335,7 +336,7 @@ async fn ctl_checks_at_a_rate() {
 }
 
 #[tokio::test]
-async fn ctl_get_takes_pieces() {
+async fn ctl_get_prints_the_same_with_and_without_stream() {
     let server = Server::start("ctl-stream", &[]).await;
     let puts: String = (0..100).map(|at| format!("put k{at:03} {at}\n")).collect();
     ctl(&server, &["txn"], &format!("\n{puts}\n\n"));

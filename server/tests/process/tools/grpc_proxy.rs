@@ -25,7 +25,6 @@ use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Starts a proxy in front of a member.
 async fn started(name: &str, server: &Server, flags: &[&str]) -> Proxy {
     let mut proxy = Proxy::prepare(name);
     let url = server.layout.client_url(0);
@@ -40,7 +39,7 @@ fn ctl(proxy: &Proxy, args: &[&str]) -> (String, bool) {
     (said, well)
 }
 
-/// Repeats that until the output contains `text`.
+/// Runs `holdfast ctl` through a proxy until the output contains `text`.
 fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
     let start = Instant::now();
     loop {
@@ -54,7 +53,7 @@ fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
 }
 
 #[tokio::test]
-async fn clients_see_their_part_of_the_keys() {
+async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
     let server = Server::start("proxy-space", &[]).await;
     let mut proxy = started("proxy-space-front", &server, &["--namespace=app/"]).await;
     let ok = |args: &[&str], expected: &str| {
@@ -172,8 +171,8 @@ async fn the_log_names_the_endpoints_that_the_members_have_told() {
     proxy.cluster.says(0, &line).await;
 }
 
-/// A client of Kubernetes wants to be told if there is no leader. A broken connection that is
-/// replaced does not count as that, however quiet it was before.
+/// A client of Kubernetes wants an error if there is no leader. A broken connection that the proxy
+/// replaces must not cause that error, however long it was idle.
 #[tokio::test]
 async fn a_quiet_watch_does_not_notice_a_new_connection() {
     let server = Server::start("proxy-quiet", &[]).await;
@@ -232,7 +231,7 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
 }
 
 #[tokio::test]
-async fn a_member_decides_on_each_new_watch() {
+async fn a_member_checks_the_permission_for_each_new_watch_at_the_proxy() {
     let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
     let proxy = started("proxy-decides-front", &server, &[]).await;
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
@@ -251,7 +250,7 @@ async fn a_member_decides_on_each_new_watch() {
 }
 
 #[tokio::test]
-async fn new_watches_pass_over_a_member_that_is_silent() {
+async fn new_watches_skip_a_member_that_is_silent() {
     // Without transactions, the proxy checks the permission with a read.
     let server = Server::start("proxy-silent", &["--max-txn-ops=0"]).await;
     let frozen = Server::start("proxy-silent-frozen", &["--max-txn-ops=0"]).await;
@@ -343,7 +342,7 @@ async fn many_renewals_at_once_are_all_answered() {
 }
 
 #[tokio::test]
-async fn users_and_leases_are_the_cluster_s() {
+async fn the_proxy_passes_logins_and_leases_through_to_the_cluster() {
     let server = Server::start("proxy-users", &[]).await;
     let proxy = started("proxy-users-front", &server, &[]).await;
     let (granted, well) = ctl(&proxy, &["lease", "grant", "100"]);
@@ -405,8 +404,9 @@ async fn proxies_know_each_other_and_speak_tls() {
     has_all(&said, &["cert has non empty Common Name (front)"]);
 }
 
-/// etcd 3.7.1 and its proxy never send trailers within a message, which Go's client would report as
-/// `unexpected EOF`. They reset a running call with CANCEL, which it reports as DeadlineExceeded.
+/// etcd 3.7.1 and its proxy never send trailers in the middle of a message, which Go's client would
+/// report as `unexpected EOF`. They reset a running call with CANCEL, which that client reports as
+/// DeadlineExceeded.
 #[tokio::test]
 async fn a_deadline_within_an_answer_resets_its_stream() {
     let server = Server::start("proxy-cut", &[]).await;
@@ -425,7 +425,7 @@ async fn a_deadline_within_an_answer_resets_its_stream() {
             let (response, mut body) = client.send_request(request, false).expect("it is open");
             body.send_data(b"\0\0\0\0\x03\x0a\x01a"[..].into(), true).expect("it is open");
             let mut answer = response.await.expect("the head comes").into_body();
-            // The window is never enlarged, so only 64 KiB arrive.
+            // The flow-control window is never enlarged, so only 64 KiB arrive.
             let mut has_begun = false;
             while let Some(data) = answer.data().await {
                 match data {

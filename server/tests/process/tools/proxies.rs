@@ -14,9 +14,8 @@ use crate::rig::{Cluster, Server, binary, get, has_all, put, run};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// A proxy with a port and a directory of its own.
 pub struct Proxy {
-    /// A cluster of one place, in which the proxy runs instead of a member.
+    /// A harness cluster of size one, in which the proxy runs instead of a member.
     pub cluster: Cluster,
 }
 
@@ -56,7 +55,7 @@ impl Proxy {
         kv.range(get("ready")).await.ok().map(|_| kv)
     }
 
-    /// The same, with a wait until a member can be reached.
+    /// Like `try_kv`, but waits until a member can be reached.
     pub async fn kv(&self) -> KvClient {
         let start = Instant::now();
         loop {
@@ -95,7 +94,7 @@ async fn a_gateway_leads_to_a_member_that_is_up() {
 }
 
 #[tokio::test]
-async fn a_gateway_passes_over_a_member_with_tls_that_is_not_ready() {
+async fn a_gateway_skips_a_member_with_tls_that_is_not_ready() {
     let mut lonely = Cluster::prepare("gateway-lonely", 2);
     let mut healthy = Server::prepare("gateway-ready", &[]);
     for layout in [&mut lonely.layout, &mut healthy.layout] {
@@ -112,12 +111,12 @@ async fn a_gateway_passes_over_a_member_with_tls_that_is_not_ready() {
     gateway.cluster.says(0, "ready to proxy client requests").await;
     let url = format!("--endpoints=https://{}", gateway.address());
     let is_served = || run("ctl", &[&url, "--insecure-skip-tls-verify", "put", "a", "1"]).0;
-    // The members take turns. On busy cores the healthy one may answer too late for a call.
+    // The gateway picks members round-robin. On busy cores the healthy one may answer too late for a call.
     assert!((0..4).any(|_| is_served() && is_served()), "every second call fails");
 }
 
 #[tokio::test]
-async fn a_gateway_passes_over_a_member_that_serves_no_clients() {
+async fn a_gateway_skips_a_member_that_serves_no_clients() {
     let mut servers = ["gateway-fenced", "gateway-healthy"].map(|name| Server::prepare(name, &[]));
     for server in &mut servers {
         let address = server.layout.client_address(0);
@@ -137,7 +136,7 @@ async fn a_gateway_passes_over_a_member_that_serves_no_clients() {
         let url = format!("--endpoints={scheme}://{}", gateway.address());
         run("ctl", &[&url, "--insecure-skip-tls-verify", "put", "a", "1"]).1
     };
-    // The members take turns. On busy cores the healthy one may answer too late for a call.
+    // The gateway picks members round-robin. On busy cores the healthy one may answer too late for a call.
     for scheme in ["http", "https"] {
         let served = (0..8).filter(|_| put_through(scheme).contains("OK")).count();
         assert!(served > 4, "{served} of 8 calls over {scheme}");

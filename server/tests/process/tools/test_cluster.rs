@@ -51,14 +51,14 @@ impl Run {
 }
 
 #[test]
-fn the_command_has_the_endpoints_the_output_and_the_exit_code() {
+fn the_command_gets_the_endpoints_and_its_output_and_exit_code_are_passed_on() {
     let script = r#""$holdfast" ctl member list | grep -c "${ETCD_ENDPOINTS##*,}"; exit 7"#;
     let (code, output, errors) = Run::start(&["--", "sh", "-c", script]).end();
     assert_eq!((code, &*output), (Some(7), "1\n"), "{errors}");
 }
 
 #[test]
-fn mistakes_are_named() {
+fn usage_mistakes_are_explained() {
     let mistakes: [(&[&str], i32, &str); 4] = [
         (&["--", "no-such-program"], 127, "cannot run \"no-such-program\""),
         (&["--seed", "1"], 2, "--faults"),
@@ -91,7 +91,7 @@ fn lost_answers_are_printed_and_reach_the_command() {
 }
 
 #[test]
-fn a_setting_of_members_is_refused() {
+fn an_environment_variable_that_configures_members_is_refused() {
     let run = |name| {
         let mut command = Command::new(binary());
         command.args(["test-cluster", "--faults", "true"]).env(name, "true");

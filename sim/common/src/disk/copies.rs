@@ -7,7 +7,7 @@ use holdfast_storage::disk::FileName;
 use super::{File, SimDisk, State};
 
 impl State {
-    /// Whether a tool has written this value file, or may have left it out of its copy.
+    /// Whether a backup tool has written this value file, or may have left it out of its copy.
     pub(super) fn is_work_of_tool(&self, file: &FileName) -> bool {
         let is_left_out = !self.unpacked.is_empty() && !self.names.contains_key(file);
         file.name().ends_with(".values") && (is_left_out || self.unpacked.contains(file))

@@ -52,7 +52,6 @@ impl Damage {
     ];
 }
 
-/// The state of a damaged sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     /// It has bytes that no member has ever written.
@@ -64,7 +63,8 @@ pub(super) enum Mark {
 }
 
 impl super::State {
-    /// The contents come first, because checkers ask after each turn, and splitting names is slow.
+    /// Whether a file matches both predicates. Tests the contents first, because checkers ask after
+    /// each turn, and parsing names is slow.
     fn has_file(
         &self,
         is_so: impl Fn(&File) -> bool,
@@ -118,8 +118,8 @@ impl SimDisk {
         }
     }
 
-    /// Gives the block with the byte `at` the content that it has in `earlier`, an older content of the
-    /// same file.
+    /// Reverts the block that contains byte `at` to its content in `earlier`, an older version of
+    /// the same file.
     pub fn bring_back(&self, name: &FileName, at: usize, earlier: &[u8]) {
         self.damage(name, at, Damage::Stale);
         let start = at / BLOCK * BLOCK;
@@ -152,7 +152,7 @@ impl SimDisk {
         std::mem::take(&mut self.lock().has_failed_read)
     }
 
-    /// The sectors that were to fail once can be read from now on.
+    /// Makes the sectors readable again that were set to fail once.
     #[doc(hidden)]
     pub fn end_transient_errors(&self) {
         for file in self.lock().files.values_mut() {
@@ -160,7 +160,6 @@ impl SimDisk {
         }
     }
 
-    /// Whether any file has ever been damaged.
     #[doc(hidden)]
     pub fn has_had_damage(&self) -> bool {
         !self.lock().damaged.is_empty()
@@ -211,7 +210,8 @@ impl SimDisk {
         self.has_lost_file(|state, name| name.folder() == "wal" && !state.replaced.contains(name))
     }
 
-    /// The process reports a repair at this place. If that is untrue, a later fault loses a write.
+    /// Records that the process has reported a repair at this place. If the report is false, a
+    /// later fault loses a write.
     #[doc(hidden)]
     pub fn note_repair(&self, place: &str) {
         let mut state = self.lock();
@@ -232,12 +232,12 @@ impl SimDisk {
         self.lock().unlinked.iter().any(|name| name.name().ends_with(".values"))
     }
 
-    /// Whether a file exists, and has no damage.
     pub fn is_whole(&self, name: &FileName) -> bool {
         self.lock().file(name).is_ok_and(|file| file.marks.is_empty())
     }
 
-    /// A file that has invented bytes, if `data` has the same bytes at the same offset.
+    /// Finds a file that damage has filled with invented bytes, and whose bytes at `offset` equal
+    /// those of `data`.
     pub fn source_of_damage(&self, offset: u64, data: &[u8]) -> Option<FileName> {
         let state = self.lock();
         let has_it = |file: &File| {

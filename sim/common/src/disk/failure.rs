@@ -31,7 +31,7 @@ pub enum Failure {
 #[derive(Default)]
 pub(super) struct Failures {
     armed: Option<Failure>,
-    /// The times that a failure has had an effect.
+    /// How often a failure has had an effect.
     effects: u64,
     /// The write whose flush was faked.
     faked: Vec<Faked>,
@@ -47,14 +47,14 @@ struct Faked {
 }
 
 impl SimDisk {
-    /// Sets the way in which the disk fails from now on. A faked flush becomes a true one.
+    /// Sets how the disk fails from now on. The write of an earlier faked flush becomes durable.
     #[doc(hidden)]
     pub fn set_failure(&self, failure: Option<Failure>) {
         let failures = &mut self.lock().failures;
         (failures.armed, failures.faked) = (failure, Vec::new());
     }
 
-    /// The times that a failure has had an effect.
+    /// How often a failure has had an effect.
     #[doc(hidden)]
     pub fn failures(&self) -> u64 {
         self.lock().failures.effects
@@ -73,7 +73,7 @@ impl SimDisk {
 }
 
 impl State {
-    /// Lets an operation fail, or notes the old data below a faked flush.
+    /// Makes an operation fail, or saves the old data that a write with a faked flush overwrites.
     pub(super) fn fail_or_fake(&mut self, op: &DiskOp) -> io::Result<()> {
         let Some(failure) = self.failures.armed else { return Ok(()) };
         let (file, parts, sync) = match op {
@@ -112,7 +112,7 @@ impl State {
         self.failures.faked.push(Faked { file, offset, old, new: new.to_vec() });
     }
 
-    /// A later write of the same place has reached the medium.
+    /// Undoes the write whose flush was faked, except where a later write has replaced it.
     fn lose_faked_flush(&mut self) {
         for Faked { file: id, offset, old, new } in std::mem::take(&mut self.failures.faked) {
             let (range, file) = (offset..offset + new.len(), self.files.get_mut(&id));
@@ -126,7 +126,7 @@ impl State {
         }
     }
 
-    /// At a power cut, for a write in progress. Returns whether it has garbled the write.
+    /// Garbles a write in progress at a power cut, if that failure is set. Returns whether it did.
     pub(super) fn garble(&mut self, op: &DiskOp) -> bool {
         let (DiskOp::Write { file: name, parts, .. }, Some(Failure::GarbledWrite)) =
             (op, self.failures.armed)

@@ -14,7 +14,8 @@ use super::{describe, world};
 pub(super) struct Calls {
     process: usize,
     member: usize,
-    /// The calls by their streams. One that waits for its only answer has the number of its operation.
+    /// The open calls by stream id. A unary call that awaits its answer also has the number of its
+    /// operation.
     open: BTreeMap<u32, (Method, Option<usize>)>,
 }
 

@@ -31,7 +31,7 @@ const PIPE_BYTES: usize = 256 << 10;
 /// How long a channel waits for a silent machine before it tries the next one.
 const DIAL_PATIENCE: Duration = Duration::from_millis(250);
 
-/// The way from a process to a member. The kit's own client has no owner, and meets no faults.
+/// The route from a process to a member. The kit's internal client has no owner, and no fault hits it.
 #[derive(Clone, Copy, Debug)]
 struct Route {
     owner: Option<Owner>,
@@ -42,7 +42,7 @@ pub(crate) fn client(owner: Option<Owner>) -> Client {
     Client::new(routes(owner, 0).map(|route| Arc::new(route) as Arc<dyn LocalMember>))
 }
 
-/// A channel that first tries the member that lies `skipped` places after the first one of its process.
+/// A channel that begins with the member `skipped` places after the one that its process calls first.
 pub(crate) fn channel(owner: Owner, settings: Endpoint, skipped: usize) -> Channel {
     let (routes, attempts) = (routes(Some(owner), skipped), Arc::new(AtomicUsize::new(0)));
     let probes_after = settings.get_tcp_keepalive();
@@ -61,14 +61,15 @@ pub(crate) fn channel(owner: Owner, settings: Endpoint, skipped: usize) -> Chann
     }))
 }
 
-/// The processes begin with different members.
+/// The routes to all members. Each process begins with a different member.
 fn routes(owner: Option<Owner>, skipped: usize) -> [Route; MEMBERS] {
     let first = owner.map_or(0, |owner| owner.process) + skipped;
     std::array::from_fn(|step| Route { owner, member: (first + step) % MEMBERS })
 }
 
 impl Route {
-    /// The client's end of a new connection, and the news that the member has accepted it.
+    /// Returns the client's end of a new connection, and a receiver that fires when the member has
+    /// accepted it.
     fn open(self, probes_after: Option<Duration>) -> (DuplexStream, oneshot::Receiver<()>) {
         let ((outer, mut inner), (accept, accepted)) = (duplex(PIPE_BYTES), oneshot::channel());
         let dial = async move {
@@ -99,7 +100,7 @@ impl LocalMember for Route {
         Some(self.open(None).0)
     }
 
-    /// A client of the network learns of a failure only from its connection.
+    /// Always true, because a network client learns of a failure only from its connection.
     fn is_serving(&self) -> bool {
         true
     }
@@ -108,14 +109,15 @@ impl LocalMember for Route {
         false
     }
 
-    /// It has the keep-alives of `Client::connect`.
+    /// An endpoint with the keep-alives of `Client::connect`.
     fn endpoint(&self) -> Endpoint {
         let pinging = Endpoint::from_static(URL).http2_keep_alive_interval(PINGS.0);
         simulated(pinging.keep_alive_timeout(PINGS.1), self.owner)
     }
 }
 
-/// The crate `h2` forgets cancelled calls by the real clock, which a seed cannot repeat.
+/// Adapts an endpoint to the simulation. The crate `h2` expires cancelled calls by the real clock,
+/// which a seed cannot repeat.
 fn simulated(endpoint: Endpoint, owner: Option<Owner>) -> Endpoint {
     let endpoint = endpoint
         .http2_reset_stream_duration(Duration::MAX)
@@ -124,8 +126,9 @@ fn simulated(endpoint: Endpoint, owner: Option<Owner>) -> Endpoint {
     owner.into_iter().fold(endpoint, Endpoint::executor)
 }
 
-/// The tasks of a connection stand still in a pause. Otherwise their pings would time out. After a crash
-/// they stand still for ever, because a task of `tokio::spawn` would act on the end of its connection.
+/// Suspends a connection's tasks during a pause, because their pings would time out otherwise.
+/// After a crash they stay suspended for ever, because a surviving task of `tokio::spawn` would
+/// react to the end of its connection.
 impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Owner {
     fn execute(&self, task: F) {
         let (owner, state) = (*self, world().process(self.process));

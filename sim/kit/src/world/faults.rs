@@ -19,8 +19,8 @@ pub(crate) struct Fault {
     pub cuts_power: bool,
 }
 
-/// Records each lost answer and broken stream of a process. These faults wait for a message, which may
-/// never come.
+/// Records each lost answer and broken stream of a process when it happens. These faults wait for a
+/// message, which may never come.
 pub(crate) async fn record_traps(process: usize) {
     let relay = &world().process(process).relay;
     loop {

@@ -36,11 +36,11 @@ pub(super) struct HostState {
     rng: Rng,
     disk: Arc<SimDisk>,
     mark: Option<Fault>,
-    /// Counts the times that the machine has got its power.
+    /// Counts the boots of the machine.
     boot_id: u128,
     /// The number of faults that keep the member down.
     holds: usize,
-    /// The number of faults that keep its tasks still.
+    /// The number of faults that keep the member's tasks frozen.
     freezes: usize,
     frozen_tasks: Vec<Waker>,
     process: Option<(AbortHandle, Arc<Control>)>,
@@ -148,7 +148,7 @@ pub(super) async fn take_down(victims: &[Host], lasts: Duration, cuts_power: boo
 }
 
 impl Host {
-    /// Stops the member in order, and starts it again after this time.
+    /// Stops the member gracefully, and starts it again after this time.
     pub(super) async fn restart(self, lasts: Duration) {
         let control = || self.with(|state| state.process.as_ref().map(|(_, it)| it.clone()));
         if let Some(stopping) = control() {

@@ -5,7 +5,7 @@
 //!  2. A machine without power refuses no connection and closes none, until its power returns.
 //!  3. The bytes between an isolated member and its peers arrive when the isolation has ended.
 //!
-//! A write never waits. The windows of HTTP/2 and of Raft bound the bytes on their way.
+//! A write never blocks. The flow-control windows of HTTP/2 and of Raft limit the bytes in flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -113,7 +113,7 @@ impl Network {
 }
 
 impl Machine {
-    /// The time from which its bytes get to this peer, or to a client.
+    /// The earliest time at which this machine's bytes reach `peer`, or a client for `None`.
     fn reaches(&self, peer: Option<&Rc<Machine>>) -> Instant {
         let linked = peer.map(|peer| peer.linked_from.get().max(self.linked_from.get()));
         self.powered_from.get().max(linked.unwrap_or_else(Instant::now)).max(Instant::now())

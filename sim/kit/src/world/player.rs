@@ -1,7 +1,7 @@
 //! Plays the faults of the seed: it chooses their moments and their victims.
 //!
-//! Law: a fault that is left out keeps its number, and takes its time all the same. So the later ones stay
-//! near their places while a failure is shrunk.
+//! Law: a fault that is left out keeps its number, and its duration still passes. So the later
+//! faults keep roughly their times while a failure is shrunk.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -18,16 +18,17 @@ use super::members::{self, MEMBERS};
 use super::processes::ProcessState;
 use super::{World, world};
 
-/// A pause shows the bugs of locks and leases, but only if it hits the holder between its check and its act.
+/// Makes pauses more likely. A pause reveals bugs with locks and leases only if it hits the holder
+/// between its check and its action.
 const FURTHER: [Kind; 3] = [Kind::Pause; 3];
 
-/// After this many faults, the time between two grows. So a long test has few to shrink.
+/// After this many faults, the time between faults grows, so that a long test has few faults to shrink.
 const DENSE_FAULTS: u32 = 40;
 
-/// How long a fault waits for a step of its victim.
+/// The longest time that a fault waits for its victim to become active.
 const AMBUSH_MAX: Duration = Duration::from_secs(3);
 
-/// How long the end of the faults waits for clients to notice their half-open connections.
+/// How long stopping the faults waits for clients to notice their half-open connections.
 const NOTICE_MAX: Duration = Duration::from_secs(120);
 
 /// The time in which members catch up, and carry out the writes that a fault has delayed.
@@ -39,9 +40,9 @@ const SETTLE: Duration = Duration::from_millis(10);
 #[derive(Default)]
 pub(super) struct Player {
     is_stopped: Cell<bool>,
-    /// Each fault of the seed holds a share while it lasts.
+    /// Each fault of the seed holds a read lock while it lasts.
     lasting: RwLock<()>,
-    /// The sum of their durations, and of the waits for the recovery from them.
+    /// The total duration of the seed's faults, and of the waits for the recovery from them.
     pub total: Cell<Duration>,
 }
 
@@ -61,7 +62,7 @@ pub(crate) async fn play(only: Option<BTreeSet<u32>>) {
         if kind == Kind::Crash && !can_crash() {
             continue;
         }
-        // A trap waits for its message anyway.
+        // A lost answer or a broken stream needs no delay, because it waits for a message anyway.
         if !kind.is_trap() {
             sleep(quiet_time(number, rng)).await;
         }
@@ -108,7 +109,8 @@ fn quiet_time(number: u32, rng: &mut Rng) -> Duration {
     Duration::from_millis(rng.between(least, 2 * least))
 }
 
-/// How often the next fault does not wait for the end of this one. Clients work on while one member is hit.
+/// The chance that the next fault begins before this one ends. It is higher for faults of one
+/// member, which clients can work around.
 fn overlap_percent(kind: Kind) -> u64 {
     match kind {
         Kind::KillLeader | Kind::RestartMember | Kind::FreezeMember | Kind::IsolateMember => 70,
@@ -116,7 +118,7 @@ fn overlap_percent(kind: Kind) -> u64 {
     }
 }
 
-/// Waits for a moment at which the process is at work. Most programs sleep most of the time.
+/// Waits for a moment at which the process is active. Most programs are idle most of the time.
 async fn ambush(process: &ProcessState, kind: Kind, rng: &mut Rng) {
     if kind.is_trap() || rng.chance(40) {
         return;
@@ -132,7 +134,7 @@ async fn ambush(process: &ProcessState, kind: Kind, rng: &mut Rng) {
     }
 }
 
-/// A process that the fault would disturb, or else any.
+/// Picks a process that the fault would disturb, or else any process.
 fn victim(world: &World, kind: Kind, rng: &mut Rng) -> Option<usize> {
     let processes = world.processes.borrow();
     let is_exposed = |at: &usize| match kind {
@@ -143,7 +145,7 @@ fn victim(world: &World, kind: Kind, rng: &mut Rng) -> Option<usize> {
     choose((0..processes.len()).filter(is_exposed).collect(), any, rng)
 }
 
-/// One of `preferred`, or else a number below `count`.
+/// Picks one of `preferred`, or a number below `count` if there is none.
 fn choose(mut preferred: Vec<usize>, count: usize, rng: &mut Rng) -> Option<usize> {
     if preferred.is_empty() {
         preferred.extend(0..count);

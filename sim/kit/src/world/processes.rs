@@ -1,6 +1,7 @@
 //! The processes of the test: their tasks, which a pause stops, and their programs, which a crash ends.
 //!
-//! Law: no task of a program is polled after its crash. So none sees that the others are dropped.
+//! Law: no task of a program is polled after its crash. So no task notices that the program's other
+//! tasks are dropped.
 //!
 //! Worked example: a program holds a lock, and crashes. The dropped lock tries to revoke its lease. The
 //! client of the lock has died with the program, so the lease stays until it expires.
@@ -19,7 +20,7 @@ use super::{after, world};
 
 pub(crate) struct ProcessState {
     pub relay: Relay,
-    /// The tasks that start its programs again.
+    /// The tasks that restart the programs of this process.
     programs: RefCell<Vec<AbortHandle>>,
     crashes: Cell<u32>,
     crashed: Notify,
@@ -27,11 +28,12 @@ pub(crate) struct ProcessState {
     polled: Notify,
 }
 
-/// To whom a task or a client belongs.
+/// The process, and perhaps the program, that a task or a client belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Owner {
     pub process: usize,
-    /// For a program, the number of crashes before its start. What the test itself owns outlives a crash.
+    /// For a program, the number of crashes before its start. `None` for the test's own tasks and
+    /// clients, which survive a crash.
     pub life: Option<u32>,
 }
 
@@ -63,7 +65,7 @@ impl ProcessState {
         sleep_until(after(lasts)).await;
     }
 
-    /// Waits until one of its tasks has reached its next `await`.
+    /// Waits until a task of this process has reached its next `await`.
     pub async fn next_await(&self) {
         self.polled.notified().await;
     }
@@ -83,7 +85,7 @@ impl Owner {
         mut start: impl FnMut(Owner) -> F + 'static,
     ) -> JoinHandle<F::Output> {
         if self.life.is_some() {
-            // The program that has started this one will do so again.
+            // A nested program needs no restart, because the restarted outer program starts it again.
             return self.spawn(async move { start(self).await });
         }
         let state = world().process(self.process);

@@ -1,7 +1,7 @@
-//! The record of a run: a trace by which two runs are compared, and the content of its page.
+//! The record of a run: a trace by which two runs are compared, and the content of its HTML report.
 //!
-//! The hash covers the whole run. The trace keeps its first lines, where two runs part. The page keeps
-//! the last operations, which lead to a failure.
+//! The hash covers the whole run. The trace keeps the first lines, where two runs diverge. The
+//! report keeps the last operations, which lead to a failure.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Record {
         self.hash.clone().finalize()
     }
 
-    /// Adds bytes to the hash that no line shows in full.
+    /// Adds bytes to the run's hash that no line of the trace shows in full.
     pub fn absorb(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
     }

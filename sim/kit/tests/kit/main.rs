@@ -1,5 +1,6 @@
 //! The tests of the kit. `examples` has classic bugs of etcd's clients, each with its mended
-//! version. `reported` has five more from public reports, which were written without knowledge of the faults.
+//! version. `reported` has five more from public bug reports. Those tests were written without
+//! knowledge of the kit's faults.
 
 mod examples {
     mod crash;

@@ -34,7 +34,7 @@ fn only_the_victim_loses_an_answer_and_its_write_is_committed() {
 }
 
 #[test]
-fn a_holder_that_is_cut_off_gives_up_before_the_next_one_begins() {
+fn a_lock_holder_that_is_cut_off_gives_up_before_the_next_holder_begins() {
     calm(|cluster, victim| async move {
         let lock = victim.client().lock("door", 5 * SECOND).await.unwrap();
         tokio::spawn(victim.cut_off(Duration::MAX));
@@ -145,7 +145,7 @@ fn an_isolated_member_answers_from_its_old_state_and_the_client_leaves_it() {
 }
 
 #[test]
-fn a_renewal_that_has_timed_out_leaves_its_member() {
+fn the_client_changes_its_member_after_a_renewal_has_timed_out() {
     calm(|cluster, process| async move {
         let client = process.client().with_timeout(SECOND);
         let lease = client.grant(60 * SECOND).await.unwrap().id;
@@ -157,7 +157,7 @@ fn a_renewal_that_has_timed_out_leaves_its_member() {
 }
 
 #[test]
-fn a_write_happens_while_its_answer_waits() {
+fn a_write_takes_effect_while_its_answer_is_delayed() {
     calm(|cluster, victim| async move {
         let client = victim.client().with_timeout(SECOND);
         client.put("a", "1").await.unwrap();
@@ -189,7 +189,7 @@ fn only_a_client_with_keep_alives_notices_a_half_open_connection() {
 }
 
 #[test]
-fn a_stream_breaks_after_each_number_of_messages() {
+fn a_stream_breaks_after_the_given_number_of_messages() {
     calm(|_, victim| async move {
         let first = victim.client().put("a", "").await.unwrap();
         for after in 0..2 {

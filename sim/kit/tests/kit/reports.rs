@@ -134,7 +134,7 @@ fn a_report_shows_reads_and_the_moment_at_which_an_answer_is_lost() {
 
 #[test]
 #[should_panic = "range of seeds is empty"]
-fn no_seed_is_no_success() {
+fn a_simulation_without_seeds_fails() {
     simulate([], |_| async {});
 }
 
@@ -149,13 +149,13 @@ async fn toss_coins(cluster: Cluster) {
 
 #[test]
 #[should_panic = "select! without `biased;`"]
-fn code_that_does_not_repeat_is_noticed() {
+fn nondeterministic_code_is_noticed() {
     simulate([0], toss_coins);
 }
 
 #[test]
 #[should_panic = "seed 1 fails"]
-fn such_code_can_be_allowed_and_still_fails() {
+fn nondeterministic_code_can_be_allowed_and_its_failures_still_count() {
     simulate(0..2, |cluster| async move {
         cluster.allow_nondeterminism();
         toss_coins(cluster).await;

@@ -30,16 +30,15 @@ pub(crate) struct Channel {
     pub host: usize,
     pub member: usize,
     pub process: u64,
-    /// The ids that its answers must have.
+    /// The ids that the member's answers must have.
     pub origin: Origin,
     requests: SendRequest<Bytes>,
     task: AbortHandle,
 }
 
 pub(super) enum End {
-    /// With gRPC's code and text.
+    /// The call has ended with this gRPC code and text.
     Status(u32, String),
-    /// The stream or the connection has broken.
     Lost,
 }
 
@@ -77,7 +76,7 @@ impl Channel {
                 None => MaybeTls::Plain(stream),
             };
         let (requests, connection) = h2::client::handshake(stream).await.ok()?;
-        // The calls learn why the connection has ended.
+        // The result can be dropped, because each call gets the connection's error.
         let task = madsim::task::spawn_local(async move { drop(connection.await) }).abort_handle();
         world.count(|counts| counts.connections += 1);
         let origin = (boot.cluster, boot.member);

@@ -1,8 +1,8 @@
-//! Carries out the faults of bad disks, by the [`rules`] of both worlds.
+//! Carries out the faults of bad disks, by the [`rules`] that both simulators share.
 //!
-//! Worked example: a bit is to flip in the log of h1. The fault waits until the log's witness names
-//! the batch, flips the bit and ends the process. The fault is over when a start from a copy of the
-//! disk lacks nothing.
+//! Worked example: a bit is to flip in the log of h1. The fault waits until the file `wal/end`
+//! names the batch as durable, flips the bit and ends the process. The fault is over when a start
+//! from a copy of the disk lacks nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,8 @@ impl Injection<'_> {
         });
     }
 
-    /// Returns whether an operation has met the failure. `None` if the fault cannot happen now.
+    /// Makes the disk fail. Returns whether an operation was affected, or `None` if the fault
+    /// cannot happen now.
     async fn fail(&mut self, failure: Failure) -> Option<bool> {
         let (world, host, disk) = (self.world, self.host, self.host.disk());
         let (before, process) = (disk.failures(), host.process());
@@ -117,7 +118,7 @@ impl Injection<'_> {
         has_mattered
     }
 
-    /// Returns whether anything was damaged.
+    /// Damages these places. Returns whether anything was damaged.
     fn inflict(&mut self, host: &Host, places: &[Place], stops: bool) -> bool {
         let (world, disk) = (self.world, host.disk());
         if !world.is_chaos() || places.is_empty() {

@@ -19,7 +19,7 @@ use crate::operator::retire;
 use crate::world::TICK;
 
 impl Injection<'_> {
-    /// Copies the disk while the machine is off, and puts the copy in some time later.
+    /// Copies the disk while the machine is off, and replaces the disk with the copy some time later.
     pub(super) async fn bring_back_copy(&mut self) {
         let (world, host) = (self.world, self.host);
         if !self.can_spare_a_voter() {
@@ -34,9 +34,9 @@ impl Injection<'_> {
         self.return_without_promises(status, host.swap_disk(copy)).await;
     }
 
-    /// Keeps a stopped member down whose disk lacks what it has promised until `status`. It may return
-    /// when the others have committed a later entry (`core/src/raft/older_copy.rs`). If the faults end
-    /// before, it gets its `newest` disk back.
+    /// Keeps a stopped member down, because its older disk lacks the votes and entries that it had
+    /// acknowledged at `status`. It may return when the others have committed a later entry
+    /// (`core/src/raft/older_copy.rs`). If the faults end first, it gets its `newest` disk back.
     pub(super) async fn return_without_promises(&self, status: Status, newest: Arc<SimDisk>) {
         let (world, host) = (self.world, self.host);
         let promised = rules::promised(status.term, status.last);
@@ -84,8 +84,8 @@ impl Injection<'_> {
         self.operator().add(host, true).await;
     }
 
-    /// All other members are lost. The last one has each entry that any member has applied, so no data
-    /// may be missing afterwards.
+    /// Loses all other members, and starts this one with `--force-new-cluster`. It has each entry
+    /// that any member has applied, so no data may be missing afterwards.
     pub(super) async fn force_new(&mut self) {
         let (world, host) = (self.world, self.host);
         let last = world.committed();

@@ -1,6 +1,7 @@
 //! The faults of a seed: kind, time, target and duration of each.
 //!
-//! Each seed has other weights for the kinds, and many of them are 0, because faults hide each other.
+//! Each seed gives the kinds of faults different weights. Many weights are 0, because faults can
+//! hide each other's effects.
 //!
 //! Law: each fault has its own random generator. So a mask can leave out any fault without changing
 //! the others.
@@ -15,7 +16,6 @@ use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 
 use crate::network::Firewall;
 
-/// The lowest rate of a clock.
 pub(crate) const RATE_SLOWEST: u64 = RATE_TRUE / 2;
 
 #[derive(Clone, Copy, Debug)]
@@ -23,14 +23,15 @@ pub(crate) struct Fault {
     pub ordinal: u32,
     pub at: Moment,
     pub lasts: Duration,
-    /// The host that it hits, or around which it happens.
+    /// The host that the fault hits, or around which it happens.
     pub target: Target,
     pub kind: Kind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The process ends. With `power` the machine loses its power, and does so during `again` starts.
+    /// The process ends. With `power` the machine loses its power, and loses it again during the
+    /// next `again` starts.
     Crash {
         power: bool,
         when: When,
@@ -111,16 +112,15 @@ impl Kind {
     }
 }
 
-/// The links that a partition cuts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// Those of the target, in these directions.
+    /// The target's links, in these directions.
     Isolate(Direction),
-    /// Those between the hosts in this bit set and the others.
+    /// The links between the hosts in this bit set and the other hosts.
     Split(u32),
-    /// The same, but the target reaches both sides.
+    /// Like `Split`, but the target reaches both sides.
     Bridge(u32),
-    /// All except those between neighbours, so that each member sees another majority.
+    /// All links except those between neighbours, so that each member sees a different majority.
     Ring,
     /// Each link in this bit set, one way only.
     Random(u64),

@@ -25,7 +25,7 @@ use crate::runtime::HostRuntime;
 
 pub(super) struct Edges {
     runtime: HostRuntime,
-    /// One for each edge, also for the first.
+    /// One recorder for each edge, including the one on the driver's thread.
     recorders: RefCell<Vec<Rc<Recorder>>>,
     further: RefCell<Vec<Further>>,
 }
@@ -42,7 +42,6 @@ struct Recorder {
     asked: RefCell<Asked>,
 }
 
-/// The services of an edge, with its recorder.
 struct Recorded(Rc<RefCell<dyn Services>>, Rc<Recorder>);
 
 impl Edges {
@@ -88,7 +87,8 @@ impl Services for Recorded {
     fn handle(&mut self, event: FromClient) {
         let Recorded(services, recorder) = self;
         recorder.asked.borrow_mut().hear(&event);
-        // The event may cancel a call, and the services then forget its requests.
+        // Records the requests first, because the event may cancel a call, and the services then
+        // forget its requests.
         recorder.asked.borrow_mut().note(&recorder.services.borrow(), None);
         services.borrow_mut().handle(event);
     }
@@ -125,7 +125,7 @@ impl FurtherEdges for Edges {
         self.further.borrow().iter().map(|edge| edge.dormant.mailboxes.connections()).sum()
     }
 
-    /// A panic of a task ends the whole run.
+    /// Never returns, because a panic of a task ends the whole run.
     async fn failed(&self) -> Fault {
         std::future::pending().await
     }

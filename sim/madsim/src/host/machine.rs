@@ -1,4 +1,4 @@
-//! A host of the madsim world, as the simulated machine needs it.
+//! Adapts a host of the madsim world to the simulated machine.
 //!
 //! The flags give a member its identity, its addresses and its certificates. The seed then replaces
 //! the sizes and limits by small ones, and the random numbers by its own.
@@ -27,7 +27,6 @@ use super::{crash, stop_member};
 use crate::runtime::HostRuntime;
 use crate::world::{World, world};
 
-/// The host with this number.
 #[derive(Clone, Copy)]
 pub(super) struct MadsimHost(pub usize);
 

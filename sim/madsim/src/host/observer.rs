@@ -169,14 +169,16 @@ impl SimObserver {
             };
             let mut verifier = world.verifier.borrow_mut();
             let step = verifier.apply(at.index, &command);
-            // R8 knows only the changes that an operator asks for, and skips events from the past.
+            // The checker R8 (only requested commands are applied) knows only the operator's
+            // changes. It skips past events, so the cluster's own changes are passed as past.
             let seen = Seen::Committed { id, who, op, step, at };
             verifier.see(&seen, is_own_change, truth(), &world.config);
         }
     }
 
-    /// Checks a change of the membership that no client has asked for. Returns whether it belongs to the
-    /// replacement of a member that has lost its disk. R8 judges the other changes.
+    /// Checks a change of the membership that no client has asked for. Returns whether it belongs
+    /// to the replacement of a member that has lost its disk. The checker R8 (only requested
+    /// commands are applied) judges the other changes.
     fn check_own_change(&self, change: &MemberChange) -> bool {
         let world = &self.world;
         let is_lost = |host: &Host| host.state.borrow().is_wiped;
@@ -191,7 +193,7 @@ impl SimObserver {
             }
             MemberChange::BeginHistory(_) => false,
             MemberChange::Add { id, peer_urls, is_learner, .. } => {
-                // A successor has a mark behind its URL until the old member is removed.
+                // The replacing member has a `#` suffix on its URL until the old member is removed.
                 let urls = Vec::from_iter(peer_urls.iter().filter_map(|url| url.split('#').next()));
                 let is_at = |host: &&Host| urls == [world.peer_url(host.number)];
                 let is_successor = *is_learner && world.hosts.iter().filter(is_at).any(is_lost);

@@ -24,7 +24,6 @@ use holdfast_storage::disk::FileName;
 use madsim::task::NodeId;
 use tokio::sync::oneshot;
 
-/// A simulated machine.
 pub(crate) struct Host {
     pub number: usize,
     pub node: OnceCell<NodeId>,
@@ -40,20 +39,20 @@ pub(crate) struct HostState {
     pub disk: Arc<SimDisk>,
     /// The reason with which a member has marked the data directory as unusable.
     pub unusable: Option<Fault>,
-    /// The configuration of its process. `None` while the host is not in use.
+    /// The configuration of the member's process. `None` while the host is not in use.
     pub config: Option<Config>,
     /// The member that has last run on the present disk: its number, and the settings of its start.
     pub member: Option<(usize, BootConfig)>,
     pub process: Option<Process>,
-    /// Counts its processes.
+    /// The number of processes started on this host.
     pub processes: u64,
     /// Its process does not start before this time.
     pub down_until: Moment,
-    /// Counts the times that the machine has got its power.
+    /// Counts the boots of the machine.
     pub boot_id: u128,
     /// The number of starts during which the power fails again.
     pub power_failures_left: u8,
-    /// Whether the next write ends the process: whether the power fails, and for how long.
+    /// If set, the next write crashes the process. Holds whether the power fails, and the downtime.
     pub crash_at_write: Option<(bool, Duration)>,
     /// The segment of the log that was written last.
     pub written: Option<FileName>,
@@ -70,11 +69,11 @@ pub(crate) struct HostState {
 #[derive(Default)]
 pub(crate) struct Process {
     pub control: Arc<Control>,
-    /// Whether a fault has told it to stop.
+    /// Whether a fault has told the process to stop.
     pub is_stopping: bool,
     /// The member's status after its last turn.
     pub status: Option<Status>,
-    /// The failures of the disk before the start.
+    /// The disk's count of failures before the process started.
     pub failures_before: u64,
     /// Functions that are called after the driver's next turn.
     pub visitors: Vec<Visitor>,
@@ -122,7 +121,6 @@ impl Host {
         std::mem::replace(&mut self.state.borrow_mut().disk, disk)
     }
 
-    /// Puts in an empty disk.
     pub fn empty(&self, config: &SeedConfig) {
         let disk = empty_disk(&mut self.state.borrow_mut().rng, config);
         self.swap_disk(Arc::new(disk));

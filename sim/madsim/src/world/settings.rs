@@ -13,7 +13,6 @@ pub(crate) struct Settings {
     /// Whether peers use TLS, with certificates on both ends.
     pub peer_tls: bool,
     pub client_tls: bool,
-    /// `--auto-replace`
     pub auto_replace: bool,
     /// The certificates, if anybody uses TLS.
     pub certificates: Option<Certificates>,

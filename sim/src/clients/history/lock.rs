@@ -35,7 +35,6 @@ pub enum Event {
     Wrote { token: i64, revision: i64 },
 }
 
-/// All events so far.
 #[derive(Clone, Debug, Default)]
 pub struct Lock {
     promised: BTreeMap<i64, u64>,
@@ -94,8 +93,7 @@ impl Lock {
     }
 }
 
-/// Reads a history from text. Each line has the name of an event and its numbers. `#` begins a
-/// comment.
+/// Parses an operation history. Each line has the name of an event and its numbers. `#` begins a comment.
 ///
 /// # Errors
 /// The first line that is not an event.
@@ -123,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_holder_after_the_other_is_legal() {
+    fn consecutive_holders_of_the_lock_are_legal() {
         let text = "
             lives 7 100
             holds 7 5 10

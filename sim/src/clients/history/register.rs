@@ -1,14 +1,14 @@
-//! The search that decides whether the history of one register is linearizable.
+//! The search that decides whether the operation history of one register is linearizable.
 //!
 //! It uses only the times of the requests and their answers, never revisions. So it also finds
 //! errors that other checkers miss, because they rely on revisions and on a copy of the log. The
 //! algorithm is the search of Wing and Gong in the streaming form of Lowe, which carries a set of
 //! configurations along the events.
 //!
-//! The fault test uses `porcupine-rs` for this. That crate needs a thread to name the access that does
-//! not fit, and a thread and the real clock to give up. madsim allows no thread, and a seed must have
-//! one verdict on every machine. The crate also lacks the two rules of [`search`], so each lost answer
-//! can double its work.
+//! The fault test uses `porcupine-rs` for this search. That crate needs a thread to report which
+//! access does not fit, and a thread and the real clock for its timeout. madsim allows no thread,
+//! and a seed must have one verdict on every machine. The crate also lacks the two pruning rules of
+//! [`search`], so each lost answer can double its work.
 //!
 //! Laws:
 //!  1. A request takes effect at one instant between its invocation and its return. A request
@@ -33,13 +33,12 @@ use crate::clients::workload::register::PAIRED;
 pub enum Action {
     /// Read this value.
     Read(Option<u64>),
-    /// Set this value.
+    /// Wrote this value.
     Write(u64),
     /// Deleted the value. The answer says whether there was one.
     Delete(Option<bool>),
     /// Set `new` if the register had the value `old`.
     Swap {
-        /// The expected value.
         old: Option<u64>,
         new: u64,
         /// Whether the register had the expected value.
@@ -50,7 +49,6 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
     pub client: u64,
-    /// The request and its answer.
     pub action: Action,
     /// The time of the request.
     pub invoked: u64,
@@ -62,7 +60,7 @@ pub struct Access {
 pub enum Verdict {
     /// There is a valid order.
     Legal,
-    /// There is no valid order. The access with this index does not fit into any.
+    /// There is no valid order. The access with this index fits into no order.
     Illegal(usize),
     /// The search would have taken too long.
     Undecided,
@@ -73,12 +71,12 @@ type Configuration = (Option<u64>, u128);
 
 /// Searches an order of the accesses that explains every answer.
 ///
-/// If several configurations can explain the same future, the search keeps only one of them.
+/// If several configurations can explain the same later events, the search keeps only one of them.
 /// Otherwise each lost answer would double the work. Two rules select it:
 ///  1. An access that changes nothing and has returned takes effect as soon as the value explains
 ///     its answer.
-///  2. An access without a return need not take effect. So a configuration that has used fewer of
-///     them is at least as good.
+///  2. An access without a return need not take effect. So a configuration that has applied fewer
+///     such accesses is at least as good.
 pub fn search(accesses: &[Access]) -> Verdict {
     let mut slots = Slots::default();
     let mut configurations: Vec<Configuration> = vec![(None, 0)];
@@ -208,7 +206,6 @@ impl Configurations {
 }
 
 impl Action {
-    /// Whether the action never changes the register.
     fn is_read_only(self) -> bool {
         match self {
             Action::Read(_) => true,
@@ -304,7 +301,8 @@ fn number(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
-/// The read that found these pairs in `keys` keys of a register. It ignores their revisions.
+/// The read action for an answer with the pairs `found`, from a register with `keys` keys. Ignores
+/// their revisions.
 fn looked<'a>(keys: usize, found: impl Iterator<Item = &'a [u8]>) -> Option<Action> {
     let values = found.map(|pair| number(&Pair::decode(pair)?.value));
     let values = values.collect::<Option<Vec<u64>>>()?;
@@ -351,8 +349,8 @@ fn transacted<'a>(txn: &'a Txn, answer: Option<&Answer>) -> Option<(&'a Bytes, A
     }
 }
 
-/// Reads a history from text. Each line has the form `client action … invoked returned`. `#` begins
-/// a comment, `?` is an unknown return, and `none` is an empty register.
+/// Parses an operation history. Each line has the form `client action … invoked returned`. `#`
+/// begins a comment, `?` is an unknown return, and `none` is an empty register.
 pub fn parse(text: &str) -> Result<Vec<Access>, String> {
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or("").trim());
     lines.filter(|line| !line.is_empty()).map(parse_line).collect()
@@ -403,7 +401,7 @@ mod tests {
 
     use super::*;
 
-    /// The search without its two rules: it keeps all configurations.
+    /// The search without its two pruning rules: it keeps all configurations.
     fn search_plainly(accesses: &[Access]) -> Verdict {
         let mut slots = Slots::default();
         let mut all: BTreeSet<Configuration> = [(None, 0)].into();
@@ -448,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_change_no_verdict() {
+    fn the_pruning_rules_change_no_verdict() {
         let mut rng = Rng::new(7);
         let (mut legal, mut late) = (0, 0);
         for round in 0..20_000 {
@@ -484,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_swaps_from_one_value_one_fails() {
+    fn only_one_of_two_swaps_from_the_same_value_can_succeed() {
         let both = "c1 swap none 1 yes 0 9\nc2 swap none 2 yes 0 9";
         assert!(matches!(verdict(both), Verdict::Illegal(_)));
         assert_eq!(verdict("c1 swap none 1 yes 0 9\nc2 swap none 2 no 0 9"), Verdict::Legal);

@@ -1,8 +1,8 @@
 //! Decodes the server's messages to answers and watch responses, and statuses to refusals.
 //!
-//! A field that does not belong to the message is a breach. The header must name the cluster and
-//! the member that got the request. The decoder does not check the key-value pairs. The checkers do
-//! that.
+//! A field that does not belong to the message is a protocol violation. The header must name the
+//! cluster and the member that got the request. The decoder does not check the key-value pairs. The
+//! checkers do that.
 //!
 //! Leaves out requests ([`super::request`]).
 //!

@@ -13,7 +13,6 @@ use holdfast_core::api::auth::{
 use super::Breach;
 use super::protobuf::{Value, Writer, fields};
 
-/// The path of the gRPC method.
 pub(super) fn path(query: &AuthQuery) -> &'static str {
     match query {
         AuthQuery::Authenticate { .. } => "/etcdserverpb.Auth/Authenticate",
@@ -43,7 +42,6 @@ pub(super) fn path(query: &AuthQuery) -> &'static str {
     }
 }
 
-/// Encodes a call.
 pub(super) fn message(query: &AuthQuery) -> Writer {
     let mut out = Writer::default();
     match query {
@@ -97,7 +95,7 @@ pub(super) fn reply(query: &AuthQuery) -> AuthReply {
     }
 }
 
-/// Adds a field after the header to an answer.
+/// Adds a decoded field, other than the header, to an answer.
 pub(super) fn field(reply: &mut AuthReply, field: u32, value: Value<'_>) -> Result<(), Breach> {
     match (reply, field) {
         (AuthReply::Authenticated { token, .. }, 2) => *token = Secret::from(&*value.text()?),

@@ -3,8 +3,8 @@
 //! Leaves out the effect of a frame on its connection.
 //!
 //! Law: the decoder accepts only frames that a gRPC server needs. Padding, priorities, push
-//! promises, unknown flags and types, frames above 16,384 bytes, and interrupted header blocks are
-//! breaches.
+//! promises, unknown flags and types, frames above 16,384 bytes, and interrupted header blocks
+//! count as protocol violations.
 //!
 //! Worked example: `00 00 04 08 00 00 00 00 05 00 00 01 00` enlarges the window of stream 5 by 256.
 
@@ -52,10 +52,9 @@ pub const CANCEL: u32 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The head or the trailers of an answer.
+    /// The headers or the trailers of an answer.
     Headers {
         stream: u32,
-        /// The fields, in order.
         fields: Vec<Field>,
         end: bool,
     },
@@ -77,11 +76,10 @@ pub enum Frame {
     Pong([u8; 8]),
     /// The server ignores all streams above `last`.
     Goaway {
-        /// The highest stream.
+        /// The highest stream id that the server may process.
         last: u32,
         /// The error code.
         reason: u32,
-        /// The debug text.
         text: String,
     },
     /// The server enlarges a window. Stream 0 is the connection.
@@ -280,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_read_byte_by_byte_and_nothing_comes_before_settings() {
+    fn frames_are_decoded_from_single_bytes_and_settings_must_come_first() {
         let mut bytes = Vec::new();
         put_settings(&mut bytes, &[(SETTING_WINDOW, 70)]);
         put(&mut bytes, HEADERS, 0, (1, &[0x88]));
@@ -293,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_may_not_send_is_refused() {
+    fn frames_that_a_server_may_not_send_are_refused() {
         let mut hello = Vec::new();
         put_settings(&mut hello, &[]);
         let bad = [
@@ -313,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_whole() {
+    fn only_complete_messages_are_taken_from_the_buffer() {
         let mut bytes = framed(b"one");
         bytes.extend(framed(b""));
         bytes.extend(&framed(b"three")[..7]);

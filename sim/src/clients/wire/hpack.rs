@@ -5,8 +5,8 @@
 //!
 //! The encoder does not use Huffman codes.
 //!
-//! Law: both ends of a connection have the same table. An index without an entry is a breach, which
-//! ends the connection.
+//! Law: both ends of a connection have the same table. An index without an entry is a protocol
+//! violation, which ends the connection.
 //!
 //! Worked example: `88` is `:status: 200`. `40 04 te.. ` adds an entry to the table, whose index is
 //! `be` from then on.
@@ -64,7 +64,6 @@ impl Table {
     }
 }
 
-/// Encodes a client's header blocks.
 #[derive(Clone, Debug)]
 pub struct Encoder(Table);
 
@@ -128,7 +127,6 @@ fn integer(value: usize, bits: u32, pattern: u8, out: &mut Vec<u8>) {
     out.push(rest as u8);
 }
 
-/// Decodes a server's header blocks.
 #[derive(Clone, Debug)]
 pub struct Decoder(Table);
 

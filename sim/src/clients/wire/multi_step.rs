@@ -23,7 +23,7 @@ use crate::clients::http2::Kind;
 use crate::clients::workload::lock;
 use crate::clients::workload::lock::LockCall;
 
-/// The path of such a method that can replace `query`, if there is one.
+/// The path of a multi-step method that can replace `query`, if there is one.
 pub fn path(query: &Query) -> Option<&'static str> {
     match query {
         Query::Range(range) if may_stream(range) => Some("/etcdserverpb.KV/RangeStream"),
@@ -44,7 +44,6 @@ fn may_stream(range: &Range) -> bool {
         && [range.mod_min, range.mod_max, range.create_min, range.create_max] == [0; 4]
 }
 
-/// The form of the call.
 pub fn kind(query: &Query) -> Kind {
     match query {
         Query::Range(_) => Kind::Pieces,
@@ -52,7 +51,6 @@ pub fn kind(query: &Query) -> Kind {
     }
 }
 
-/// Encodes the call.
 pub fn message(query: &Query, op: OpId) -> Vec<u8> {
     let mut out = Writer::default();
     match lock::wish(query) {
@@ -222,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_one_answer_and_only_the_last_speaks_of_the_whole() {
+    fn pieces_merge_into_one_answer_and_only_the_last_has_the_header_and_the_count() {
         let count: &[u8] = b"\x20\x02";
         let whole = streamed(&[&[PAIR], &[HEADER, PAIR, count]]).expect("it is well formed");
         let AnswerBody::Range(range) = whole.body else { panic!("it is a range") };

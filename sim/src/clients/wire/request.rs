@@ -1,8 +1,8 @@
 //! Encodes clients' requests as gRPC messages, and names their methods.
 //!
 //! Each message ends with the number of its request in the run, in a field that etcd's messages do
-//! not have. The server must skip this field. The simulator reads it in front of the shipped
-//! services, to find the request to which a message belongs.
+//! not have. The server must skip this field. The simulator reads it before the production services
+//! get the message, to find the request to which the message belongs.
 //!
 //! Leaves out answers ([`super::answer`]).
 //!
@@ -21,10 +21,9 @@ use holdfast_core::watch::{WatchCreate, WatchRequest};
 use super::protobuf::{Value, Writer, fields};
 use crate::clients::history::OpId;
 
-/// The number of the field that etcd's messages do not have.
+/// The number of the extra protobuf field that carries the request's number.
 pub(super) const TAG: u32 = 9_999;
 
-/// The path of the gRPC method for a query.
 pub fn path(query: &Query) -> &'static str {
     match query {
         Query::Range(_) | Query::RangePiece(_) => "/etcdserverpb.KV/Range",
@@ -242,7 +241,6 @@ fn compare(compare: &Compare) -> Writer {
     out
 }
 
-/// Encodes a request on a watch stream.
 pub fn watch(request: &WatchRequest) -> Vec<u8> {
     let mut out = Writer::default();
     match request {

@@ -1,6 +1,6 @@
 //! Hostile HTTP/2 clients, which connect beside the honest ones.
 //!
-//! The honest clients must not notice.
+//! The honest clients must not be affected.
 //!
 //! Each client has one way to misbehave, and repeats it in steps. It only reads, watches, or sends
 //! nonsense, so it changes no stored data. Nobody checks the server's answers.
@@ -26,13 +26,9 @@ enum Kind {
     RapidReset,
     /// Sends reads with a window of 0, and does not receive the answers.
     ZeroWindow,
-    /// Sends many pings.
     Pings,
-    /// Sends many SETTINGS frames.
     Settings,
-    /// Sends many empty frames.
     Empty,
-    /// Sends nothing.
     Silent,
 }
 
@@ -58,19 +54,19 @@ pub struct Hostile {
 }
 
 impl Hostile {
-    /// Creates a client. The random generator selects its behaviour.
+    /// Creates a client whose behaviour the random generator selects.
     pub fn new(mut rng: Rng) -> Hostile {
         let kind = KINDS[rng.below(KINDS.len() as u64) as usize];
         let steps = rng.between(2, 12);
         Hostile { rng, kind, encoder: Encoder::default(), next: 1, steps }
     }
 
-    /// Whether it receives the server's bytes.
+    /// Whether the client reads the server's bytes.
     pub fn reads(&self) -> bool {
         !matches!(self.kind, Kind::ZeroWindow | Kind::Silent)
     }
 
-    /// The bytes that it sends next, or `None` after its last step.
+    /// The bytes that the client sends next, or `None` after its last step.
     pub fn step(&mut self, first: bool) -> Option<Vec<u8>> {
         self.steps = self.steps.checked_sub(1)?;
         let mut out = Vec::new();

@@ -19,8 +19,8 @@ pub const PREFIX: &str = "lease/";
 /// The lease id that all clients share.
 const SHARED: LeaseId = LeaseId(1);
 
-/// Draws a client's requests for the shared lease, in seeds that have one. The random generator is
-/// separate, so that other seeds do not depend on it.
+/// Draws a client's requests for the shared lease, in seeds that have one. It has its own random
+/// generator, so that other seeds are not affected.
 #[derive(Debug)]
 pub(super) struct Shared(Option<Rng>);
 
@@ -32,7 +32,6 @@ impl Shared {
     }
 }
 
-/// Whether all clients share this lease id.
 pub fn is_shared(id: i64) -> bool {
     id == SHARED.0
 }

@@ -39,7 +39,7 @@ const GUARDED: &str = "locked";
 pub struct Contender {
     rng: Rng,
     lease: Option<LeaseId>,
-    /// Its token, once it knows that it holds the lock.
+    /// The client's fencing token, once it knows that it holds the lock.
     token: Option<i64>,
 }
 
@@ -56,7 +56,7 @@ pub enum LockCall {
     Resign(LeaseId, i64),
 }
 
-/// The meaning of an answer for the lock.
+/// What an answer says about the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockResult {
     Holds {
@@ -77,7 +77,6 @@ impl Contender {
         Contender { rng, lease: None, token: None }
     }
 
-    /// The client learns the outcome of its request.
     pub fn record_outcome(&mut self, query: &Query, outcome: &Outcome) {
         match result_of(query, outcome) {
             Some(LockResult::Holds { token, .. }) => self.token = Some(token),
@@ -204,8 +203,8 @@ fn put(key: Bytes, value: Bytes, lease: LeaseId) -> TxnOp {
     TxnOp::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
 }
 
-/// The meaning of an outcome for the lock. `None` if the request was not for the lock, or its
-/// result is unknown.
+/// What an outcome says about the lock. `None` if the request was not for the lock, or its result
+/// is unknown.
 pub fn result_of(query: &Query, outcome: &Outcome) -> Option<LockResult> {
     match (wish(query), outcome) {
         (Some(LockCall::Unlock(_) | LockCall::Resign(..)), Outcome::Answered(_)) => {

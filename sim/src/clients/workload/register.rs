@@ -1,9 +1,9 @@
-//! Requests for registers: single keys whose histories are searched for a linearizable order.
+//! Requests for registers: single keys whose operation histories are searched for a linearizable order.
 //!
-//! Clients use new registers every few seconds, so the history of each register is short and begins
-//! with an empty register. One register of each set consists of two keys, which transactions write
-//! together. A client that reads one or both keys must find the value of one register. So the
-//! search also covers transactions over several keys.
+//! Clients use a new set of registers every few seconds, so the operation history of each register
+//! is short and begins with an empty register. One register of each set consists of two keys, which
+//! transactions write together. A client that reads one or both keys must find the value of one
+//! register. So the search also covers transactions over several keys.
 //!
 //! Worked example: `reg/4/0` is a register. `reg/4/both/a` and `reg/4/both/b` together are another
 //! one.
@@ -26,7 +26,7 @@ const EPOCH: u64 = 3_000_000_000;
 /// The number of registers with one key in a set.
 const WIDTH: u64 = 2;
 
-/// The part between the set and the key's own name, in the keys of a register with two keys.
+/// The infix that marks the keys of a two-key register, as in `reg/4/both/a`.
 pub const PAIRED: &str = "/both/";
 #[doc(hidden)]
 pub use PAIRED as TWIN;

@@ -15,7 +15,6 @@ use holdfast_core::support::rng::Rng;
 use super::{Client, KnownRevisions, kv};
 use crate::config::{RngPurpose, SeedConfig};
 
-/// The state from which a client draws these requests.
 #[derive(Debug)]
 pub(super) struct SpaceRequests {
     rng: Rng,

@@ -32,7 +32,7 @@ pub struct Account {
     unasked: u64,
     /// Root's remaining requests for the setup, in reverse order.
     setup: Vec<AuthQuery>,
-    /// Beside etcd: the role of each grant so far that begins at [`SHARED_KEY`].
+    /// In a cluster with etcd members: the role of each grant so far whose range begins at [`SHARED_KEY`].
     shared_grants: Option<Vec<String>>,
 }
 
@@ -61,17 +61,18 @@ impl Account {
         }
     }
 
-    /// Keeps roles at 12 permissions. The model does not know the order that etcd gives to more of them.
+    /// For a cluster with etcd members: limits each role to 12 permissions. The model does not know
+    /// how etcd orders more of them.
     pub(crate) fn beside_etcd(self) -> Account {
         Account { shared_grants: Some(Vec::new()), ..self }
     }
 
-    /// The token that the client sends.
     pub fn credential(&self) -> Credential {
         self.token.clone()
     }
 
-    /// A request about users or logins that comes before all others, if there is one.
+    /// A request about users or logins that takes priority over the client's other requests, if
+    /// there is one.
     pub fn wish(&mut self) -> Option<Query> {
         if let Some(query) = self.setup.last() {
             return Some(Query::Auth(query.clone()));
@@ -86,7 +87,8 @@ impl Account {
             return None;
         }
         if self.rng.chance(5) {
-            // This changes nothing where it is allowed, because most members are voters already.
+            // This promotion tests the permission. It usually changes nothing, because most members
+            // are voters already.
             let id = member_id(self.rng.below(3) as usize);
             return Some(Query::Write(Write::MemberChange(MemberChange::Promote { id })));
         }
@@ -102,7 +104,6 @@ impl Account {
         Some(Query::Auth(query))
     }
 
-    /// The client learns the outcome of its request.
     pub fn record_outcome(&mut self, op: OpId, query: &Query, outcome: &Outcome) {
         let setting_up = self.setup.last().is_some_and(|next| *query == Query::Auth(next.clone()));
         let decided = matches!(outcome, Outcome::Answered(_) | Outcome::Rejected(_));

@@ -28,7 +28,7 @@ use crate::clients::pair::Pair;
 use crate::config::{RngPurpose, SeedConfig};
 use crate::model::Model;
 
-/// The most progress requests that may be open at the end. A client sends one every second.
+/// The most progress requests that may be unanswered at the end of a run. A client sends one every second.
 const UNHEARD_MAX: u32 = 4;
 
 /// Identifies a watcher for the whole run, by its client and its index in the client.
@@ -40,9 +40,7 @@ pub struct WatchSpec {
     pub keys: KeyRange,
     pub no_put: bool,
     pub no_delete: bool,
-    /// Includes previous pairs.
     pub prev_kv: bool,
-    /// Requests periodic progress notifications.
     pub progress_notify: bool,
     /// Allows the server to split large responses into fragments.
     pub fragment: bool,
@@ -66,12 +64,12 @@ pub struct ReceivedEvent {
     pub prev: Option<Bytes>,
 }
 
-/// The meaning of a response for a watcher.
+/// What a response says about a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// The watcher exists, and will receive all events from a revision on.
     Created {
-        /// This revision.
+        /// The first revision that the watcher will receive.
         from: Revision,
         /// Whether the watcher existed before, on another stream or the same.
         resumed: bool,
@@ -97,19 +95,19 @@ pub type Breach = String;
 
 struct Watcher {
     spec: WatchSpec,
-    /// The first revision that it has not received, or 0 if it is unknown.
+    /// The first revision that the watcher has not received, or 0 if it is unknown.
     next: Revision,
     /// The start revision that the client has chosen on the present stream, or 0 if the watcher
     /// started at the newest revision.
     chosen: Revision,
-    /// Whether it exists on the present stream.
+    /// Whether the watcher exists on the present stream.
     alive: bool,
     lived: bool,
-    /// Whether the member has ended it on the present stream.
+    /// Whether the member has ended the watcher on the present stream.
     ended: bool,
-    /// Whether the member has refused the last request to create it.
+    /// Whether the member has refused the last request to create the watcher.
     refused: bool,
-    /// Whether the client has cancelled it.
+    /// Whether the client has cancelled the watcher.
     unwanted: bool,
     /// The events of a response whose last fragment has not arrived.
     pieces: Vec<ReceivedEvent>,
@@ -146,7 +144,7 @@ pub struct WatchClient {
     streams: u64,
     /// The user whose token the stream has, in seeds with users.
     pub user: Option<String>,
-    /// The token itself.
+    /// The token of the stream.
     pub by: Credential,
     /// The login that returned the token.
     pub login: Option<OpId>,
@@ -201,7 +199,6 @@ impl WatchClient {
         (0..self.watchers.len()).map(|place| self.create(place)).collect()
     }
 
-    /// The stream has ended.
     pub fn lost(&mut self) {
         self.stream = None;
     }
@@ -219,7 +216,7 @@ impl WatchClient {
         Some(requests)
     }
 
-    /// Requests the watchers again that the member has ended.
+    /// Re-creates the watchers that the member has ended.
     pub fn revive(&mut self) -> Vec<WatchRequest> {
         let mut requests = Vec::new();
         for place in 0..self.watchers.len() {
@@ -283,7 +280,7 @@ impl WatchClient {
         any && self.asked.is_empty() && alive.all(|watcher| watcher.chosen <= newest)
     }
 
-    /// What the client still waits for.
+    /// Describes what the client still waits for, if anything.
     #[doc(hidden)]
     pub fn missing_events(&self, model: &Model) -> Option<String> {
         let owed = self.watchers().find_map(|(spec, next)| {
@@ -333,8 +330,7 @@ impl WatchClient {
         watcher.receive(response, notices)
     }
 
-    /// A refusal does not contain a watcher's id. It belongs to the first watcher without an
-    /// answer.
+    /// Handles a refusal. It has no watcher id, so it belongs to the first watcher without an answer.
     fn refused(
         &mut self,
         reason: &str,

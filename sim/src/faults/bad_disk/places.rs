@@ -22,7 +22,7 @@ use crate::hardware::disk::SimDisk;
 use crate::laws::state_comparison::digest;
 use crate::model::Model;
 
-/// The ends of the names of the state's files.
+/// The name suffixes of the state's files.
 const STATE: [&str; 6] = [".values", ".values", ".values", ".pages", ".changes", ".manifest"];
 
 /// A byte of a file, and the damage for it.
@@ -44,7 +44,7 @@ fn superblock() -> FileName {
     FileName::new("data", "superblock")
 }
 
-/// Whether the two files that say whose disk this is have no damage.
+/// Whether the two files that identify the disk's owner, `wal/end` and the superblock, are undamaged.
 pub fn has_identity(disk: &SimDisk) -> bool {
     disk.is_whole(&witness()) && disk.is_whole(&superblock())
 }
@@ -54,8 +54,8 @@ fn block_of(content: &[u8], at: usize) -> &[u8] {
 }
 
 impl Place {
-    /// A byte that is in use, in one of the files whose names end with `end`. With an `earlier` copy of
-    /// the disk, it is a byte that has changed since.
+    /// Draws a byte in use, in a file whose name ends with `end`. With an `earlier` copy of the
+    /// disk, draws a byte that has changed since that copy.
     pub(crate) fn draw(
         disk: &SimDisk,
         earlier: Option<&SimDisk>,
@@ -133,7 +133,7 @@ pub fn select(
     ends.into_iter().take(count).filter_map(draw).collect()
 }
 
-/// Some places in any files but the witness.
+/// Some places in any files except the witness (`wal/end`).
 pub(super) fn anywhere(disk: &SimDisk, rng: &mut Rng) -> Vec<Place> {
     let ends = [&STATE[..], &[".seg", ".seg", ".seg", "superblock"]].concat();
     let count = rng.between(1, 4);
@@ -145,8 +145,8 @@ pub(super) fn anywhere(disk: &SimDisk, rng: &mut Rng) -> Vec<Place> {
     (0..count).filter_map(draw).collect()
 }
 
-/// A place in the values of each member, so that another member can still read each lost record.
-/// Empty if some attempts find no such places.
+/// Selects a place in each member's value files, so that another member can still read each lost
+/// record. Empty if several attempts fail.
 pub fn values_with_good_copies(
     disks: &[&SimDisk],
     damage: Damage,

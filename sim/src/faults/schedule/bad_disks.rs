@@ -32,7 +32,6 @@ pub enum BadDisk {
     Ruin,
 }
 
-/// The files that a damage hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Files {
     /// Values, key index or manifest.
@@ -47,7 +46,7 @@ pub enum Files {
 }
 
 impl BadDisk {
-    /// Draws one fault of a seed. Each seed prefers other kinds.
+    /// Draws one fault of a seed. Each seed weights the kinds of faults differently.
     #[doc(hidden)]
     pub fn draw(seed: u64, rng: &mut Rng) -> BadDisk {
         let kinds = weighted_kinds(&mut RngPurpose::BadDisks.rng(seed).fork(1).fork(0));
@@ -57,7 +56,7 @@ impl BadDisk {
         }
     }
 
-    /// The row in the table of counts.
+    /// The fault's label in the table of counts.
     #[doc(hidden)]
     pub fn name(self) -> String {
         match self {
@@ -69,7 +68,8 @@ impl BadDisk {
     }
 }
 
-/// Adds the faults. They end so early that the repairs are over when the cluster must be available.
+/// Adds the disk faults. They end early enough for all repairs to finish before the cluster must be
+/// available.
 pub(super) fn add(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let root = RngPurpose::BadDisks.rng(swarm.seed).fork(1);
     let chaos = swarm.chaos.as_nanos() as u64;

@@ -1,4 +1,4 @@
-//! A log loses files, or the end of one.
+//! Trial starts with a log that has lost files, or the end of a file.
 //!
 //! The loss of whole files must always be noticed. The loss of an end must be noticed for entries
 //! older than a second. That time counts only while the member could write: it was not paused,
@@ -19,7 +19,7 @@ use crate::cluster::shown_entries::{ShownEntries, is_segment};
 use crate::hardware::disk::SimDisk;
 
 impl Trial<'_> {
-    /// If the member starts with a damaged log, it must also do so after interrupted attempts.
+    /// Damages the log. If the member can start with it, it must also start after interrupted attempts.
     pub(super) fn lose_log(&mut self, disk: &Arc<SimDisk>) {
         let Some((what, needed)) = damage(disk, &self.shown, &mut self.rng) else { return };
         self.cx.counts.logs_damaged += 1;

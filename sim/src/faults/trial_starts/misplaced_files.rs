@@ -1,8 +1,8 @@
 //! An operator moves files of a stopped member away, or puts those of another member in their place.
 //! If the start is refused, the operator undoes that.
 //!
-//! Worked example: the folder `data` is moved away. A start that removed the log, or wrote a new
-//! superblock, before it refused would break D7.
+//! Worked example: the folder `data` is moved away. If the start removed the log or wrote a new
+//! superblock before it refused, it would break D7 (a failed start does no harm).
 
 use std::sync::Arc;
 
@@ -14,12 +14,13 @@ use super::{Trial, wipe, witness};
 use crate::hardware::disk::SimDisk;
 use crate::hardware::disk::damage::Damage;
 
-/// These files of a new member have its state and its log. A foreign witness counts as a damaged one.
+/// The files that hold a new member's state and log. Another member's `wal/end` counts as damaged.
 const OWNED: [&str; 2] = ["data/superblock", "wal/0000000000000001.seg"];
 
 impl Trial<'_> {
     pub(super) fn misplace_files(&mut self, disk: &Arc<SimDisk>) {
-        // R6 judges the start of the real disk, which a removed member may refuse.
+        // A removed member may refuse to start even with intact files. Law R6 checks that start on
+        // the real disk.
         if self.start(&self.copy(disk)).is_err() {
             return;
         }
@@ -54,7 +55,7 @@ impl Trial<'_> {
         boot(disk.clone(), &config, self.now).expect("a first start on a good disk succeeds");
     }
 
-    /// The beginnings of the names of the misplaced files.
+    /// Draws the name prefixes of the misplaced files.
     fn draw_prefixes(&mut self, disk: &SimDisk) -> Vec<String> {
         let files = disk.files();
         let any = &files[self.rng.below(files.len() as u64) as usize].0;

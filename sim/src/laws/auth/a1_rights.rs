@@ -54,7 +54,7 @@ fn check_identity(scene: &Scene<'_>, id: RequestId, who: &Identity, op: &Op) -> 
         && who.user.is_empty()
         && matches!(op, Op::LeaseGrant { .. } | Op::LeaseRevoke { .. } | Op::Compact { .. })
     {
-        return Ok(()); // an etcd checks their users before the log
+        return Ok(()); // etcd checks the user of these requests before it proposes them
     }
     let record = scene.history.record(*request);
     scene.compared();

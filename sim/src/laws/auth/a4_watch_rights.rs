@@ -28,7 +28,6 @@ struct Asked {
     span: PossibleStates,
 }
 
-/// The members' states, and the open requests.
 #[derive(Default)]
 pub(in crate::laws) struct WatchRights {
     newest: Newest,
@@ -121,7 +120,7 @@ mod tests {
     use crate::laws::trial::{watch, with_users};
 
     #[test]
-    fn a_refusal_needs_a_reason_and_a_watch_needs_none() {
+    fn a_watch_must_be_refused_exactly_without_permission_and_for_the_right_reason() {
         let single = |key: &'static str| watch(KeyRange::single(key));
         let (may, may_not) = (single("k/1"), single("x"));
         let denied =

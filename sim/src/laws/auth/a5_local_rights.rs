@@ -17,7 +17,6 @@ use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen};
 use crate::model::Model;
 
-/// The members' states, and the open requests.
 #[derive(Default)]
 pub(in crate::laws) struct LocalRights {
     newest: Newest,
@@ -45,7 +44,7 @@ impl Checker for LocalRights {
     }
 }
 
-/// Whether a member decides a call by its own state.
+/// Whether a member checks the permission for a call in its own state.
 fn is_judged(query: &Query) -> bool {
     if let Query::Txn(txn) = query {
         return txn.is_read_only();
@@ -139,7 +138,7 @@ mod tests {
     use crate::laws::trial::{plain, with_users};
 
     #[test]
-    fn who_renews_writes_all_keys_and_who_hashes_is_root() {
+    fn a_renewal_needs_write_permission_on_all_attached_keys_and_a_hash_needs_root() {
         let mut model = with_users(true);
         let nobody = model.steps().len();
         let attach = |key, lease| Op::Put(Put { lease: LeaseId(lease), ..plain(key, "") });

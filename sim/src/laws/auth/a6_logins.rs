@@ -19,7 +19,6 @@ use holdfast_core::id::RequestId;
 use crate::clients::history::{Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The passwords of all users.
 #[derive(Default)]
 pub(in crate::laws) struct Logins {
     /// The passwords of each user, each with the number of commands after which it was set.
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_that_of_some_moment_in_between() {
+    fn a_login_is_judged_by_any_password_valid_between_request_and_answer() {
         for (password, early, right, fine) in [
             ("y", false, true, true),
             ("y", false, false, false),

@@ -9,9 +9,9 @@
 //!
 //! A token does not end when its user loses permissions. A1, A4 and A5 check permissions.
 //!
-//! A member keeps a limited number of tokens, and an edge on a thread of its own forgets all its
-//! tokens if it misses too many changes. So a token must be accepted only if no other token has
-//! changed since the member issued it, or since the same edge last accepted it.
+//! A member keeps a limited number of tokens, and an edge on its own thread forgets all tokens if
+//! it misses too many changes. So the checker requires acceptance only if no other token has
+//! changed since the member issued this token, or since the same edge last accepted it.
 //!
 //! Worked example: command 40 issues a token for `u1`, and command 44 changes the password of `u1`.
 //! A call with the token reaches m2, which has applied 45 commands, so m2 must refuse it. Another
@@ -60,7 +60,7 @@ struct Memory {
 struct Lately {
     /// The number of uses whose end is unknown.
     open: u32,
-    /// The end of the last other use, or the time at which the member learnt of the token.
+    /// The end of the last finished use, or the time at which the member learnt of the token.
     until: Moment,
 }
 
@@ -89,7 +89,6 @@ struct Use {
     idle_since: Option<Moment>,
 }
 
-/// The tokens, and their uses on each member.
 #[derive(Default)]
 pub(in crate::laws) struct TokensEnd {
     newest: Newest,
@@ -160,7 +159,7 @@ impl Checker for TokensEnd {
                     .map_err(|what| format!("request {} ({:?}): {what}", op.0, record.query));
             }
             Seen::WatchAsked { spec, stream, member, login, .. } => {
-                self.watches.remove(&spec.id); // its old stream has ended
+                self.watches.remove(&spec.id); // the watcher's old stream has ended
                 let token = login.and_then(|login| scene.requests.steps.get(&login));
                 if let Some(token) = token {
                     let begun = self.begin(scene, *token, *member, spec.id.0 + *stream as usize);
@@ -237,14 +236,14 @@ impl TokensEnd {
     fn forget(&mut self, member: usize, forgotten: Index) {
         let life = self.memory(member).life + 1;
         self.memories.insert(member, Memory { life, forgotten });
-        // A member with an older copy of its disk learns the later tokens again. Their time begins
-        // then, at a moment that is not followed, as if a use had no end.
+        // A member with an older copy of its disk learns the later tokens again, which restarts
+        // their TTL. The checker does not track when, so it counts a use that never ends.
         for ((of, token), lately) in &mut self.lately {
             lately.open += u32::from(*of == member && self.tokens[token].entry > forgotten);
         }
     }
 
-    /// A login has ended. If it succeeded, the member knows the token.
+    /// Handles the end of a login. If it succeeded, the member knows the token.
     fn give(&mut self, scene: &Scene<'_>, op: OpId) {
         let Some(known) = self.logins.remove(&op) else { return };
         let token = scene.requests.steps.get(&op);
@@ -342,8 +341,9 @@ impl TokensEnd {
     }
 }
 
-/// The last of the entries that the member had applied, if its log and checkpoint still have it,
-/// else the checkpoint's. An older copy of a disk can have an entry of another term at that index.
+/// Returns `had`, the last entry that the member had applied, if its log or checkpoint still has
+/// it. Otherwise returns the checkpoint's last entry. An older copy of a disk can have an entry of
+/// another term at `had`.
 fn held(terms: &dyn Terms, had: Index, term: Option<Term>) -> Index {
     let checkpoint = terms.checkpoint();
     let is_in_log = terms.term_at(had).is_some_and(|found| term.is_none_or(|term| term == found));

@@ -11,7 +11,7 @@ use holdfast_core::id::{Index, Term};
 
 use crate::laws::{Checker, Scene, Seen};
 
-/// The edge of each running member that has looked last, with its last entry and its term.
+/// For each running member: the edge that last checked its mailbox, with that edge's last entry and term.
 #[derive(Default)]
 pub(in crate::laws) struct EdgesInStep(BTreeMap<usize, (usize, Index, Term)>);
 
@@ -46,7 +46,7 @@ mod tests {
     use crate::laws::trial::Trial;
 
     #[test]
-    fn neither_state_nor_term_goes_back_within_a_member() {
+    fn no_edge_may_serve_an_older_state_or_term_than_another_edge_of_its_member() {
         let after_the_first = |member, applied, term| {
             let (trial, mut checker) = (Trial::default(), EdgesInStep::default());
             let first = Seen::EdgeLooked { member: 0, edge: 1, applied: Index(7), term: Term(3) };

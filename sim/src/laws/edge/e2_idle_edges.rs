@@ -1,4 +1,4 @@
-//! E2: an idle edge keeps no file that its member has given up.
+//! E2: an idle edge keeps no file that its member's newest state no longer uses.
 //!
 //! A file is removed only when no state refers to it any more. So after a checkpoint, each edge
 //! whose state has a replaced file must run soon, and take the new state.
@@ -10,7 +10,6 @@ use crate::laws::{Checker, Scene, Seen};
 /// An edge that was woken runs well within this time.
 const SOON: Duration = Duration::from_secs(1);
 
-/// Has no state.
 pub(in crate::laws) struct IdleEdges;
 
 impl Checker for IdleEdges {

@@ -1,7 +1,7 @@
 //! H1: each HTTP/2 call gets exactly one answer or error, on its own stream, in gRPC's form.
 //!
-//! This form is a head, whole messages, and trailers with a status. A successful unary call has
-//! exactly one message. No status can follow a part of a message. So a deadline or a damaged value
+//! This form is headers, whole messages, and trailers with a status. A successful unary call has
+//! exactly one message. No status can follow a partial message, so a deadline or a damaged value
 //! within a message resets the stream instead. H3 checks that each call gets an answer at all.
 
 use std::collections::BTreeMap;
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_excuses_no_other_reset() {
+    fn damage_excuses_only_a_reset_with_a_protocol_error_within_a_message() {
         let damaged = Some(Moment::NEVER);
         assert!(!allows_reset(begun(&[]), frame::PROTOCOL_ERROR, damaged));
         assert!(!allows_reset(begun(&[0]), frame::REFUSED_STREAM, damaged));

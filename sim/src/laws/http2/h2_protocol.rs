@@ -136,7 +136,7 @@ impl Line {
                 _ => Err("a ping is answered that was not sent next".into()),
             },
             Frame::Goaway { reason, text, .. } => match (reason, &text[..]) {
-                // Delays can make pings arrive at once that were sent with pauses.
+                // Network delays can bunch up pings that were sent with pauses.
                 (0, _) | (11, "too_many_pings") => Ok(()),
                 _ => Err(format!("its client keeps the rules and is told {reason}: {text}")),
             },

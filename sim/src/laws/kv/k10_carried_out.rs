@@ -4,7 +4,7 @@
 //! compacted revision. Their records stay on the disk until a checkpoint frees them, but nobody can
 //! read them.
 //!
-//! The same holds for the refusal of a revision that is already compacted.
+//! The refusal of an already compacted revision must also wait until that compaction is done.
 //!
 //! The checker examines the state from which the member's edge reads when it sends the answer. It
 //! ignores seeds over HTTP/2, where the shipped services send the answer and hide that moment.

@@ -154,8 +154,8 @@ fn equal(expected: &AnswerBody, received: &AnswerBody) -> Result<(), String> {
     }
 }
 
-/// Checks that the model refuses the command for the same reason. A refused read must be wrong in
-/// some state between the request and its answer.
+/// Checks that the model refuses the command for the same reason. The refusal of a read must be
+/// justified in some state between the request and its answer.
 fn check_rejection(
     scene: &Scene<'_>,
     op: OpId,

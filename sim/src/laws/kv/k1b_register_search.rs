@@ -1,7 +1,7 @@
 //! K1b: each key used as a register is linearizable, by a search that ignores revisions.
 //!
-//! Clients use each register for only a few seconds. So its history is short, and begins with an
-//! empty register.
+//! Clients use each register for only a few seconds. So its operation history is short, and begins
+//! with an empty register.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ pub(in crate::laws) struct RegisterSearch;
 pub struct Searched {
     /// Registers with at least two accesses.
     pub windows: u64,
-    /// Accesses to them.
+    /// Accesses to these registers.
     pub accesses: u64,
     /// Registers whose search was given up, because it would take too long.
     pub undecided: u64,
 }
 
-/// Searches an order for the accesses of each register in a history.
+/// Searches for a linearizable order of each register's accesses in an operation history.
 ///
 /// # Errors
 /// The first register that has no such order, with its accesses and the one that does not fit.

@@ -22,7 +22,6 @@ struct Reported {
     term: Term,
 }
 
-/// The newest answers of the members.
 #[derive(Default)]
 pub(in crate::laws) struct MonotonicRevisions {
     /// The newest answers of each member.
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn nor_does_its_term_go_back() {
+    fn the_term_in_the_answers_of_a_member_must_not_go_back() {
         let (mut trial, mut checker) = (Trial::default(), MonotonicRevisions::default());
         let mut reported = |term| {
             let op = trial.ask(Query::Status);
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_does_not_go_back_and_is_not_ahead() {
+    fn the_revision_in_the_answers_of_a_member_must_exist_and_not_go_back() {
         reported(&[2, 2, 3]).expect("it goes on");
         assert!(reported(&[3, 2]).is_err(), "it goes back");
         assert!(reported(&[4]).is_err(), "there is no such revision");

@@ -12,7 +12,6 @@ use holdfast_core::api::request::Range;
 use super::ranges::{AnsweredRange, answered_ranges};
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state.
 pub(in crate::laws) struct RangeOptions;
 
 impl Checker for RangeOptions {
@@ -119,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn more_must_be_said() {
+    fn a_range_that_its_limit_cuts_short_must_set_more() {
         let (range, mut answer) = (Range { limit: 2, ..all() }, RangeAnswer::default());
         let mut trial = trial();
         answer.clone_from(&trial.model.range(trial.model.revision(), &range));

@@ -5,7 +5,6 @@ use holdfast_core::api::query::{AnswerBody, Query};
 use crate::clients::history::Outcome;
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state.
 pub(in crate::laws) struct PastStates;
 
 impl Checker for PastStates {
@@ -60,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_answer_is_of_the_revision_that_it_names() {
+    fn a_serializable_read_must_have_the_keys_of_the_revision_in_its_header() {
         read(2, 2).expect("it may be old");
         read(3, 3).expect("or new");
         assert!(read(3, 2).is_err() && read(2, 3).is_err());

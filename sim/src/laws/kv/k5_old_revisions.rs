@@ -2,10 +2,10 @@
 //!
 //! This also holds for reads inside transactions.
 //!
-//! A read is refused as compacted only if its revision is compacted, and as in the future only if
-//! its revision did not exist yet. A revision that was compacted before the request was sent must
-//! be refused. A read of the newest revision is refused only if its answer is sent in pieces, and a
-//! compaction overtakes it between two pieces.
+//! A read may be refused as compacted only if its revision is compacted, and as a future revision
+//! only if its revision did not exist yet. A revision that was compacted before the request was
+//! sent must be refused. A read of the newest revision may be refused only if its answer is sent in
+//! pieces, and that revision is compacted between two pieces.
 
 use holdfast_core::api::query::Query;
 use holdfast_core::api::rejection::Rejection;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_is_of_its_revision_and_of_one_that_can_be_read() {
+    fn a_read_must_return_the_requested_revision_and_never_a_compacted_one() {
         for revision in 4..=6 {
             read(revision, revision).expect("it can be read");
         }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_must_be_true() {
+    fn a_refusal_as_compacted_or_as_future_revision_must_be_justified() {
         let inside = |revision| {
             let success = vec![TxnOp::Range(at(revision))];
             Query::Txn(Txn { compares: Vec::new(), success, failure: Vec::new() })
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_the_oracle_refuses_is_not_answered() {
+    fn a_transaction_that_the_model_refuses_must_not_succeed() {
         let mut trial = trial();
         let put = TxnOp::Put(crate::laws::trial::plain("z", "y"));
         let success = vec![TxnOp::Range(at(3)), put];

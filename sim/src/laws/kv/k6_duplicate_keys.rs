@@ -15,7 +15,6 @@ use holdfast_core::api::request::{KeyRange, Op, Txn, TxnOp};
 use crate::clients::history::Outcome;
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state.
 pub(in crate::laws) struct DuplicateKeys;
 
 impl Checker for DuplicateKeys {
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_writes_twice_is_refused_for_that_and_nobody_else() {
+    fn exactly_the_transactions_that_write_a_key_twice_must_be_refused_as_duplicates() {
         let twice = [
             txn(vec![put("a"), put("a")], vec![]),
             txn(vec![], vec![put("a"), remove("a")]),

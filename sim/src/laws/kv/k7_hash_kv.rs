@@ -1,4 +1,4 @@
-//! K7: HashKV returns the hash of the history that it names, on every member.
+//! K7: on every member, HashKV returns the hash of the range of revisions that its answer names.
 //!
 //! The hash is also the same at any time, and after restarts. The compacted revision in the answer
 //! must be that of a real compaction. K5, K10 and R5 check which data a compaction keeps.
@@ -62,7 +62,7 @@ mod tests {
 
     /// Writes `a`, `b`, `a` at revisions 2 to 4, and compacts at revision 3.
     #[test]
-    fn a_hash_is_that_of_its_history() {
+    fn a_hash_must_match_the_revision_and_the_compaction_that_it_names() {
         let (mut trial, mut checker) = (Trial::default(), HashKvChecker::default());
         for op in
             [put("a", "x"), put("b", "x"), put("a", "y"), Op::Compact { revision: Revision(3) }]

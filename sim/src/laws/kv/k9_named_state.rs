@@ -27,16 +27,15 @@ use crate::config::member_id;
 use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The open requests, and the leases at each point of the log.
 pub(in crate::laws) struct NamedState {
     newest: Newest,
     asked: BTreeMap<OpId, PossibleStates>,
-    /// A number for each set of leases that has existed, with the number of commands before it. The
-    /// number is the xor of the leases' marks.
+    /// A hash of each set of leases that has existed, with the number of commands before it. The
+    /// hash is the xor of `mark` over the leases.
     leases: Vec<(usize, u64)>,
     /// The members whose disks the simulator has filled. Only their status may report a full disk.
     filled: BTreeSet<usize>,
-    /// Those of them that were filled before the switch of a take-over.
+    /// The members in `filled` whose disks were filled before a take-over switched to Holdfast's log.
     filled_beside_etcd: BTreeSet<usize>,
 }
 
@@ -104,7 +103,7 @@ fn is_local(query: &Query) -> bool {
     }
 }
 
-/// A number that represents a lease.
+/// A hash of a lease's status.
 fn mark(status: &[u8]) -> u64 {
     status.iter().fold(0, |mark, byte| Rng::new(mark ^ u64::from(*byte)).next())
 }

@@ -12,9 +12,7 @@ use crate::laws::Scene;
 
 pub(in crate::laws) struct AnsweredRange {
     pub range: Range,
-    /// The result that the client got.
     pub answer: RangeAnswer,
-    /// The model's result.
     pub expected: RangeAnswer,
 }
 

@@ -33,7 +33,6 @@ struct Life {
     to: usize,
 }
 
-/// The leases of each id, and the members' states.
 #[derive(Default)]
 pub(in crate::laws) struct GrantedAnew {
     lives: BTreeMap<LeaseId, Vec<Life>>,

@@ -45,8 +45,8 @@ impl Checker for NotEarly {
             Seen::Returned { op } => {
                 let record = scene.history.record(*op);
                 if let Some((id, until)) = promise(scene, record) {
-                    // A request that was sent before that end may have renewed the lease that
-                    // ended.
+                    // A request sent before an earlier lease with this id ended may have renewed
+                    // that earlier lease.
                     if self.ended.get(&id.0).is_none_or(|ended| record.invoked > *ended) {
                         let promised = self.promised.entry(id.0).or_default();
                         *promised = (*promised).max(until);

@@ -17,10 +17,9 @@ use holdfast_core::node::fact::Fact;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The leases, and the beginning of the quiet time.
 #[derive(Default)]
 pub(in crate::laws) struct DoesExpire {
-    /// The beginning of the quiet time, or the last election after it.
+    /// When faults and client requests ended, or the time of the last election after that.
     quiet: Option<Moment>,
     /// The TTL of each lease, and the time of its grant or last renewal.
     leases: BTreeMap<LeaseId, (i64, Moment)>,
@@ -93,7 +92,7 @@ mod tests {
     use crate::laws::trial::Trial;
 
     #[test]
-    fn no_lease_is_left_in_the_end() {
+    fn no_lease_may_be_left_at_the_end_of_a_run() {
         let mut trial = Trial::default();
         trial.commit(Op::LeaseGrant { id: LeaseId(7), ttl: 3 });
         assert!(trial.see(&mut DoesExpire::default(), &Seen::Settled).is_err());

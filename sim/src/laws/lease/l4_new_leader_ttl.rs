@@ -14,7 +14,6 @@ use holdfast_core::id::{Index, LeaseId, Term};
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The time of each election, and the existing leases.
 #[derive(Default)]
 pub(in crate::laws) struct NewLeaderTtl {
     elected: BTreeMap<Term, Moment>,
@@ -75,8 +74,8 @@ impl Checker for NewLeaderTtl {
                 scene.compared();
                 let before = granted.notes.iter().rev().find(|(term, _)| *term < at.term);
                 let left = before.map(|(_, left)| *left).filter(|left| *left > 0);
-                // A new leader adds some time, so its note can exceed the TTL. The state keeps at
-                // most the TTL, and the next leader adds that time again.
+                // A new leader extends each lease, so the remaining time that it logs can exceed the TTL.
+                // The state keeps at most the TTL, and the next leader adds the extension again.
                 let ttl = left.unwrap_or(granted.ttl).min(granted.ttl);
                 let granted = granted.when;
                 let shortest = Duration::from_secs(ttl.max(0) as u64) * RATE_TRUE as u32
@@ -126,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_ttl_after_the_election_and_the_grant() {
+    fn a_lease_must_last_its_whole_ttl_after_the_election_and_after_the_grant() {
         verdict(10, 13, EXPIRE).expect("the whole TTL after the election");
         verdict(0, 4, EXPIRE).expect("the whole TTL after the grant");
         verdict(10, 11, REVOKE).expect("a client may revoke when it likes");

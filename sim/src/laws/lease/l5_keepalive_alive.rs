@@ -14,7 +14,7 @@ use holdfast_core::id::{LeaseId, Revision};
 use crate::clients::history::Outcome;
 use crate::laws::{Checker, Scene, Seen};
 
-/// The time of one lease, as the numbers of commands after which it exists and has ended.
+/// The lifetime of one lease: the numbers of commands at its grant and at its end.
 #[derive(Clone, Copy, Debug)]
 struct Life {
     from: usize,
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_was_so_at_some_moment_in_between() {
+    fn a_renewal_must_report_what_was_true_at_some_moment_between_request_and_answer() {
         let grant = Op::LeaseGrant { id: LeaseId(7), ttl: 3 };
         let revoke = Op::LeaseRevoke { id: LeaseId(7) };
         let other = put("a", "x");

@@ -69,7 +69,7 @@ impl Checker for LocksGuard {
 }
 
 impl LocksGuard {
-    /// The key of a lease may be removed, so its client may have lost the lock.
+    /// Records that the key of this lease may be removed, so its client may have lost the lock.
     fn ended(&mut self, lease: Option<LeaseId>) -> Result<(), String> {
         lease.map_or(Ok(()), |lease| self.0.add(Event::Ended { lease: lease.0 }))
     }

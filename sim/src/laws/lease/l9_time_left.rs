@@ -2,9 +2,8 @@
 //!
 //! The granted TTL in the answers to renewals must be right as well.
 //!
-//! Only the leader's clock measures the time of a lease. The time begins again with each renewal.
-//! It also does when a new leader applies the first entry of its own term, and then it is longer by
-//! an election timeout.
+//! Only the leader's clock measures the time of a lease. Each renewal restarts that time. It also
+//! restarts, extended by an election timeout, when a new leader applies the first entry of its own term.
 //!
 //! The lower bound follows from the last renewal that a client knows of. The upper bound follows
 //! from the last renewal that the leader reports, because a client that repeats a request may renew
@@ -40,7 +39,6 @@ struct Life {
     renewed: Option<Moment>,
 }
 
-/// A leader, with its term and the time of its election.
 struct Leader {
     member: usize,
     term: Term,
@@ -49,7 +47,6 @@ struct Leader {
     primary: Option<Moment>,
 }
 
-/// The leases, the leaders, and the open requests.
 #[derive(Default)]
 pub(in crate::laws) struct TimeLeft {
     lives: BTreeMap<LeaseId, Vec<Life>>,
@@ -72,7 +69,7 @@ impl Checker for TimeLeft {
                 self.leaders.push(Leader { member, term, elected, primary: None });
             }
             Seen::Fact { member, fact: Fact::Applied { at, .. } } => {
-                // A leader may apply its first entry after another one was elected.
+                // A leader may apply its first entry after another leader was elected.
                 let is_author = |one: &&mut Leader| (one.member, one.term) == (*member, at.term);
                 if let Some(leader) = self.leaders.iter_mut().rfind(is_author) {
                     leader.primary.get_or_insert(scene.now);
@@ -213,7 +210,8 @@ impl TimeLeft {
             let primary = leader.primary?;
             // If the member has not applied the entry, it has received the lease with a snapshot.
             let granted = life.applied.get(&leader.member).copied().unwrap_or_default();
-            // A lease that was granted earlier may have been applied in the same turn.
+            // A lease that was granted before the leader's first entry may have been applied in the
+            // same turn as that entry.
             Some(if granted <= primary {
                 rest(ttl + scene.swarm.limits.election_timeout, primary)
             } else {

@@ -50,7 +50,7 @@ impl Checker for WhoVotes {
                 self.changed(scene, *member, change)
             }
             Seen::Booted { member, .. } => {
-                self.removed.remove(member); // it applies the changes again
+                self.removed.remove(member); // a restarted member applies the membership changes again
                 Ok(())
             }
             _ => Ok(()),

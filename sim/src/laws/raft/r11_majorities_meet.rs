@@ -1,8 +1,8 @@
 //! R11: the majorities of consecutive configurations overlap (thesis 4.1).
 //!
 //! A leader commits an entry only if a majority of the voters in its applied configuration has the
-//! entry on disk, the leader's own disk included. The voters before a membership change commit the
-//! change. A leader proposes a change only after it has applied the previous one.
+//! entry on disk, the leader's own disk included. A membership change is committed by the voters of
+//! the old configuration. A leader proposes a change only after it has applied the previous one.
 
 use std::collections::BTreeMap;
 

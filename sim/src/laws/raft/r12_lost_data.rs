@@ -55,7 +55,7 @@ mod tests {
     use crate::laws::trial::Trial;
 
     #[test]
-    fn who_has_lost_its_data_may_stop_and_nothing_else() {
+    fn a_member_that_has_lost_its_data_must_be_ignored_and_must_stop() {
         let trial = Trial::default();
         let mut checker = LostData::default();
         for seen in [Seen::Wiped { member: 1 }, Seen::Settled] {

@@ -32,9 +32,9 @@ impl Checker for TermAndVote {
                 }
                 Ok(())
             }
-            // The other members ignore a wiped member (R12). A restored member returns only when
-            // its old promises can do no harm (`faults/older_copy.rs`), and R1, R2 and R7 check
-            // that.
+            // The other members ignore a wiped member (R12). A member with an older disk returns
+            // only when its forgotten votes and acknowledgements can do no harm
+            // (`faults/older_copy.rs`). R1, R2 and R7 check that.
             Seen::Wiped { member } | Seen::Restored { member } => {
                 self.spoken.remove(member);
                 self.votes.retain(|(voter, _), _| voter != member);

@@ -1,7 +1,7 @@
 //! R6: a member recovers from every crash, with the state that the log describes.
 //!
-//! The log attaches to the checkpoint, and both together give the same state as applying the whole
-//! log from its beginning. The model does that.
+//! The log must continue the checkpoint. Together they must give the same state as the model, which
+//! applies the whole log from its beginning.
 
 use holdfast_core::store::View;
 
@@ -13,7 +13,7 @@ pub(in crate::laws) struct Recovery {
     published: u64,
 }
 
-/// One of so many published states is compared.
+/// Every n-th published state is compared.
 const EVERY: u64 = 8;
 
 impl Checker for Recovery {

@@ -15,7 +15,6 @@ use crate::clients::workload::lock;
 use crate::clients::workload::lock::LockCall;
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state.
 pub(in crate::laws) struct NothingUnasked;
 
 impl Checker for NothingUnasked {
@@ -40,7 +39,7 @@ impl Checker for NothingUnasked {
                 {
                     Ok(())
                 }
-                // The commands of an etcd itself, and those of the operator of a take-over.
+                // Commands that an etcd or the operator of a take-over has issued need no client request.
                 _ if id.member.0 == 0 && scene.model.is_from_etcd() => Ok(()),
                 Op::Member(_) if who.is_system() && scene.model.is_from_etcd() => Ok(()),
                 _ => Err(format!("{id} was never asked: {op:?} of {who:?}")),
@@ -106,7 +105,7 @@ fn asks_for(query: &Query, op: &Op) -> bool {
     }
 }
 
-/// Whether the log has the hash of a password, and not the password itself.
+/// Whether an auth command matches its request. The log must have a password's hash, not the password.
 fn calls_for(asked: &AuthQuery, applied: &AuthOp) -> bool {
     match (asked, applied) {
         (AuthQuery::Op(asked), applied) => asked == applied,

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_leaves_no_entry_out_and_repeats_none() {
+    fn a_member_must_not_skip_or_repeat_an_entry() {
         let mut checker = AppliedOnce::default();
         for index in [4, 5, 6] {
             applied(&mut checker, index).expect("one after the other");

@@ -18,7 +18,6 @@ use crate::laws::{Scene, Seen};
 
 pub(in crate::laws) type Voters = BTreeSet<MemberId>;
 
-/// The configurations of a run.
 #[derive(Default)]
 pub(in crate::laws) struct VoterSets {
     /// The voters after each membership change, by the index of its entry. Index 0 has the first
@@ -73,7 +72,6 @@ impl VoterSets {
         [self.at(before), self.at(now)]
     }
 
-    /// The last entry that a member has applied.
     pub fn applied(&self, member: usize) -> Index {
         self.applied.get(&member).map_or(Index(0), |known| known.2)
     }

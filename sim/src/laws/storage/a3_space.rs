@@ -1,12 +1,12 @@
 //! A3: a member answers NOSPACE exactly if a write needs space that the member does not have.
 //!
-//! Its count of the stored bytes is right.
+//! A3 also requires that a member's count of the stored bytes is right.
 //!
 //! Laws:
 //!  1. Only puts, transactions with a put, and lease grants are refused for lack of space.
-//!  2. If a refused command is in the log, the alarm was raised at that point, or the command
-//!     exceeded the quota of the member that received it. If it is not in the log, the stored bytes
-//!     had at some time been high enough for that, or the member's disk had been full, or the alarm
+//!  2. If a refused command is in the log, the alarm was raised at that point, or the command exceeded the
+//!     quota of the member that received it. If it is not in the log, one of these holds: the stored bytes
+//!     had once been high enough for it to exceed the quota, the member's disk had been full, or the alarm
 //!     was raised at some moment between the request and its answer.
 //!  3. A member does not confirm a command that exceeds its quota.
 //!  4. At the end of a run, a running member that has space again has cleared the alarm that it had
@@ -32,7 +32,6 @@ use crate::hardware::clock::Moment;
 use crate::laws::{Checker, Scene, Seen};
 use crate::model::space::{cost, slack};
 
-/// The members' disks and alarms, and the highest number of stored bytes so far.
 #[derive(Default)]
 pub(in crate::laws) struct Space {
     full: BTreeSet<usize>,
@@ -48,7 +47,7 @@ pub(in crate::laws) struct Space {
     alarmed: BTreeMap<usize, (Moment, Index)>,
 }
 
-/// Law 5 is checked for one of so many published states.
+/// Alarms and stored bytes (law 5) are checked in every n-th published state.
 const EVERY: u64 = 4;
 
 impl Checker for Space {
@@ -118,7 +117,7 @@ impl Space {
         }
     }
 
-    /// Law 4.
+    /// Checks that each running member with free space has cleared its own alarm (law 4).
     fn cleared(&self, scene: &Scene<'_>) -> Result<(), String> {
         let stored = scene.model.steps().last().map_or(0, |last| last.stored);
         for member in self.running.iter().copied() {
@@ -139,7 +138,8 @@ impl Space {
         Ok(())
     }
 
-    /// Whether law 6 forbids to propose a request, whose command is at `step` of the log.
+    /// Whether the member already knew the alarm, and so must not have proposed the command at
+    /// `step` (law 6).
     fn knew_alarm(&self, scene: &Scene<'_>, record: &Record, step: usize) -> bool {
         let Some((since, at)) = self.alarmed.get(&record.member) else { return false };
         let Some(entry) = scene.log.get(at.0 as usize - 1) else { return false };
@@ -191,7 +191,7 @@ impl Space {
     }
 }
 
-/// Law 3.
+/// Checks that a confirmed command has not exceeded its member's quota (law 3).
 fn done(scene: &Scene<'_>, id: OpId) -> Result<(), String> {
     let record = scene.history.record(id);
     let step = scene.requests.steps.get(&id);
@@ -215,7 +215,7 @@ fn done(scene: &Scene<'_>, id: OpId) -> Result<(), String> {
     }
 }
 
-/// Law 5.
+/// Compares the alarms and stored bytes of an up-to-date member with the model (law 5).
 fn counts(scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
     let at_end = view.mark().applied.index.0 as usize == scene.log.len();
     let Some(last) = scene.model.steps().last().filter(|_| at_end) else { return Ok(()) };
@@ -241,7 +241,7 @@ mod tests {
     use crate::laws::trial::{Trial, plain};
 
     #[test]
-    fn an_alarm_excuses_only_the_refusals_of_its_time() {
+    fn an_alarm_justifies_only_the_refusals_made_while_it_is_raised() {
         let (member, kind) = (MemberId(9), AlarmKind::NoSpace);
         let mut trial = Trial::default();
         trial.commit(Op::Alarm(AlarmOp::Raise { member, kind, automatic: false }));

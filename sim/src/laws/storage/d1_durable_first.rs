@@ -27,7 +27,7 @@ mod tests {
     use crate::laws::trial::Trial;
 
     #[test]
-    fn what_the_disk_finds_is_a_violation() {
+    fn a_failed_durability_check_of_the_disk_is_a_violation() {
         let (trial, mut checker) = (Trial::default(), DurableFirst);
         let relied = |finding| Seen::DurabilityChecked { member: 1, finding };
         trial.see(&mut checker, &relied(&Ok(()))).expect("all is durable");

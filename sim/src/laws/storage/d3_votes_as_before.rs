@@ -1,8 +1,8 @@
 //! D3: a member votes only for candidates that have the committed entries that it has acknowledged.
 //!
-//! In Raft this follows from the member's own log. With a damaged log it needs the virtual tail. The
-//! checker reads acknowledgements and votes from the messages, and never looks at the member's log. A
-//! candidate votes for itself.
+//! In Raft this follows from the member's own log. A member with a damaged log must vote by its
+//! virtual tail (the last entry that it may have acknowledged). The checker reads acknowledgements
+//! and votes from the messages, and never looks at the member's log. A candidate votes for itself.
 //!
 //! A member with an older copy of its disk is bound only by its later acknowledgements.
 //!
@@ -16,7 +16,6 @@ use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
 use crate::laws::{Checker, Scene, Seen};
 
-/// The acknowledgements of the members, and the logs of the candidates.
 #[derive(Default)]
 pub(in crate::laws) struct VotesAsBefore {
     /// The last acknowledgement of each member: the leader's term, and an index.

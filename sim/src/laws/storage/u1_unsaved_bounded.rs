@@ -18,10 +18,9 @@ use holdfast_core::node::fact::Fact;
 
 use crate::laws::{Checker, Scene, Seen};
 
-/// The least memory of a record beside its encoded pair, in bytes.
+/// The minimum memory overhead of a record beyond its encoded pair, in bytes.
 const RECORD_BYTES: u64 = 32;
 
-/// The sizes of the changes, and the checkpoints of the members.
 #[derive(Default)]
 pub(in crate::laws) struct UnsavedBounded {
     /// For each change of the model, the bytes of all changes up to it.
@@ -99,7 +98,7 @@ mod tests {
     use crate::laws::trial::Trial;
 
     #[test]
-    fn kept_values_count_until_a_checkpoint_has_them() {
+    fn puts_with_ignore_value_count_as_unsaved_until_a_checkpoint_has_them() {
         let (mut trial, mut checker) = (Trial::default(), UnsavedBounded::default());
         for bytes in [3_000, 0, 0, 0] {
             trial.commit(Op::Put(Put {

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_before_its_beginning_and_no_refusal_without_a_compaction() {
+    fn a_resumed_watcher_gets_no_earlier_event_and_no_refusal_without_a_compaction() {
         let event = |revision| {
             let (key, kv) = (key("a"), key("unread"));
             let revision = Revision(revision);

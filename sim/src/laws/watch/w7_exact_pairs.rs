@@ -5,7 +5,6 @@
 use crate::clients::workload::watch::Notice;
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state.
 pub(in crate::laws) struct ExactPairs;
 
 impl Checker for ExactPairs {

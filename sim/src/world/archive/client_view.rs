@@ -37,7 +37,7 @@ const TIMES: u64 = 6;
 /// The pause between two copies of the archive.
 pub(super) const COPY_PAUSE: Duration = Duration::from_secs(7);
 
-/// After this number of milliseconds without a fault, the archive must have a moment.
+/// The archive must contain a moment after this many milliseconds without a fault.
 const ARCHIVED_MS: u64 = 8_000;
 
 /// A request that is in the log, as its client has seen it.
@@ -94,7 +94,7 @@ impl SimArchive {
         Ok(())
     }
 
-    /// Whether a jump of a clock may have left a time without entries of known times.
+    /// Whether `time` lies in a period whose entries may have unknown times because of a clock jump.
     pub(super) fn is_in_jump(&self, time: Time, cx: &Context) -> bool {
         let Some(jump) = &self.clocks.jump else { return false };
         let [from, until] = [jump.during.start, jump.during.end].map(|one| self.true_time(one));
@@ -126,7 +126,7 @@ impl SimArchive {
     pub(super) fn check_copies(&self, rng: &mut Rng, cx: &Context) -> Result<(), String> {
         for (made, objects) in &self.copies {
             let catalog = catalog(objects);
-            // An earlier timeline is that of another run.
+            // A copy without this timeline has only the timelines of an earlier run.
             let Some(inventory) = catalog.inventory(self.timeline) else { continue };
             let now = self.true_time(*made);
             let end = inventory.stretches().last().map_or(now, |last| last.last.time.min(now));
@@ -159,7 +159,8 @@ impl SimArchive {
         owed.collect()
     }
 
-    /// Checks B5, and B1 for the times that it looks up. The error names the law.
+    /// Checks that the archive has all required revisions and times (B5), and restores these times
+    /// correctly (B1). The error names the law.
     pub(super) fn check_owed(
         &self,
         objects: &Objects,
@@ -170,7 +171,7 @@ impl SimArchive {
     ) -> Result<(), (&'static str, String)> {
         let Some(times) = self.owed_times(cx) else { return Ok(()) };
         let stretches = inventory.stretches();
-        // The last stretch is always owed. So a gap excuses only what lies before it.
+        // The last gapless stretch is always required. So a gap excuses only what lies before it.
         let excused = stretches
             .last()
             .filter(|_| self.may_have_gap(&stretches, cluster, cx))

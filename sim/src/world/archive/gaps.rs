@@ -3,15 +3,15 @@
 //!
 //! Laws, as [`crate::laws`] lists them:
 //!  - B5: a gap is excused only if every member has lost its log since the snapshot before the gap.
-//!    A member loses its log by a snapshot from a peer, by a full disk, by damage in the log,
-//!    or by the small limit that some seeds set. It owes the entries after the repair of its log.
-//!    A snapshot is *late* if the archive already had one of a higher index. The gap after a late
-//!    snapshot counts as part of the gap before it.
+//!    A member loses its log by a snapshot from a peer, by a full disk, by damage in the log, or by
+//!    the small limit that some seeds set. It must archive the entries that follow the repair of
+//!    its log. A snapshot is *late* if the archive already had one of a higher index. The gap after
+//!    a late snapshot counts as part of the gap before it.
 //!  - B6: an archive that is emptied gets a new snapshot within [`NOTICED`], and a member counts a
 //!    gap. A follower that writes the archive may notice it before the leader.
 //!
-//! Worked example: the store is away for 20 seconds, and all members restart meanwhile. None has
-//! lost its log, so the archive must have every revision of those seconds.
+//! Worked example: the object store is down for 20 seconds, and all members restart meanwhile. None
+//! has lost its log, so the archive must have every revision of those seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,9 +55,9 @@ pub(super) struct Losses {
 #[derive(Clone, Copy)]
 enum Emptying {
     None,
-    /// It happens when the archive is complete, but not after this moment.
+    /// The archive will be emptied once it is complete, but not after this moment.
     Planned(Moment),
-    /// It has happened under the leader of this term. Some member may have counted a gap since.
+    /// The archive was emptied under the leader of this term. Some member may have counted a gap since.
     Done {
         when: Moment,
         term: Term,
@@ -151,7 +151,8 @@ impl SimArchive {
         {
             *latest = cx.now().after(Duration::from_secs(2)).min(*latest);
         }
-        // The copies of a restored cluster's archive must keep the numbers of their timelines.
+        // A restored cluster's archive is not emptied, because its copies must keep their timeline
+        // numbers.
         if cx.phase() != Phase::Settle || status.role != Role::Leader || self.is_restored() {
             return;
         }

@@ -40,12 +40,12 @@ pub(super) struct ObjectStore {
     /// Whether all requests fail or none, if a script decides that.
     pub is_away: Option<bool>,
     away_until: Moment,
-    /// The earliest end of an order that the member whose turn it is has begun.
+    /// The earliest completion time of the requests that the member has begun in this turn.
     pub due: Moment,
     /// An object that was removed too early.
     pub missed: Option<Name>,
-    /// A timeline that a member has begun although its last search showed a member of its cluster
-    /// as the owner of an earlier one.
+    /// A timeline that a member has begun although its last listing showed that its cluster owns an
+    /// earlier one.
     pub needless: Option<Timeline>,
     /// The first snapshot whose values its member could not read from its own disk.
     pub unreadable: Option<Name>,
@@ -80,8 +80,8 @@ impl ObjectStore {
         self.clocks.at(self.now)
     }
 
-    /// Removes an object that the archiver takes for too old. There must be a later snapshot that
-    /// is as old as the time that is kept. If there is none, `missed` gets the name.
+    /// Removes an object that the archiver considers expired. A later snapshot must exist that is
+    /// at least as old as the retention time. Otherwise `missed` gets the object's name.
     fn remove(&mut self, name: &Name) {
         let now = self.time();
         let replaces = |other: &Object| {
@@ -97,9 +97,8 @@ impl ObjectStore {
         }
     }
 
-    /// Notes the timeline if a member begins it although its cluster owns an earlier one. Only the
-    /// owners that the member was `shown` count, because an object store cannot list and write in
-    /// one step.
+    /// Records a new timeline as needless if the member's cluster owns an earlier one. Only the owners in
+    /// the member's listing (`shown`) count, because an object store cannot list and write atomically.
     fn check_owners(&mut self, signed: &[Owner], shown: &[Owner]) {
         let Some(timeline) = signed.first().map(|owner| owner.timeline) else { return };
         let is_new = self.owners.iter().all(|known| known.timeline < timeline);
@@ -219,7 +218,7 @@ pub(super) struct StoreClient {
     pub member: usize,
     pub store: Rc<RefCell<ObjectStore>>,
     pub orders: Vec<(Moment, Order, Option<Snapshot>)>,
-    /// The owners in the member's last survey of all timelines.
+    /// The timeline owners in the member's last listing of all timelines.
     pub shown: Vec<Owner>,
 }
 
@@ -274,7 +273,7 @@ impl Drop for StoreClient {
 mod tests {
     use super::*;
 
-    /// The needless timeline after these orders, each with the member that gives it.
+    /// Runs these orders, each for the given member, and returns the timeline begun needlessly, if any.
     fn needless_after(orders: Vec<(usize, Order)>) -> Option<Timeline> {
         let clocks = WallClocks::new(Rng::new(1), Duration::from_secs(1));
         let mut store = ObjectStore { is_calm: true, ..ObjectStore::new(Rng::new(2), clocks) };

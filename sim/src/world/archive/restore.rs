@@ -59,7 +59,7 @@ impl SimArchive {
             return Target::Newest;
         }
         if rng.chance(25) {
-            // A completion record that a clock has dated far ahead may be left over.
+            // A leftover completion record may be dated far in the future by a wrong clock.
             let now = self.clocks.at(cx.now());
             let [first, last] = [stretch.first, stretch.last].map(|end| end.time.min(now).0);
             return Target::Time(Time(rng.between(first, last)));
@@ -80,7 +80,6 @@ impl SimArchive {
         Target::Revision(Revision(first + rng.below((last - first + 1) as u64) as i64))
     }
 
-    /// Restores a moment, and compares it with the model.
     fn check_restore(
         &self,
         objects: &Objects,

@@ -45,14 +45,14 @@ impl World {
         let chaos = Duration::from_secs(18);
         let swarm = SeedConfig { chaos, spares: 0, work, ..self.cx.config.clone() };
         let mut faults = schedule(&swarm);
-        // The first cluster has lost an unsynced write for this seed.
+        // The seed's first cluster has already lost an unsynced write, so no final power cut is needed.
         faults.retain(|fault| fault.kind != FaultKind::FinalPowerCut);
         let mut world = World::of(self.options.clone(), swarm, faults);
         let (members, at) = (world.cx.genesis.clone(), Position::new(1, 1));
         let mut granted = BTreeMap::new();
         for member in 0..members.len() {
             let slot = &mut world.cluster[member];
-            // The seed is that of the first run, but these members are others.
+            // The seed is the same as in the first run, but the new members need other random numbers.
             slot.rng = slot.rng.fork(1);
             // Each member may find different snapshots, and must restore the same state.
             let mut found = objects.clone();
@@ -77,7 +77,7 @@ impl World {
             let meta = SnapshotMeta { at, voters, learners: Vec::new() };
             store.finish(meta).expect("the disk works");
         }
-        // The whole past counts as one entry.
+        // All commands from before the restore count as one log entry.
         world.cx.verifier.commit(at, 0, steps_after, Moment(0));
         for (entry, command) in &self.archive.commands[..steps_after] {
             replay_command(*entry, command, &granted, &mut world.cx);

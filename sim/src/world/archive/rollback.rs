@@ -1,4 +1,4 @@
-//! An operator rolls all disks back while the cluster writes an archive, and the law O6.
+//! Checks law O6 while an operator rolls back all disks of a cluster that writes an archive.
 //!
 //! The model knows one log, so this fault gets a short run of its own after the main run of a seed.
 //! The operator writes one new key after the other. So it knows each set of keys that clients could
@@ -81,7 +81,6 @@ struct Operator {
     readable: BTreeSet<Keys>,
     /// The newest state of the archive at each rollback.
     undone: Vec<Keys>,
-    /// The number of the last key.
     written: u64,
     /// The states that were restored.
     compared: Cell<u64>,
@@ -158,7 +157,7 @@ impl Operator {
         }
     }
 
-    /// Part 2 of the law.
+    /// Waits until the archive's newest state has the keys that the cluster serves (part 2 of O6).
     fn await_archive(&mut self) -> Verdict {
         let end = self.scenario.world.cx.now().after(PATIENCE);
         loop {
@@ -174,7 +173,8 @@ impl Operator {
         }
     }
 
-    /// Parts 1 and 3 of the law.
+    /// Checks that archived revisions were readable, and that rolled-back states can be restored
+    /// (O6, parts 1 and 3).
     fn check(&self) -> Verdict {
         let store = self.scenario.world.archive.store.borrow();
         let mut restored = BTreeSet::new();

@@ -26,7 +26,7 @@ pub(super) const JUMP_MIN: u64 = 2 * 60 * 60 * 1000;
 pub(super) struct WallClocks {
     /// The true time at the start of the run.
     pub epoch: Time,
-    /// How far the clocks are behind. Members take the numbers in turn.
+    /// How far each member's clock is behind. Further members reuse the values cyclically.
     behind: [u64; 7],
     pub jump: Option<Jump>,
 }

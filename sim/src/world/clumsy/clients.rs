@@ -1,4 +1,4 @@
-//! The clients of a site, and the laws O1, O2, O3 and O5.
+//! The clients in the runs with operator mistakes, and the checks of the laws O1, O2, O3 and O5.
 //!
 //! Clients put new keys and read all keys, at any process. Keys are numbers, and are never deleted.
 
@@ -26,7 +26,8 @@ const NOTICE: Duration = Duration::from_secs(1);
 enum Call {
     Publish,
     Put(u32),
-    /// `kept` is the number of writes that O2 covers. `knows_data` names a peer for O5.
+    /// `kept` is the number of acknowledged writes that the read must see (O2). `knows_data` is a
+    /// reachable peer with keys, so the read must not be empty (O5).
     Read {
         kept: usize,
         knows_data: Option<usize>,
@@ -46,7 +47,7 @@ pub(super) struct Observed {
     is_published: bool,
     /// Its term, commit index and voters after its last turn, if it leads.
     leading: Option<(Term, Index, Vec<MemberId>)>,
-    /// The last acknowledged index of each peer, by the term and by whether the peer's history agrees.
+    /// The last acknowledged index, by term, by peer, and by whether that peer's history agrees.
     acknowledged: BTreeMap<(Term, MemberId, bool), Index>,
     /// The times of its first and its last handshake with each process.
     contacts: BTreeMap<Incarnation, (Moment, Moment)>,
@@ -56,8 +57,8 @@ pub(super) struct Observed {
 pub(super) struct Clients {
     /// The last key that was put.
     pub keys: u32,
-    /// The writes that O2 covers, each with its machine and the voters of that machine's cluster. `None`
-    /// while the operator changes disks.
+    /// The writes that later reads must see (O2), each with its machine and the voters of that
+    /// machine's cluster. `None` while the operator changes disks.
     kept: Option<Vec<(u32, usize, Vec<MemberId>)>>,
     /// The pairs of machines that have accepted each other's present disks.
     joined: BTreeSet<(usize, usize)>,
@@ -68,7 +69,7 @@ impl Clients {
         self.kept = Some(Vec::new());
     }
 
-    /// The operator changes a disk, or begins a new cluster.
+    /// Forgets the acknowledged writes, because the operator changes a disk or begins a new cluster.
     pub fn forget_writes(&mut self) {
         (self.kept, self.joined) = (None, BTreeSet::new());
     }
@@ -99,7 +100,8 @@ impl Process {
 }
 
 impl Site {
-    /// One round of requests. Like the server, a process takes clients only when it has published itself.
+    /// Sends one round of requests. As in the server, a process accepts clients only after it has
+    /// published its name and URLs.
     pub fn send_requests(&mut self) {
         for at in self.running() {
             let Process { id, observed, .. } = self.process(at).expect("it runs");
@@ -156,7 +158,8 @@ impl Site {
         );
     }
 
-    /// Two processes exchange their greetings. It counts for O5 if the other one has keys.
+    /// Records a handshake between two processes. If the peer has keys, O5 then forbids serving an
+    /// empty store.
     pub fn note_contact(&mut self, a: usize, b: usize) {
         for (at, other) in [(a, b), (b, a)] {
             let (now, other) = (self.now, self.process(other).expect("it runs"));
@@ -222,7 +225,8 @@ impl Site {
         }
     }
 
-    /// O1. A change of the members may have taken effect in the turn, so the old and the new voters count.
+    /// Checks that a quorum with the leader's history has acknowledged each commit (O1). The
+    /// membership may have changed in the turn, so both the old and the new voters count.
     fn check_commit(&mut self, at: usize, output: &TurnOutput) {
         let (status, process) =
             (output.status, self.machines[at].process.as_mut().expect("it runs"));
@@ -254,7 +258,7 @@ impl Site {
         self.count("O1");
     }
 
-    /// O3.
+    /// Checks that the process has not lost or changed a write that it has applied (O3).
     fn check_history(&mut self, at: usize, state: &dyn View, is_replaced: bool) {
         let machine = &mut self.machines[at];
         let process = machine.process.as_mut().expect("it runs");
@@ -276,7 +280,8 @@ impl Site {
         self.count("O3");
     }
 
-    /// O2 and O5. Members with different voters, or that have always refused each other, are two clusters.
+    /// Checks that a read lacks no acknowledged write (O2), and is not empty while a peer has keys (O5).
+    /// Members with different voters, or that have always refused each other, count as separate clusters.
     fn check_read(&mut self, at: usize, kept: usize, knows_data: Option<usize>) {
         let process = self.process(at).expect("it runs");
         let (history, voters) = (&process.observed.history, process.voters());

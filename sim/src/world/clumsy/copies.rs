@@ -36,9 +36,9 @@ struct Backup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Placing {
     OnEmptyDisk,
-    /// As `tar` does.
+    /// Each file is replaced by a new one, as `tar` does.
     ReplacingFiles,
-    /// As `cp` does.
+    /// Each file is overwritten in place, as `cp` does.
     InPlace,
 }
 
@@ -89,7 +89,7 @@ fn all_serve(site: &mut Site, all: &[usize]) -> bool {
     site.wait(PATIENCE, |site| all.iter().all(|at| serves(site, *at)))
 }
 
-/// O9.
+/// Deletes log files and stops in order. The next start must have all writes (O9).
 fn delete_log(site: &mut Site, all: &[usize]) {
     site.say(|| "the operator deletes files of the logs".into());
     for &at in all {
@@ -111,12 +111,12 @@ fn delete_log(site: &mut Site, all: &[usize]) {
     site.count("O9");
 }
 
-/// O8.
+/// Copies the files and puts them back. The members must serve a state that the original has had (O8).
 fn copy_and_put_back(site: &mut Site, all: &[usize]) {
     let is_running = site.rng.chance(70);
     let placing = [Placing::OnEmptyDisk, Placing::ReplacingFiles, Placing::InPlace];
     let placing = placing[site.rng.below(3) as usize];
-    // A single member of a cluster gets the rest from its peers.
+    // If only one member is restored, it gets the missing entries from its peers.
     let restored = if site.rng.chance(25) { &all[..1] } else { all };
     let is_rollback = restored == all;
     site.say(|| format!("the operator copies {restored:?}, running: {is_running}, {placing:?}"));
@@ -139,7 +139,7 @@ fn copy_and_put_back(site: &mut Site, all: &[usize]) {
     if !is_running && placing == Placing::ReplacingFiles {
         restored.iter().zip(leftovers).for_each(|(at, files)| expect_kept(site, *at, &files));
     }
-    // Leftover segments may continue the log of a running copy.
+    // If a running member was copied, leftover segments may continue the copy's log.
     let copied = if is_running && placing != Placing::OnEmptyDisk { &original } else { copied };
     let (least, most) = match is_rollback {
         false => (&original[..], &original[..]),
@@ -147,7 +147,7 @@ fn copy_and_put_back(site: &mut Site, all: &[usize]) {
         true => (&before[..], copied),
     };
     if expect_service(site, all, is_rollback, placing) {
-        // A copy may commit a write that the original has replaced, or has not applied any more.
+        // A copy may commit a write that the original has replaced, or did not get to apply.
         let mut history = longest_history(site);
         history.retain(|key| original.contains(key));
         if !most.starts_with(&history) || !history.starts_with(least) {
@@ -173,8 +173,9 @@ fn expect_service(site: &mut Site, all: &[usize], is_rollback: bool, placing: Pl
     if site.running() != all || 2 * states <= all.len() {
         return false;
     }
-    // A later copy without a state takes a snapshot when the majority's log has passed its own. The finding
-    // about that copy ends then, which may be shortly before the end of the first wait.
+    // A later copy without a state installs a snapshot once the majority's log has passed its own.
+    // Its reported problem ends only then, possibly just before the first wait expires, so the wait
+    // is repeated.
     let has_resolved = |site: &Site| site.machines.iter().any(|it| it.resolved_at > began);
     if all_serve(site, all) || is_rollback && has_resolved(site) && all_serve(site, all) {
         return true;
@@ -183,7 +184,7 @@ fn expect_service(site: &mut Site, all: &[usize], is_rollback: bool, placing: Pl
     let waits_for_entries = processes().any(|it| it.driver.node().virtual_tail().is_some());
     let has_majority =
         2 * processes().filter(|it| it.observed.served_at > began).count() > all.len();
-    // The majority has elected a leader before a later copy has started.
+    // A later copy may be fenced if the majority has elected a leader before that copy started.
     let is_fenced = has_majority && all.iter().any(|at| site.machines[*at].message.is_some());
     if !is_rollback || !(is_fenced || placing == Placing::InPlace && waits_for_entries) {
         site.broke("O8", "the members have started from copies, and do not serve".into());
@@ -244,8 +245,8 @@ fn is_at_rest(files: &[(FileName, u64)]) -> bool {
     manifests.count() == 1
 }
 
-/// Stops a member, and gives it the files of a backup that has at most `keys` keys. Returns the files that
-/// are left of a checkpoint with more keys. A power failure may change files that are not synced.
+/// Stops a member, and gives it the files of a backup with at most `keys` keys. Returns the leftover files
+/// of a checkpoint with more keys. A power failure may change files that are not synced.
 fn put_back(
     site: &mut Site,
     at: usize,

@@ -5,10 +5,10 @@
 //! | N2 | A member serves although connections with its peers can be dialled in one direction only. |
 //! | N3 | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. |
 //!
-//! The first clone may have the name or the URL of its original, so that only its peers can tell that it is one. It
-//! starts while the original serves. In half of the runs, a clone that has only one of the two, and that nobody can
-//! dial, also starts while the original is down. A firewall against inbound dials stays during the later mistakes,
-//! until the operator reads the messages.
+//! The first clone may have the name or the URL of its original, so that only its peers can tell that it
+//! is a clone. It starts while the original serves. In half of the runs, another clone starts while the
+//! original is down. That clone has either the name or the URL, and nobody can dial it. A firewall against
+//! inbound dials stays during the later mistakes, until the operator reads the messages.
 //!
 //! Worked example: nobody can dial m1. Its disk starts on m3 with the flags of m1, and is refused. Then m1 stops.
 //! m3 still gets no message. m1 starts again, and serves.
@@ -103,7 +103,7 @@ fn expect_service(site: &mut Site, at: usize, law: &'static str, when: &str) {
 }
 
 impl Site {
-    /// N3, for a message that arrives.
+    /// Checks, for an arriving message, that its receiver is not a clone that no peer has dialled (N3).
     pub fn check_receiver(&mut self, from: usize, to: usize) {
         if self.machines[to].is_undialled_clone {
             self.broke(

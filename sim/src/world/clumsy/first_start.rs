@@ -20,7 +20,7 @@ impl Site {
         self.machines[at].waiting = Some(Waiting(Newcomer { may_found, has_run: false }));
     }
 
-    /// One round of questions of a process without an id.
+    /// Lets a process without a member id query its peers once.
     pub fn seek_identity(&mut self, at: usize) {
         let Some(Waiting(mut newcomer)) = self.machines[at].waiting else { return };
         let is_own = |member: &Member| member.peer_urls == [peer_url(at)];

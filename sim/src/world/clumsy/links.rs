@@ -1,7 +1,7 @@
-//! Connections between the processes of a site. As in the server, each process dials the addresses of its
-//! peers, and sends over the connections that it has dialled. If no dial arrives, it sends over the connection
-//! that the peer has dialled. The shipped [`Admission`] decides who is refused, which address a process names,
-//! and whether it may be a clone.
+//! Connections between the processes in the runs with operator mistakes. As in the server, each
+//! process dials its peers, and sends over the connections that it has dialled. If its dial fails,
+//! it sends over the connection that the peer has dialled. The shipped [`Admission`] decides who is
+//! refused, which address a process advertises, and whether the process may be a clone.
 //!
 //! [`Admission`]: holdfast_core::fencing::admission::Admission
 
@@ -248,7 +248,7 @@ impl Site {
         let sender = self.process(from.0).expect("it runs");
         let (peer, receiver) = (sender.id, self.process(to.0).expect("it runs").id);
         if sender.links.open.get(&receiver) != Some(&to) {
-            return; // its connection has closed
+            return; // the message's connection has closed
         }
         let Process { id, admission, .. } = self.process(to.0).expect("it runs");
         let (id, is_removed) = (*id, admission.membership().removed.contains(&peer));

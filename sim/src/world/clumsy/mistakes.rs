@@ -29,7 +29,7 @@ enum Mistake {
     Remove,
 }
 
-/// The mistakes, as often as they are drawn.
+/// The mistakes, each repeated according to its weight.
 const MISTAKES: [Mistake; 15] = {
     use Mistake::*;
     [

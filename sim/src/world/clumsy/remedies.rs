@@ -1,8 +1,8 @@
-//! The operator does what the messages say, for law O4.
+//! An operator who follows the advice in error messages. Law O4 says that this keeps the chosen data.
 //!
-//! The operator first chooses the member whose data are to be kept. Then it reads one message at a time, and
-//! carries out the remedy in that message if its case holds. Otherwise it takes the first such remedy in the
-//! manual. It knows no other way to repair a cluster.
+//! The operator first chooses the member whose data are to be kept. Then it reads one message at a
+//! time, and applies the message's remedy if its condition holds. Otherwise it applies the first
+//! remedy in the manual whose condition holds. It knows no other way to repair a cluster.
 //!
 //! Worked example: m2 says that it contradicts the majority, and the operator has chosen m2. The others do not
 //! serve its data, so the operator forces a new cluster on m2, and adds m0 and m1.
@@ -35,7 +35,7 @@ struct Operator<'a> {
 pub(super) fn follow_advice(site: &mut Site) {
     site.clients.forget_writes();
     site.run_for(Duration::from_secs(1));
-    // A removed member cannot lead a cluster again. Only a restore gets at its data.
+    // A removed member cannot lead a cluster again. Only a restore could recover its data.
     let has_data = |at: &usize| {
         let seen = site.machines[*at].last_seen.as_ref();
         seen.is_some_and(|(id, history)| !history.is_empty() && !site.removed.contains(id))
@@ -72,7 +72,8 @@ impl Operator<'_> {
                     }
                 };
             };
-            // A member cannot know whether other members have a majority with the wanted data.
+            // The logged remedy may not apply: a member cannot know whether others have a majority
+            // with the wanted data.
             let logged = Some(&logged)
                 .filter(|(case, _)| *case != Case::MajorityIsLost || !self.serves(self.chosen));
             let remedy = logged
@@ -112,7 +113,7 @@ impl Operator<'_> {
         })
     }
 
-    /// The members in the list of the chosen one.
+    /// The member list of the chosen member.
     fn members(&self) -> Vec<Member> {
         members(self.site, self.chosen)
     }
@@ -155,8 +156,8 @@ impl Operator<'_> {
                     && others.all(|other| id(other) != id(at))
             }
             Case::MajorityIsLost => true,
-            // The operator has started all members, wants data, and has thrown the backups away. A
-            // simulated machine has no paths.
+            // These cases never apply: the operator has started all members, wants data, and has no
+            // backups, and a simulated machine has no paths.
             Case::MembersAreDown
             | Case::NewOnPurpose
             | Case::OthersWereRestored
@@ -237,7 +238,7 @@ impl Operator<'_> {
     fn replace(&mut self, at: usize) {
         let chosen = self.site.process(self.chosen).map(|process| process.id);
         if self.members().iter().any(|it| Some(it.id) == chosen && it.peer_urls == [peer_url(at)]) {
-            // The command refuses, and says to do this first.
+            // The real command refuses in this case, and tells the operator to update the URLs first.
             self.update_urls(self.chosen);
         }
         let old =
@@ -275,7 +276,7 @@ impl Operator<'_> {
         self.change(MemberChange::Update { id, peer_urls: vec![peer_url(at)] }, has_url);
     }
 
-    /// Repeats a change at the chosen member. Returns whether it has had its effect.
+    /// Retries a membership change at the chosen member. Returns whether it has taken effect.
     fn change(&mut self, change: MemberChange, is_done: impl Fn(&[Member]) -> bool) -> bool {
         let (chosen, pause) = (self.chosen, Duration::from_secs(2));
         for _ in 0..PATIENCE.as_secs() / pause.as_secs() {

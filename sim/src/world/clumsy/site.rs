@@ -71,9 +71,10 @@ pub(super) struct Machine {
     pub unmounted: Option<Arc<SimDisk>>,
     /// Whether the operator starts it with all others.
     pub is_in_use: bool,
-    /// The last finding of its process, the remedy in the message, and the peers that the message names.
+    /// The last problem that its process has reported, with the remedy and the peers that the
+    /// message names.
     pub message: Option<(Finding, Remedy, Vec<MemberId>)>,
-    /// When a finding of its process has last ended.
+    /// When a problem that its process had reported was last resolved.
     pub resolved_at: Option<Moment>,
     /// The id and the history of the last process on its present disk.
     pub last_seen: Option<(MemberId, Vec<u32>)>,
@@ -157,7 +158,6 @@ impl Site {
         self.machines[at].process.as_deref()
     }
 
-    /// The machines that run a member.
     pub fn running(&self) -> Vec<usize> {
         (0..self.machines.len()).filter(|at| self.process(*at).is_some()).collect()
     }
@@ -230,7 +230,6 @@ impl Site {
         }
     }
 
-    /// Gives a running process an input.
     pub fn tell(&mut self, at: usize, input: DriverInput) {
         if let Some(process) = &mut self.machines[at].process {
             process.inbox.push(input);
@@ -385,7 +384,7 @@ impl Site {
         }
     }
 
-    /// A process ends by itself. Only a finding has advice that O4 could follow.
+    /// Handles a process that exits by itself. An exit without advice for the operator breaks O4.
     pub fn exit(&mut self, at: usize, fault: &Fault) {
         self.say(|| format!("m{at} exits: {fault}"));
         self.stop(at);

@@ -2,11 +2,11 @@
 //! 2018). Three members have four committed entries. Each of the twelve copies is damaged or not.
 //!
 //! If each entry has a good copy, all members must recover. Otherwise no member may lead, and the
-//! members must say that entries are in question.
+//! members must report that entries may be lost.
 //!
 //! `cargo test` runs a sample. `DAMAGE_CASES=0..4096` selects all cases.
 //!
-//! Worked example: in case 0b0100_0010_0001, each member has lost another entry. No log is whole.
+//! Worked example: in case 0b0100_0010_0001, each member has lost a different entry. No log is complete.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl Scenario {
 
 fn run(case: u64) -> Verdict {
     let mut config = SeedConfig { archives: false, ..quiet(case, MEMBERS, 0) };
-    // No checkpoint may have a further copy.
+    // No checkpoint may hold a further copy of the entries' data.
     (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
     config.limits.unsaved_bytes_max = 1 << 30;
     let mut scenario = Scenario::with_damage(config);
@@ -77,7 +77,7 @@ fn run(case: u64) -> Verdict {
 }
 
 #[test]
-fn one_good_copy_of_each_entry_is_enough() {
+fn the_cluster_recovers_if_each_entry_has_one_good_copy() {
     assert_eq!((0..4096).filter(|case| is_recoverable(*case)).count(), 2401);
     let step = holdfast_storage::test_aids::repetitions(149, 37);
     let cases =

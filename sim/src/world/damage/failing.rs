@@ -94,7 +94,7 @@ fn a_leader_whose_disk_fails_hands_over_before_it_stops() {
 }
 
 #[test]
-fn a_tail_that_a_leader_has_named_survives_a_restart() {
+fn a_member_remembers_across_a_restart_which_lost_entries_its_leader_has_named() {
     let (mut scenario, leader) = Scenario::led(2);
     let (member, pause) = ((leader + 1) % MEMBERS, Duration::from_millis(20));
     let copy = Arc::new(scenario.world.cluster[member].disk.copied(Rng::new(1)));

@@ -55,9 +55,10 @@ fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
     scenario.laws_hold().expect("no law is broken");
 }
 
-/// Otherwise the loss of one log would lose the command, and the two voters would not notice.
+/// Otherwise only one of the two remaining voters has the command, and losing its log would lose it
+/// unnoticed.
 #[test]
-fn a_member_that_is_being_removed_does_not_commit_a_command_in_place_of_one_that_stays() {
+fn a_member_that_is_being_removed_does_not_count_in_the_quorum_of_later_commands() {
     let (mut scenario, leader) = Scenario::led_with(quiet(11, MEMBERS, 0));
     scenario.run_for(SECOND * 6);
     let (stays, leaves) = ((leader + 1) % MEMBERS, (leader + 2) % MEMBERS);
@@ -86,7 +87,7 @@ fn a_member_that_is_being_removed_does_not_commit_a_command_in_place_of_one_that
 }
 
 #[test]
-fn a_forced_member_does_not_wait_for_the_peers_that_it_has_given_up() {
+fn a_forced_member_does_not_wait_for_the_peers_that_it_has_removed() {
     let mut config = SeedConfig { archives: false, ..quiet(7, MEMBERS, 0) };
     (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
     let mut scenario = Scenario::with_damage(config);
@@ -101,7 +102,7 @@ fn a_forced_member_does_not_wait_for_the_peers_that_it_has_given_up() {
     assert!(scenario.world.cluster[0].process.is_none(), "a refused start names the way out");
 }
 
-/// Both ways add a learner and remove it at once. So no checkpoint shows that the member is alone again.
+/// Both cases add a learner and remove it at once. So no checkpoint shows that the member is alone again.
 #[test]
 fn a_member_that_is_alone_again_waits_for_no_peer() {
     let waits = |is_forced: bool| {
@@ -135,7 +136,7 @@ fn a_member_that_is_alone_again_waits_for_no_peer() {
 }
 
 #[test]
-fn a_damaged_leader_tries_another_heir_if_the_first_one_refuses() {
+fn a_damaged_leader_tries_another_successor_if_the_first_one_refuses() {
     let mut config = SeedConfig { archives: false, ..quiet(8, MEMBERS, 0) };
     (config.limits.scrub_interval, config.limits.checkpoint_entries) = (Some(SCRUB_INTERVAL), 50);
     let (mut scenario, leader) = Scenario::led_with(config);
@@ -154,7 +155,7 @@ fn a_damaged_leader_tries_another_heir_if_the_first_one_refuses() {
 
 /// Each attempt compares the undamaged keys again, which takes several turns.
 #[test]
-fn a_long_compare_that_needs_a_reclaimed_value_gives_way_to_a_snapshot() {
+fn a_long_compare_that_needs_a_reclaimed_value_falls_back_to_a_snapshot() {
     let mut config = SeedConfig { archives: false, ..quiet(12, MEMBERS, 0) };
     (config.limits.apply_slice_keys, config.limits.checkpoint_entries) = (1, 20);
     (config.limits.catchup_entries, config.limits.garbage_bytes) = (10_000, 1);
@@ -226,7 +227,7 @@ fn a_removed_key_index_is_written_anew_without_the_scrubber() {
 }
 
 #[test]
-fn the_power_may_fail_at_each_step_of_a_start_without_the_witness() {
+fn a_start_without_the_witness_file_survives_a_power_failure_at_each_step() {
     let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(10, 1, 0) });
     for step in 1..80 {
         scenario.write(0, &step.to_string()).expect("the member has started");
@@ -239,9 +240,9 @@ fn the_power_may_fail_at_each_step_of_a_start_without_the_witness() {
     assert!((10..78).contains(&cut), "{cut} starts were cut off, so not each step was tried");
 }
 
-/// A log that went on without a witness could not tell a torn file from a lost one.
+/// Without the witness (`wal/end`), the log could not tell a torn file from a lost one.
 #[test]
-fn a_start_without_the_witness_takes_the_reserve_or_waits_for_room() {
+fn a_start_without_the_witness_file_uses_the_reserved_space_or_waits_for_room() {
     for lost in [&["end"][..], &["end", "reserve"]] {
         let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(12, 1, 0) });
         scenario.write(0, "before").expect("the member has started");

@@ -1,8 +1,7 @@
 //! A short run in which many connections begin requests and never complete them, for law H4.
 //!
 //! Every 24th seed gets this run after its main run. Each connection stays within its own limits. The
-//! clients count the bytes that the member has taken and not refused, so the law needs no figure of the
-//! member.
+//! clients count the bytes that the member has accepted, so the check needs no counter inside the member.
 //!
 //! Worked example: the ceiling is 2 MiB, and 40 connections offer 25 MB. The member may hold 3 MiB, and
 //! 32 KiB for each connection. The put of a further connection succeeds.

@@ -1,7 +1,7 @@
 //! How a simulated etcd serves clients: by proposals, read indexes, and questions about leases.
 //!
-//! It serves the requests that involve other members. It declines the rest as if it were overloaded, and
-//! the client moves on. It checks no permission for reads, and its tokens never end.
+//! The etcd serves the requests that involve other members. It declines the rest as if it were overloaded,
+//! and the client moves on. It checks no permission for reads, and its tokens never expire.
 //!
 //! Worked example: a client renews a lease at the etcd m0. m0 asks its leader m3, a member of Holdfast, and
 //! passes the answer on.
@@ -47,7 +47,7 @@ pub(super) enum Waiter {
     Read(OpId),
     /// A client waits for the leader's answer about a lease. The revision is that of its question.
     Lease(OpId, Revision),
-    /// A member's question about a lease waits until this leader is confirmed.
+    /// A peer's request about a lease waits until a quorum has confirmed this leader.
     Peer(usize, LeaseAsk),
 }
 
@@ -143,7 +143,7 @@ impl TakeOver {
             .ask(READ_INDEX, Entry { data: id.to_be_bytes().to_vec().into(), ..Entry::default() })
     }
 
-    /// The member has just applied the request's entry, or its read index.
+    /// Answers a request after the member has applied the request's entry, or its read index.
     pub(super) fn finish_request(&mut self, member: usize, id: u64) {
         let applied = self.etcd(member).raft.applied;
         match self.etcd(member).waiters.remove(&id) {
@@ -154,7 +154,8 @@ impl TakeOver {
                 {
                     *token = whole_token(token, applied);
                 }
-                // The translation of a revocation without a user is refused for another reason.
+                // The translation of a revocation without a user fails with another error than
+                // etcd's, so the etcd declines.
                 if verdict.is_err()
                     && matches!(self.replay.step(applied).op, Op::LeaseRevoke { .. })
                 {
@@ -205,7 +206,7 @@ impl TakeOver {
             let fact = Fact::LeaseRenewed { id: ask.id, ttl: granted };
             self.world.cx.see(&Seen::Fact { member, fact: &fact });
         }
-        // etcd does not tell this index. The server waits for a read index in its place.
+        // A real etcd does not report this index. The server waits for a read index instead.
         let applied = Index(etcd.raft.applied);
         LeaseOutcome::Alive { ttl: end.since(now).as_secs() as i64, granted, applied }
     }

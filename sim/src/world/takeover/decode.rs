@@ -1,4 +1,4 @@
-//! Reads an entry as etcd does, without Holdfast's decoders. An `Err` stands for a panic of etcd.
+//! Decodes an entry as etcd does, without Holdfast's decoders. An `Err` stands for a panic of etcd.
 //!
 //! The fields that Holdfast adds to an entry are skipped, so they cannot hide a wrong request.
 //!

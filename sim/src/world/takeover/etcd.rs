@@ -3,8 +3,9 @@
 //! The checkers see its elections, votes and acknowledgements like those of any member. The committed log
 //! gets the shipped translation of its entries, and T1 compares the effects of both forms.
 //!
-//! Worked example: m0 is the first to apply entry 40. The replay applies its bytes, and the oracle its
-//! translation. R2 then requires this translation from each member of Holdfast.
+//! Worked example: m0 is the first to apply entry 40. The replay of etcd's state applies the
+//! entry's bytes, and the model applies their translation. R2 then requires this translation from
+//! each Holdfast member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,15 +29,15 @@ use crate::clients::wire::protobuf::Writer;
 use crate::config::member_id;
 use crate::laws::Seen;
 
-/// A member of etcd. Only its Raft survives a crash.
+/// An etcd member. Only its Raft state survives a crash.
 #[derive(Default)]
 pub(super) struct Etcd {
     pub raft: Raft,
-    /// The open requests by their ids.
     pub waiters: BTreeMap<u64, Waiter>,
     /// The read index and the id of each confirmed read.
     reads: Vec<(u64, u64)>,
-    /// The end and the TTL of each lease. They count while the member leads in the term `primary`.
+    /// The expiry time and the TTL of each lease. They are valid while the member leads in the term
+    /// `primary`.
     pub leases: BTreeMap<i64, (Instant, i64)>,
     primary: u64,
     /// The last term in which the checkers have seen its election.
@@ -58,13 +59,13 @@ impl TakeOver {
         self.world.cluster[member].clock.read(self.world.cx.now())
     }
 
-    /// Whether a member of either kind runs, and is not paused.
+    /// Whether an etcd or Holdfast member runs, and is not paused.
     pub(super) fn is_awake(&self, member: usize) -> bool {
         let slot = &self.world.cluster[member];
         slot.status().is_some() && slot.paused_until <= self.world.cx.now()
     }
 
-    /// Starts a member of either kind. The first start decides its program.
+    /// Starts an etcd or Holdfast member. The first start decides which program it runs.
     pub(super) fn boot(&mut self, member: usize, process: u64) -> Verdict {
         if self.world.cluster[member].founders.is_none() {
             self.install(member);
@@ -154,7 +155,7 @@ impl TakeOver {
         due.into_iter().try_for_each(|request| self.propose(member, "root", request).map(drop))
     }
 
-    /// Does what the last input of an etcd's Raft has made possible.
+    /// Handles the output of an etcd's Raft after an input.
     pub(super) fn advance(&mut self, member: usize) -> Verdict {
         let Etcd { raft, elected, .. } = self.etcds.get_mut(&member).expect("it is an etcd");
         if raft.role == Role::Leader && std::mem::replace(elected, raft.term) != raft.term {
@@ -203,7 +204,8 @@ impl TakeOver {
             self.world.commit(member, Some(&entry), at, crc32fast::hash(&entry.data));
             self.extend_replay(own.clone())?;
         }
-        // A removed etcd may get entries from after the switch. It stops at its removal.
+        // A removed etcd may get entries from after the switch to Holdfast's log. It stops at its
+        // own removal.
         if index > self.replay.last() {
             let raft = &mut self.etcd(member).raft;
             (raft.applied, raft.commit) = (index - 1, index - 1);

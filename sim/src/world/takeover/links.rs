@@ -33,7 +33,6 @@ use crate::laws::Seen;
 
 const OFFER_PAUSE: Duration = Duration::from_millis(500);
 
-/// The links between the members of Holdfast and those of etcd.
 pub(super) struct Links {
     inbound: Inbound,
     /// The snapshot that each member offers to its driver.
@@ -86,7 +85,7 @@ impl TakeOver {
             return self.expel(*removed);
         }
         let World { cluster, cx, .. } = &mut self.world;
-        // A member that has joined after the switch does not talk to etcd.
+        // A member that has joined after the switch to Holdfast's log does not talk to etcd.
         let is_late = |n: usize| cluster[n].founders.as_ref().is_some_and(|all| !all.is_empty());
         if !cluster.is_connected(a, b) && !is_late(a) && !is_late(b) {
             let connection = cluster.network.set_connection(a, b, true).number;
@@ -246,7 +245,8 @@ impl TakeOver {
             _ => {}
         }
         let message = match packet {
-            // An etcd has forwarded this message. The server takes it as from its author, or drops it.
+            // An etcd has forwarded this message. The server treats it as coming from its original
+            // sender, or drops it.
             Packet::Raft(message) if message.from != member_id(route.from).0 => {
                 let author = place_of(MemberId(message.from)).filter(|author| *author != route.to);
                 if let (Some(from), Ok(raft)) =
@@ -328,7 +328,8 @@ impl TakeOver {
         }
     }
 
-    /// Tells the sender of a snapshot. `taken` is the last entry of one that has arrived.
+    /// Tells the sender that a snapshot transfer has ended. `taken` is the snapshot's last entry,
+    /// if it has arrived.
     fn snapshot_ended(&mut self, Route { from, to, process, .. }: Route, taken: Option<u64>) {
         match (taken, [from, to].map(|member| self.world.cluster[member].is_etcd)) {
             (Some(_), [false, true]) => self.count("T:snapshots-to-etcd"),

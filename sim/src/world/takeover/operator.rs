@@ -1,10 +1,12 @@
 //! The operator of a take-over. It follows the shipped steps, and checks T2.
 //!
-//! It turns back at random, moves the leadership, and sends requests that must have no effect. A quarter of
-//! the runs end with a mixed cluster. The others switch, and then get a new member.
+//! The operator reverses the take-over at random, moves the leadership, and sends requests that
+//! must have no effect. A quarter of the runs end on etcd's log. The others switch to Holdfast's
+//! log, and then get a new member.
 //!
-//! Worked example: the next step is the switch. The operator adds a learner at the same moment. If the
-//! addition comes first in the log, the learner starts as an etcd, and the switch must wait for its removal.
+//! Worked example: the next step is the switch to Holdfast's log. The operator adds a learner at
+//! the same moment. If the addition comes first in the log, the learner starts as an etcd, and the
+//! switch must wait for its removal.
 
 use std::time::Duration;
 
@@ -30,7 +32,7 @@ use crate::hardware::clock::Moment;
 /// The time for all remaining steps after the faults have ended.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The unused members that a complete take-over can need. Detours use only the others.
+/// The number of unused members that a complete take-over may need. Optional steps use only the rest.
 const RESERVE: usize = 6;
 
 pub(super) struct Operator {
@@ -39,13 +41,13 @@ pub(super) struct Operator {
     pub entries_kept: u64,
     rng: Rng,
     goal: Program,
-    /// The number of Holdfast's voters with which a run ends mixed.
+    /// If set, the run ends without the switch to Holdfast's log, with this number of Holdfast voters.
     stops_at: Option<usize>,
     /// A change that is repeated until it has happened, because a lost request may still arrive.
     change: Option<MemberChange>,
-    /// The learner that was added beside the switch.
+    /// The learner that was added concurrently with the switch to Holdfast's log.
     rival: Option<usize>,
-    /// The length of the committed log at the last survey.
+    /// The length of the committed log when the operator last queried the members.
     committed: u64,
 }
 
@@ -91,7 +93,7 @@ impl TakeOver {
         for new in survey.members.iter().filter(|it| it.condition == Condition::Unstarted) {
             self.world.cluster.start_spare(place(new.id), &mut self.world.cx);
         }
-        // A step would disturb the times of V1 and V2.
+        // A take-over step now would delay the recovery, whose time V1 and V2 limit.
         if self.world.liveness.owes_a_write(&self.world.traffic) {
             return Ok(());
         }
@@ -106,7 +108,8 @@ impl TakeOver {
         Ok(())
     }
 
-    /// A leader of etcd never sends acknowledged entries again, but the next leader does.
+    /// Moves the leadership away from an etcd. An etcd leader never resends acknowledged entries to
+    /// a damaged log, but the next leader does.
     fn help_damaged_log(&mut self, survey: &Survey) {
         let leads_etcd = survey.leader.is_some_and(|id| self.world.cluster[place(id)].is_etcd);
         let heir = survey.members.get(self.operator.rng.below(8) as usize);
@@ -212,7 +215,7 @@ impl TakeOver {
         }
     }
 
-    /// Adds a voter after the switch.
+    /// Adds a voter after the switch to Holdfast's log.
     fn grow(&mut self, survey: &Survey) {
         let founders = |it: &Seen| self.world.cluster[place(it.id)].founders.as_ref();
         let has_new = survey.members.iter().filter_map(founders).any(|all| !all.is_empty());
@@ -224,14 +227,14 @@ impl TakeOver {
         }
     }
 
-    /// Ends the steps. The faults go on for `rest`.
+    /// Ends the take-over steps. The faults continue for the time `rest`.
     fn end(&mut self, how: &'static str, rest: Duration) {
         self.count(how);
         self.operator.is_done = true;
         self.world.cx.after(rest, Event::Phase(Phase::Heal));
     }
 
-    /// Sometimes sends a request that is no step.
+    /// Sometimes sends a request that is not a step of the take-over.
     fn disturb(&mut self, survey: &Survey) {
         let rng = &mut self.operator.rng;
         let any = &survey.members[rng.below(survey.members.len() as u64) as usize];

@@ -1,4 +1,4 @@
-//! Raft as etcd runs it: with pre-votes, a check of the quorum, and changes that count when applied.
+//! Raft as etcd runs it: with PreVote, CheckQuorum, and membership changes that take effect when applied.
 //!
 //! It shares only the structs of the messages with Holdfast. An `Err` stands for a panic of etcd.
 //! Leaves out the disk: the term, the vote and the log are durable at once.
@@ -161,7 +161,7 @@ impl Raft {
         }
     }
 
-    /// `taken` is the last entry of a snapshot that has arrived.
+    /// Ends a snapshot transfer. `taken` is the snapshot's last entry, if it has arrived.
     pub fn snapshot_ended(&mut self, to: u64, taken: Option<u64>) {
         if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.flow == Flow::Snapshot) {
             (peer.flow, peer.next) = (Flow::ProbeSent, peer.matched.max(taken.unwrap_or(0)) + 1);
@@ -482,7 +482,7 @@ impl Terms for Raft {
         self.base.index
     }
 
-    /// The checkers ask only a member of Holdfast for its entries.
+    /// The checkers request entries only from Holdfast members.
     fn entries(&self) -> Vec<(Position, u32)> {
         Vec::new()
     }

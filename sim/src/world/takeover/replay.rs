@@ -21,14 +21,14 @@ use crate::clients::wire::protobuf::Writer;
 use crate::model::{Change, Model, Step};
 
 pub(super) struct Replay {
-    /// It has one step for each entry.
+    /// The model of etcd's state, with one step for each entry.
     pub model: Model,
     /// The user of each token that was ever issued.
     pub tokens: BTreeMap<Bytes, String>,
     pub passwords: BTreeMap<String, Secret>,
     version: Option<String>,
     lease_ttl_min: i64,
-    /// By index, from 0 on.
+    /// The applied entries by index, from 0 on.
     applied: Vec<Applied>,
 }
 
@@ -65,7 +65,6 @@ impl Replay {
         raftpb::ConfState { voters: listed.voters, learners: listed.learners }
     }
 
-    /// Applies the next entry.
     pub fn push(&mut self, entry: Entry) -> Verdict {
         let (request, who, op) = decode::entry(&entry, self.lease_ttl_min)?;
         let is_done = self.model.apply_at(Index(entry.index), &who, &op).verdict.is_ok();
@@ -94,7 +93,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Compares the last entry's effect with that of its translation, which ends the oracle's first `steps`.
+    /// Compares the last entry's effect with that of its translation, which is the last of the
+    /// first `steps` commands in the model `oracle`.
     pub fn check_effect(&self, oracle: &Model, steps: usize) -> Verdict {
         let (own, other) = (self.step(self.last()), &oracle.steps()[steps - 1]);
         // Only Holdfast refuses a login whose user has changed since the check of the password.
@@ -151,7 +151,8 @@ impl Replay {
         }
     }
 
-    /// A compaction keeps the newest record of each key, unless that is an earlier tombstone.
+    /// The records of the database at `index`. Up to the compacted revision, only each key's newest
+    /// record stays, unless it is a tombstone below that revision.
     fn records(&self, index: u64) -> Vec<(RecordKey, Bytes)> {
         let Step { revision, compacted, .. } = *self.step(index);
         let upto = |last| self.model.changes().iter().take_while(move |it| it.at.main <= last);

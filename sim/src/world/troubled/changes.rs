@@ -1,7 +1,8 @@
 //! C4: no change that the strict check accepts leaves the cluster without a working majority.
 //!
-//! A minority of the voters, a learner, or both get a trouble. After [`Run::grace`] an operator asks random
-//! members for removals, additions, promotions and hand-overs, often for several at once.
+//! A minority of the voters, a learner, or both become unable to follow the log ("troubled"). After
+//! [`Run::grace`] an operator asks random members for removals, additions, promotions and
+//! leadership transfers, often for several at once.
 //!
 //! Laws:
 //!  1. After each committed change, a majority of the voters can acknowledge a put. These are the voters
@@ -78,7 +79,7 @@ impl Run {
         Ok(())
     }
 
-    /// The members by the committed log.
+    /// The members according to the committed log.
     fn listed(&self) -> Listed {
         let members = self.scenario.world.cx.model().members().values();
         members.filter_map(|member| Some((place_of(member.id)?, !member.is_learner))).collect()
@@ -87,10 +88,11 @@ impl Run {
 
 struct Operator<'a> {
     run: &'a mut Run,
-    /// The members after the commands that were judged, and the number of those commands.
+    /// The members after the first `judged` commands.
     listed: Listed,
     judged: usize,
-    /// Whether no put comes between the groups of requests, so that only its reports show a member's trouble.
+    /// Whether no put comes between the groups of requests. Then only a member's own reports reveal
+    /// its trouble.
     is_idle: bool,
 }
 
@@ -128,7 +130,7 @@ impl Operator<'_> {
         self.run.propose(at, Op::Member(change));
     }
 
-    /// Law 4.
+    /// Requires that the operator can remove each troubled member (law 4).
     fn remove_troubled(&mut self) -> Verdict {
         self.run.must_put(self.healthy_voters()[0], 1)?;
         let end = self.run.now().after(PATIENCE);
@@ -145,7 +147,8 @@ impl Operator<'_> {
         self.run.must_put(self.healthy_voters()[0], 1)
     }
 
-    /// Checks the laws 1 and 2 for some time, and starts the members that are added.
+    /// Checks for some time that a majority works (law 1) and no troubled member leads (law 2).
+    /// Starts added members.
     fn watch(&mut self, time: Duration) -> Verdict {
         let end = self.run.now().after(time);
         while self.run.now() < end {
@@ -164,7 +167,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Law 1, for a committed change.
+    /// Checks that a committed change leaves a working majority (law 1).
     fn verdict_on(&mut self, change: &MemberChange) -> Verdict {
         let member = place_of(change.id()).expect("the operator names only members");
         let before = self.voters();

@@ -1,6 +1,7 @@
-//! C1 and C2: a Go client with all endpoints fares no worse beside a troubled member than beside a dead one.
+//! C1 and C2: for a Go client with all endpoints, a troubled member (up, but unable to follow the
+//! log) is no worse than a dead one.
 //!
-//! A minority of the voters gets a trouble, often the leader. The others can serve.
+//! A minority of the voters becomes troubled, often including the leader. The others can serve.
 //!
 //! Laws, from [`Run::grace`] after the last trouble has begun:
 //!  1. C1: each put and each linearizable read succeeds within [`PROMPT`].
@@ -28,7 +29,7 @@ use crate::world::scenario::{PATIENCE, Verdict};
 pub(super) const CALLS: &str = "C1";
 pub(super) const WATCHES: &str = "C2";
 
-/// The longest time for a call, and for the way of an event to a watch.
+/// The longest time for a call, and for an event to reach a watch.
 const PROMPT: Duration = Duration::from_secs(2);
 
 /// The pause between two calls.
@@ -44,7 +45,7 @@ pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     })
 }
 
-/// The calls of the clients, and their judge.
+/// Makes the clients' calls, and checks their results.
 struct Load<'a> {
     run: &'a mut Run,
     judged_from: Moment,

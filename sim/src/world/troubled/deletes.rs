@@ -1,9 +1,10 @@
 //! C3: a full member stays reachable while no majority can serve without it. Only deletes free its disk.
 //!
 //! Laws, from [`Run::grace`] after the majority is gone, for a new Go client that knows only this member:
-//!  1. Its deletes succeed if the member is alone, or was needed when its disk filled.
-//!  2. Its serializable reads succeed if the majority has ended later. The member has missed entries
-//!     then, and may have no room for them.
+//!  1. The client's deletes succeed if the member is alone, or was needed for the majority when its
+//!     disk filled.
+//!  2. The client's serializable reads succeed if the majority was lost after the disk filled. The
+//!     member has missed entries then, and may have no room for them.
 //!
 //! Worked example: m0 is dead, and the disk of m1 fills. `etcdctl --endpoints m1 del` must succeed.
 
@@ -29,8 +30,8 @@ const CALLS: usize = 6;
 pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     let voters = if rng.chance(20) { 1 } else { 3 };
     let mut config = config(options.seed, voters, 0);
-    // The deletes need the rest of the log's segment, and on some disks its reserve. Both hold many batches
-    // on a real member.
+    // The deletes need the rest of the log's segment, and on some disks the log's reserved space.
+    // Both hold many batches on a real member.
     (config.storage.segment_bytes, config.storage.reserve_bytes) = (512 << 10, 512 << 10);
     config.storage.segments_grow = false;
     Run::play(options, config, rng, LAW, |run| {

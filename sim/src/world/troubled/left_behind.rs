@@ -64,8 +64,8 @@ impl Run {
         self.call(client, Query::Write(compact), PATIENCE).map(drop)
     }
 
-    /// The machines fail one after the other, mostly that of the small disk, and often while that has no
-    /// state.
+    /// Cuts the power of one machine at a time: mostly the one with the small disk, and often while
+    /// it has no state.
     fn cut_power(&mut self, small: usize) {
         for _ in 0..3 {
             let pause = Duration::from_millis(self.rng.below(4_000));
@@ -78,7 +78,7 @@ impl Run {
         }
     }
 
-    /// Other clients go on writing meanwhile.
+    /// Requires that the member with the small disk serves again, while other clients keep writing.
     fn must_serve_again(&mut self, small: usize, writer: usize) -> Verdict {
         let (client, end) = (self.add_client([small]), self.now().after(PATIENCE * 2));
         let mut taken = 0;

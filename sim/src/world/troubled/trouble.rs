@@ -1,4 +1,4 @@
-//! Gives members their troubles, and ends them.
+//! Begins and ends the faults ("troubles") that keep a member from following the log.
 //!
 //! Worked example: the disk of m1 loses its free space. The script writes through m0 until that disk
 //! refuses an operation of the log. From then on m1 could know of its trouble.
@@ -44,7 +44,7 @@ impl Trouble {
 }
 
 impl Run {
-    /// Returns when the member could know of its trouble. `writer` is a voter without trouble.
+    /// Gives a member a trouble, and waits until the member could know of it. `writer` is a healthy voter.
     pub(super) fn afflict(&mut self, member: usize, trouble: Trouble, writer: usize) -> Verdict {
         self.troubled.insert(member, trouble);
         let world = &mut self.scenario.world;
@@ -63,7 +63,6 @@ impl Run {
         Ok(())
     }
 
-    /// Ends all troubles.
     pub(super) fn relieve(&mut self) {
         let world = &mut self.scenario.world;
         world.cx.say(|| "all troubles end".to_owned());

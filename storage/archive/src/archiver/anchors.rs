@@ -1,11 +1,12 @@
-//! Reads single entries from the member's log, to find the anchor ([`crate::chain`]) of a state that
-//! the member had before its start.
+//! Reads single entries from the member's log, to find the anchor (last entry with commands, see
+//! [`crate::chain`]) of a state from before the member's start.
 //!
 //! Law: the archiver judges a listing only when it knows the anchor at the end of each timeline, or
 //! knows that its log cannot tell.
 //!
-//! Worked example: a member starts from a checkpoint with entry 90, and its timeline ends with entry
-//! 70. The listing waits until entry 70 is read. The entry's time shows whether it is the same one.
+//! Worked example: a member starts from a checkpoint with entry 90. Its timeline ends with entry
+//! 70, so the listing waits until that entry is read. The entry's time shows whether log and
+//! timeline have the same entry.
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::Index;
@@ -18,12 +19,12 @@ use crate::catalog::Catalog;
 pub(super) type Surveyed = Box<(UnderWay, Catalog)>;
 
 impl Archiver {
-    /// The entry that must be read before the anchor of the state after `index` is known.
+    /// The entry that must be read to find the last entry with commands up to `index`.
     pub(super) fn unread(&self, index: Index) -> Option<Index> {
         self.backlog.anchor(index).err().filter(|_| self.copies.is_none())
     }
 
-    /// Asks for an entry. The survey that `waits` is judged afterwards.
+    /// Asks the caller for an entry. The listing in `waits` is evaluated once the entry has arrived.
     pub(super) fn read_anchor(&mut self, index: Index, waits: Option<Surveyed>) {
         self.questions.push(Question::Entries { from: index, below: index.next(), bytes_max: 1 });
         self.under_way = Some(UnderWay::Anchor(index, waits));

@@ -6,8 +6,8 @@
 //! Laws:
 //!  1. Snapshots are removed before their log, and old objects before new ones. So a member that
 //!     stops in between leaves no gap.
-//!  2. The clock is read after the listing. A clock that was ahead may return during the listing.
-//!     With an earlier reading, the duration of that jump would count twice towards each age.
+//!  2. The clock is read after the listing. A clock that was ahead may jump back during the
+//!     listing. With an earlier reading, the size of that jump would count twice towards each age.
 //!
 //! The longest pause between two changes does not count towards the retention time, because it may
 //! be a jump of the clock. So one jump deletes nothing early.
@@ -82,7 +82,7 @@ impl Archiver {
         }
     }
 
-    /// Reports a recent gap that no survey has shown, because a snapshot follows it.
+    /// Reports a recent gap that the short listings have missed, because a snapshot follows it.
     fn find_gap(&mut self, inventory: &Inventory) {
         let now = inventory.objects().map(|object| object.written).max().unwrap_or_default();
         let age = |base: &Object| Duration::from_millis(now.since(base.written));
@@ -107,7 +107,7 @@ impl Archiver {
             Ok(()) => {}
             Err(()) => {
                 self.counts.failed_deletes += 1;
-                // One object that cannot be removed must not keep all later ones.
+                // One object that cannot be removed must not block the removal of all later ones.
                 if self.cleaning.expired.is_empty() {
                     return self.cleaning_failed(now);
                 }

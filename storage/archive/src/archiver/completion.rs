@@ -4,8 +4,8 @@
 //!  1. The leader reads its clock first, and asks for a read index afterwards. So a leader that was
 //!     replaced without noticing it records nothing.
 //!  2. A record is written only when the archive has every entry up to that read index.
-//!  3. A record replaces all others of its timeline. While they cannot be removed, records become
-//!     rare.
+//!  3. A record replaces all other records of its timeline. While these cannot be removed, new
+//!     records are written less often.
 //!
 //! Worked example: the last put is archived at 10:00:00. A record follows every two seconds. From
 //! 10:01:20 on, a record follows every ten seconds.
@@ -28,7 +28,7 @@ pub(super) struct Completion {
     /// When the last log object was written.
     idle_since: Instant,
     next: Instant,
-    /// A record is wanted whose claim has not begun yet.
+    /// Whether a record is wanted, and the clock has not been read for it yet.
     is_wanted: bool,
 }
 
@@ -41,17 +41,18 @@ struct Claim {
 }
 
 impl Completion {
-    /// Asks for a record with a time from now on.
+    /// Asks for a completion record whose time is not earlier than now.
     pub(super) fn renew(&mut self) {
         self.is_wanted = true;
     }
 
-    /// Whether the archive has that record.
+    /// Whether the archive has the completion record that `renew` has asked for.
     pub(super) fn is_renewed(&self) -> bool {
         !self.is_wanted && self.claim.is_none()
     }
 
-    /// A log object was written. Its entries show how far the archive is complete.
+    /// Postpones the next record after a log object was written, whose entries show how far the
+    /// archive is complete.
     pub(super) fn postpone(&mut self, now: Instant, pace: &Pace) {
         (self.idle_since, self.next) = (now, now + pace.pause);
     }
@@ -72,7 +73,7 @@ impl Archiver {
         }
     }
 
-    /// Orders a record for a confirmed claim, or begins a claim if one is due.
+    /// Orders a record for a confirmed clock reading, or takes a new reading if one is due.
     pub(super) fn complete(&mut self, seen: &Seen) -> Option<Order> {
         let is_idle = self.has_base() && self.archived.at == seen.applied;
         let completion = &mut self.completion;
@@ -87,7 +88,7 @@ impl Archiver {
                 Some(Order::Complete { name, replaces })
             }
             Some(_) => {
-                // The next log object has later times than the claim.
+                // The clock reading is dropped, because the next log object has later times.
                 (completion.claim, completion.is_wanted) = (None, self.stop.is_some());
                 None
             }

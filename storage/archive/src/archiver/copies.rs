@@ -7,8 +7,8 @@
 //! Laws:
 //!  1. The copies are consecutive, and end with the last entry of the backlog.
 //!  2. The total size of the copies is bounded. Dropping a copy that the archive lacks leaves a gap.
-//!  3. They change nothing else before the first call of [`Archiver::next`], because a caller with
-//!     a log applies entries before it tells where the log begins.
+//!  3. The copies have no other effect before the first call of [`Archiver::next`], because a
+//!     caller with a log applies entries before it reports where the log begins.
 //!
 //! Worked example: the entries 5 to 7 are applied. `next` reads their copies and orders a write.
 //! The copies are dropped when the archive has the entries.
@@ -66,7 +66,7 @@ impl Copies {
 }
 
 impl Archiver {
-    /// Keeps the last entry of the backlog, unless the caller has a log.
+    /// Keeps a copy of the backlog's last entry, unless the caller has a log.
     pub(super) fn keep_copy(&mut self, now: Instant, entry: Entry) {
         let Some(copies) = &mut self.copies else { return };
         copies.bytes += bytes_of(&entry);
@@ -74,7 +74,7 @@ impl Archiver {
         self.trim_copies(now);
     }
 
-    /// The caller asks for an order. If it has not provided a log yet, the copies replace the log.
+    /// Uses the copies in place of the log, if the caller asks for an order without having provided a log.
     pub(super) fn use_copies(&mut self, now: Instant) {
         let Some(copies) = &mut self.copies else { return };
         copies.is_in_use = true;

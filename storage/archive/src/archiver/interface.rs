@@ -13,20 +13,17 @@ use crate::log_object::LogObject;
 use crate::name::{Moment, Name, Owner, Timeline};
 use crate::time::Time;
 
-/// The archiver's pauses and sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// The pause between two objects of the log. There is none if the waiting entries fill an
-    /// object.
+    /// The pause between two log objects. There is no pause if the waiting entries fill an object.
     pub pause: Duration,
-    /// An object of the log is replaced by longer ones until it has this size.
+    /// A log object is replaced by longer versions until it has this size.
     pub piece_bytes: u64,
-    /// The largest number of versions that an object of the log has, each longer than the one
-    /// before.
+    /// The most versions of one log object, each longer than the one before.
     pub piece_versions: u32,
     /// The largest size of the log files that a member keeps only because the archive lacks their
-    /// entries. A small disk lowers it. For a caller that lends no log, it is the largest size of
-    /// the entries that wait in memory, and the default stands for 64 MiB.
+    /// entries. A small disk lowers it. If the caller provides no log, it limits the entries that
+    /// wait in memory, and the default value means 64 MiB.
     pub waiting_bytes: u64,
     /// A snapshot is made when the log after the last snapshot has at least this size, and at least
     /// the size of that snapshot.
@@ -35,7 +32,7 @@ pub struct Pace {
     pub base_age: Duration,
     /// The longest pause after a failure.
     pub patience: Duration,
-    /// The pause between two looks at the end of the archive.
+    /// The pause between two checks of the archive's end.
     pub look: Duration,
     /// How long the archive may lack an entry before a member that does not lead writes it.
     pub late: Duration,
@@ -75,14 +72,14 @@ pub struct Seen {
     pub applied: Position,
     /// The newest revision in that state.
     pub revision: Revision,
-    /// The births of the cluster's members in that state.
+    /// The births (random ids of the data directories) of the cluster's members in that state.
     pub births: Vec<u64>,
 }
 
 /// A task for the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// List all objects, or only the log objects of one timeline's log that end after an entry.
+    /// List all objects, or only the log objects of one timeline that end after an entry.
     List(Option<(Timeline, Index)>),
     /// Write an object, then remove the one that it replaces.
     Write {
@@ -152,6 +149,6 @@ pub struct Counts {
     pub failures: u64,
     /// How often the member has found a [`Gap`].
     pub gaps: u64,
-    /// Requests to remove objects that have failed. They are among the `failures`.
+    /// Failed requests to remove objects. They also count in `failures`.
     pub failed_deletes: u64,
 }

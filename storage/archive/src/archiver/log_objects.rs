@@ -1,12 +1,12 @@
-//! Reads entries from the member's log, and writes them as log objects of the archive's log.
+//! Reads entries from the member's log, and writes them to the archive as log objects.
 //!
 //! Laws:
 //!  1. Memory holds one log object: at most [`Pace::piece_bytes`](super::Pace) and one more entry.
 //!  2. A small log object is replaced by a longer one, however long the pause between them was. So the
 //!     number of objects is far below the number of writes. The price is that an entry is uploaded
 //!     up to [`Pace::piece_versions`](super::Pace) times.
-//!  3. The revision in a log object's name is never too high. It is too low if the backlog has no note
-//!     for any entry of the log object.
+//!  3. The revision in a log object's name is never too high. It is too low if the backlog knows
+//!     the revision of none of the object's entries.
 //!
 //! Worked example: the entries 5 to 7 are written as one object. A minute later there is entry 8.
 //! An object with the entries 5 to 8 replaces the first one.
@@ -19,7 +19,7 @@ use super::{Archiver, Order, Question, UnderWay};
 use crate::log_object::{Dated, ENTRY_HEAD, Link, LogObject};
 use crate::name::{Content, Moment, Name};
 
-/// An error of the disk may pass. Entries count as lost after this number of failed reads in a row.
+/// A disk error may be transient. Entries count as lost after this number of failed reads in a row.
 pub(super) const READS_MAX: u32 = 6;
 
 /// The last log object, which can still grow.
@@ -95,7 +95,8 @@ impl Archiver {
             return;
         };
         let last = entries.last().expect("they fit").at.index;
-        // The log object ends at a note if it can, so that its name has the exact revision.
+        // If possible, the log object ends at an entry with a known revision, so that its name has
+        // the exact revision.
         let note = self.backlog.note_upto(last).filter(|note| note.index > before.index);
         entries.retain(|entry| note.is_none_or(|note| entry.at.index <= note.index));
         let revision = note.map_or(self.archived.revision, |note| note.revision);
@@ -138,7 +139,7 @@ impl Archiver {
             charge.log_bytes += bytes.saturating_sub(replaced.map_or(0, |(_, bytes)| bytes));
         }
         log_object.versions += 1;
-        // Other members may have written the entries after those that the archive lacked.
+        // Other members may already have written the entries that follow this log object.
         let later = charge
             .ahead
             .as_ref()
@@ -154,8 +155,8 @@ impl Archiver {
         self.next = if is_urgent { now } else { now + self.pace.pause };
     }
 
-    /// A replaced object stays until it expires. The next entries begin a new log object, because each
-    /// further version would stay, too.
+    /// Handles a replaced log object that could not be removed, and stays until it expires. The
+    /// next entries begin a new log object, because each further version would stay, too.
     pub(super) fn left(&mut self) {
         self.counts.failures += 1;
         self.counts.failed_deletes += 1;

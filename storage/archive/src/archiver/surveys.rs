@@ -1,15 +1,15 @@
-//! Finds out from short listings which of the member's entries the archive lacks.
+//! Finds out from short listings ("surveys") which of the member's entries the archive lacks.
 //!
 //! A member that begins to write first surveys all timelines, to find its own. Then it surveys that
-//! timeline from the beginning of its log, or from the newest snapshot if that is older. Later looks
-//! survey only the end of the timeline.
+//! timeline from the beginning of its log, or from the newest snapshot if that is older. Later
+//! surveys cover only the end of the timeline.
 //!
 //! No file records how far the archive has got. After a start, the member keeps its whole log until
 //! a survey has shown that. Only the removal of expired objects lists the whole archive.
 //!
-//! Law: a member skips entries that the archive lacks only if the archive also lacks the entry
-//! before them, or may have that of another history. No restore could safely reach them. A timeline
-//! gets two histories if a member that was rolled back cannot compare them, and goes on after a gap.
+//! Law: a member skips entries that the archive lacks only if no restore could safely reach them.
+//! That is so if the preceding entry is missing too, or may belong to another history. A timeline
+//! gets two histories if a rolled-back member cannot compare them, and continues after a gap.
 //!
 //! Worked example: the log has the entries 600 to 1000. The archive has the entries up to 700, a
 //! snapshot at 900, and the entries up to 950. The member writes 701 to 900, and goes on with 951.
@@ -25,13 +25,13 @@ use crate::inventory::{Inventory, Object};
 use crate::name::{Content, Moment, Name, Timeline};
 
 impl Archiver {
-    /// The survey that the member in charge needs before it writes, if there is one.
+    /// The listing that the writing member needs before it writes, if any.
     pub(super) fn survey(&mut self, now: Instant) -> Option<Order> {
         if let Some((timeline, after)) = self.resume.take() {
             self.under_way = Some(UnderWay::Resume(timeline));
             return Some(Order::Survey(Some((timeline, after))));
         }
-        // The search would not find a first snapshot that is under way.
+        // A listing would not show a first snapshot that is still being written.
         let is_due = now >= self.next_search && (self.has_base() || self.saving.is_none());
         if self.charge.is_none() || is_due {
             self.under_way = Some(UnderWay::Search { may_begin: self.may_begin(now) });
@@ -46,12 +46,13 @@ impl Archiver {
         Some(self.look())
     }
 
-    /// When a survey that begins now is repeated. A failure leaves time for a write before that.
+    /// When to repeat a listing that begins now. After a failure the pause is longer, to leave time
+    /// for a write.
     fn after_look(&self, now: Instant) -> Instant {
         now + self.pace.look + if self.failures > 0 { self.pace.patience } else { Duration::ZERO }
     }
 
-    /// Surveys the end of the member's timeline, or looks for that timeline.
+    /// Lists the end of the member's timeline, or searches for that timeline if it is unknown.
     pub(super) fn look(&mut self) -> Order {
         let after = Index(self.archived().0.saturating_sub(1));
         let search = UnderWay::Search { may_begin: false };
@@ -76,16 +77,16 @@ impl Archiver {
             // `--force-new-cluster` was applied meanwhile.
             _ if self.timeline().is_none() => {}
             UnderWay::Resume(timeline) => self.resumed(now, timeline, &catalog),
-            // The member has forgotten its place meanwhile. The listing lacks the earlier log objects,
-            // which would look like a gap.
+            // The member has forgotten its position in the archive meanwhile. This listing omits
+            // the earlier log objects, which would look like a gap.
             UnderWay::Look(_, from) if self.archived() < from => self.next = now,
             UnderWay::Look(timeline, _) => self.looked(now, timeline, &catalog),
             _ => unreachable!("{survey:?} is no survey"),
         }
     }
 
-    /// Whether the member's timeline has lost signatures and its oldest snapshot. It may have a
-    /// snapshot again, because the member has written one since.
+    /// Whether the member's timeline has lost owner objects and its oldest snapshot. The timeline
+    /// may have a newer snapshot, which the member has written since.
     fn is_emptied(&self, catalog: &Catalog) -> bool {
         let Some((own, oldest)) = self.timeline().zip(self.oldest_base) else { return false };
         let has_oldest = catalog.inventory(own).and_then(oldest_base) == Some(oldest);
@@ -111,7 +112,7 @@ impl Archiver {
     /// newest snapshot to its last entry. Otherwise the archive needs a snapshot.
     fn resumed(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
         if !self.timelines.continues(catalog, &self.backlog) {
-            // The archive has changed since the search, or is ahead of this member.
+            // The archive has changed since the listing of all timelines, or is ahead of this member.
             self.charge = None;
             self.next = now + self.pace.pause;
             return self.give_up_stop();
@@ -150,7 +151,7 @@ impl Archiver {
         (self.incomplete_since, self.is_gap_counted) = (None, false);
     }
 
-    /// Like [`reach`], but it never ends where the archive may have another history.
+    /// Like [`reach`], but never returns a moment at which the archive may have another history.
     fn reach(&self, inventory: &Inventory, before: Index) -> Option<Moment> {
         let is_doubtful =
             |end: &Moment| self.backlog.at(end.at.index).is_some() && !self.backlog.proves(end);
@@ -160,7 +161,8 @@ impl Archiver {
 
     fn looked(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
         let inventory = catalog.inventory(timeline).filter(|_| self.timelines.still_owns(catalog));
-        // A machine that is rolled back with its memory goes on without a new start.
+        // A machine that is rolled back with its memory does not restart, so each listing must
+        // check the history.
         let inventory =
             inventory.filter(|inventory| !self.timelines.is_foreign(inventory, &self.backlog));
         if inventory.is_none() && self.charge.is_none() {
@@ -195,8 +197,8 @@ fn oldest_base(inventory: &Inventory) -> Option<Name> {
     inventory.bases().first().map(|base| base.name)
 }
 
-/// The moment up to which a history needs nothing from a log that begins after the entry `before`.
-/// `None` if the history has neither that entry nor a later snapshot.
+/// The moment up to which the timeline needs nothing from a log that begins after the entry
+/// `before`. `None` if the timeline has neither that entry nor a later snapshot.
 fn reach(inventory: &Inventory, before: Index) -> Option<Moment> {
     let is_later = |base: &&Object| base.name.end().at.index > before;
     // The log before the first snapshot has expired.

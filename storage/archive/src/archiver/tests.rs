@@ -49,7 +49,6 @@ struct Member {
     purged: u64,
     /// The most entries that the log keeps for the archive.
     kept_max: u64,
-    /// The snapshot that is being written.
     saving: Option<Name>,
     birth: u64,
     /// Whether a majority answers its requests for a read index.
@@ -127,7 +126,7 @@ impl Place {
         }
     }
 
-    /// The history of the newest timeline.
+    /// The inventory of the newest timeline.
     fn inventory(&self) -> Inventory {
         let catalog = Catalog::new(self.listed(None));
         catalog.timelines().next_back().map(|(_, inventory)| inventory.clone()).unwrap_or_default()
@@ -259,7 +258,7 @@ fn well() -> (bool, bool) {
 }
 
 #[test]
-fn a_longer_log_object_replaces_the_one_before() {
+fn a_longer_log_object_replaces_the_previous_version() {
     let mut place = Place::default();
     (0..4).for_each(|_| place.append(1));
     let mut leader = Member::new(0, &place);
@@ -275,7 +274,7 @@ fn a_longer_log_object_replaces_the_one_before() {
 }
 
 #[test]
-fn what_the_log_cannot_keep_is_a_gap_and_a_snapshot_ends_it() {
+fn entries_that_the_log_cannot_keep_become_a_gap_and_a_snapshot_ends_it() {
     let mut place = Place::default();
     place.append(1);
     let mut leader = Member { kept_max: 40, ..Member::new(0, &place) };
@@ -334,9 +333,9 @@ fn a_follower_does_not_date_an_old_state_by_its_own_clock() {
     assert_eq!(pass(&mut place), Some(Time(7_000)));
 }
 
-/// The end of a snapshot makes a follower forget its place in the archive.
+/// Finishing a snapshot makes a follower forget its position in the archive.
 #[test]
-fn a_look_at_the_end_says_nothing_about_earlier_entries() {
+fn a_listing_of_the_archives_end_does_not_count_earlier_missing_entries_as_archived() {
     let mut place = Place::default();
     let mut leader = Member::new(0, &place);
     for _ in 0..30 {
@@ -368,7 +367,7 @@ fn a_look_at_the_end_says_nothing_about_earlier_entries() {
 }
 
 #[test]
-fn a_new_leader_does_not_wait() {
+fn a_new_leader_writes_the_archive_at_once() {
     let mut place = Place::default();
     place.append(1);
     let mut member = Member::new(0, &place);
@@ -383,7 +382,7 @@ fn a_new_leader_does_not_wait() {
 /// Members fail to write, stop, start again, and take over the lead. After the last failure the
 /// archive becomes complete, has no gap, and all its entries are those of the log.
 #[test]
-fn the_archive_becomes_whole_again() {
+fn the_archive_becomes_complete_again_after_random_failures() {
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let mut place = Place::default();
@@ -441,7 +440,8 @@ fn archived() -> Place {
     place
 }
 
-/// All entries have the same term, so only the births tell the histories apart.
+/// All entries have the same term, so only the births (ids of the data directories) tell the
+/// histories apart.
 #[test]
 fn a_restored_cluster_begins_a_timeline() {
     for entries in [5, 36, 100] {
@@ -469,9 +469,9 @@ fn a_restored_cluster_begins_a_timeline() {
     }
 }
 
-/// `--force-new-cluster` keeps the member's birth and loses entries that the archive has.
+/// `--force-new-cluster` keeps the member's birth (id of its data directory), and loses archived entries.
 #[test]
-fn a_leader_that_lacks_entries_must_prove_that_it_leads() {
+fn a_leader_that_lacks_archived_entries_confirms_its_lead_before_it_begins_a_timeline() {
     for commits in [false, true] {
         let mut place = archived();
         place.log.truncate(20);

@@ -1,17 +1,18 @@
 //! Decides which timeline of the archive a member writes.
 //!
 //! Laws:
-//!  1. A timeline holds one history. A member begins a new timeline if no timeline has the birth of
-//!     a member of its cluster.
+//!  1. A timeline holds one history. Its writers sign it with the births (random ids of the data
+//!     directories) of their cluster's members. A member begins a new timeline if no timeline has
+//!     such a birth.
 //!  2. After `--force-new-cluster`, the cluster signs its timeline with the id of its new history, as
 //!     if that were a birth. It continues a timeline without this signature only if it knows that
 //!     the timeline ends before the entries of the forced start.
-//!  3. A leader also begins a new timeline if its own has entries that its log lacks. But a leader
-//!     that was replaced and has not noticed it lacks entries, too. So a leader first waits until it
+//!  3. A leader also begins a new timeline if its timeline has entries that its log lacks. But a
+//!     deposed leader that has not noticed it lacks entries, too. So a leader first waits until it
 //!     commits an entry that it appended after the listing, or until it has seen [`LISTINGS_MIN`]
-//!     listings. It does not wait if it has applied another entry than the timeline has.
-//!  4. A restored cluster signs its timeline with the id of its history, too. That tells it from a
-//!     cluster that has started empty.
+//!     listings. It does not wait if an entry that it has applied differs from the timeline's.
+//!  4. A restored cluster signs its timeline with the id of its history, too. That distinguishes it
+//!     from a cluster that has started empty.
 //!
 //! A cluster may also begin a new timeline if all its members were replaced while the archive could
 //! not be reached.
@@ -35,7 +36,8 @@ use crate::name::{Moment, Owner, Timeline};
 /// because its cluster may be idle. A leader without a majority steps down long before.
 pub(super) const LISTINGS_MIN: u32 = 20;
 
-/// Why a member has begun a timeline beside this one, although nobody has asked for a new history.
+/// Why a member has begun a new timeline instead of continuing the given one, although nobody has
+/// asked for a new history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fork {
     /// The timeline is of this cluster, and has entries that the member's log lacks.
@@ -44,20 +46,19 @@ pub enum Fork {
     Stranger(Timeline),
 }
 
-/// What a member knows about its timeline.
 #[derive(Debug, Default)]
 pub(super) struct Timelines {
     /// The timeline with this cluster's history, once it is known.
     own: Option<Timeline>,
-    /// The births with which that timeline is signed.
+    /// The births (ids of data directories) with which the timeline `own` is signed.
     signed: BTreeSet<u64>,
     /// A timeline of this cluster that may hold another history (law 3).
     suspect: Option<Suspect>,
-    /// The births of the cluster's members.
+    /// The births (ids of the data directories) of the cluster's members.
     births: Vec<u64>,
     /// The id that the last `--force-new-cluster` has given the history.
     forced: Option<u64>,
-    /// The last entry before that start, if this run has applied it. Otherwise 0.
+    /// The last entry before the forced start, if this run has applied it. Otherwise 0.
     before_forced: Index,
     /// The id that a restore has given the history.
     restored: Option<u64>,
@@ -84,7 +85,7 @@ impl Timelines {
         births.clone_into(&mut self.births);
     }
 
-    /// Returns whether the history has changed. Then the timeline is unknown again.
+    /// Returns whether the history has changed. If so, the member's timeline is unknown again.
     pub(super) fn set_forced(&mut self, forced: Option<u64>) -> bool {
         let is_new = std::mem::replace(&mut self.forced, forced) != forced;
         self.own.take_if(|_| is_new);
@@ -99,13 +100,14 @@ impl Timelines {
         self.unreported_fork.take()
     }
 
-    /// Whether a timeline has entries that this member has applied otherwise, or lacks as leader.
+    /// Whether a timeline has entries that differ from this member's, or that this member lacks
+    /// although it leads.
     pub(super) fn is_foreign(&self, inventory: &Inventory, backlog: &Backlog) -> bool {
         let ends = inventory.last().zip(self.leader_last);
         backlog.contradicts(inventory) || ends.is_some_and(|(end, own)| end.at.index > own)
     }
 
-    /// The next look searches the member's timeline again.
+    /// Forgets the member's timeline, so that the next listing searches for it again.
     pub(super) fn forget_own(&mut self) {
         self.own = None;
     }
@@ -130,7 +132,7 @@ impl Timelines {
         self.suspect.is_some_and(|suspect| index == suspect.log_last.next())
     }
 
-    /// The owners that the member's timeline lacks.
+    /// The owner objects that the member's timeline still lacks.
     pub(super) fn unsigned(&self) -> Option<Vec<Owner>> {
         let timeline = self.own?;
         let births = self.births.iter().copied().chain(self.forced).chain(self.restored);
@@ -143,8 +145,8 @@ impl Timelines {
         self.signed.extend(owners.iter().map(|owner| owner.birth));
     }
 
-    /// Chooses the timeline among all. `None` while that is uncertain (law 3), or if a new timeline
-    /// is needed and the member must not begin one.
+    /// Chooses the timeline to write. `None` while the leader may be deposed (law 3), or if a new
+    /// timeline is needed and the member must not begin one.
     pub(super) fn choose(
         &mut self,
         catalog: &Catalog,
@@ -161,12 +163,12 @@ impl Timelines {
         Some(timeline)
     }
 
-    /// Whether the member can write its timeline, which is all that `catalog` has.
+    /// Whether the member can continue its timeline. `catalog` lists only that timeline.
     pub(super) fn continues(&self, catalog: &Catalog, backlog: &Backlog) -> bool {
         catalog.timelines().next().is_none() || self.continued(catalog, backlog) == self.own
     }
 
-    /// Whether the member's timeline is still this cluster's, and has lost no signature.
+    /// Whether the member's timeline is still this cluster's, and has lost no owner object.
     pub(super) fn still_owns(&self, catalog: &Catalog) -> bool {
         self.own.is_some_and(|own| {
             let is_there = |birth: &u64| catalog.owners_of(own).any(|owner| owner == *birth);
@@ -205,12 +207,12 @@ impl Timelines {
             let rank = match inventory.last() {
                 Some(_) if backlog.contradicts(inventory) => 0,
                 Some(end) if backlog.proves(&end) => 4,
-                // The member no longer has the timeline's anchor, and cannot compare it.
+                // The member no longer has the timeline's last entry with commands, and cannot compare it.
                 Some(end) if is_before_log(&end) || backlog.follows(&end) => {
                     if is_known {
                         3
                     } else {
-                        // The cluster has left an older timeline.
+                        // Only the newest timeline counts, because the cluster has left the older ones.
                         u32::from(is_owned && newest == Some(timeline))
                     }
                 }

@@ -4,10 +4,10 @@
 //! last entry. These times need not rise with the log.
 //!
 //! Laws:
-//!  1. If the time falls, the later reading is believed. A fall of up to [`SKEW_MS_MAX`] only
-//!     lowers the times before it. After a greater fall, those times are unknown.
-//!  2. The exception is a clock that falls far back and later returns in one step, as on a machine
-//!     that starts in 1970. The times between the fall and the return are unknown.
+//!  1. If the time goes backwards, the later reading is trusted. A step back of up to [`SKEW_MS_MAX`] only
+//!     lowers the times before it. After a greater step, those times are unknown.
+//!  2. The exception is a clock that jumps far back and later returns in one step, as on a machine
+//!     that starts in 1970. The times between the jump and the return are unknown.
 //!  3. A time stands for the last entry that is not later. It is refused if changes with unknown
 //!     times follow that entry.
 //!  4. A time is refused unless a later entry or a completion record proves that the archive has
@@ -45,7 +45,7 @@ pub struct Located {
     pub is_next_undated: bool,
 }
 
-/// Where a time was read. The order is that of several readings for one entry.
+/// Where a time was read. Several readings for one entry sort in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     /// An entry with the time of its leader.
@@ -66,7 +66,7 @@ struct Reading {
     at: Position,
     time: Time,
     source: Source,
-    /// Whether the time counts (laws 1 and 2).
+    /// Whether the time is trusted, and not from a wrong clock (laws 1 and 2).
     is_known: bool,
 }
 
@@ -93,14 +93,15 @@ impl Reading {
     }
 }
 
-/// Applies laws 1 and 2 to readings in the order of the log. Afterwards the known times never fall.
+/// Corrects readings, in the order of the log, for clocks that jump (laws 1 and 2). Afterwards the
+/// known times never decrease.
 fn correct(readings: &mut [Reading]) {
     let (mut place, mut longest_rise) = (1, 0);
     while place < readings.len() {
         let (before, time) = (readings[place - 1].time, readings[place].time);
         longest_rise = longest_rise.max(time.since(before));
         let fall = before.since(time).saturating_sub(SKEW_MS_MAX);
-        // A fall that undoes an earlier rise is the return of a clock that was ahead.
+        // A step back that undoes an earlier step forward is the return of a clock that was ahead.
         if fall > FAR_MS.max(longest_rise) {
             let rest = &mut readings[place..];
             let back = rest.iter().position(|one| before.since(one.time) <= SKEW_MS_MAX);
@@ -145,7 +146,7 @@ impl<'h> Dates<'h> {
         self.inventory.bases().iter().rfind(|base| base.name.end().at <= at)
     }
 
-    /// Whether the names alone show that the history goes on until `time`.
+    /// Whether the names alone show that the timeline goes on until `time`.
     pub(crate) fn reaches(&self, time: Time) -> bool {
         let recorded =
             self.inventory.last().and_then(|last| recorded(self.inventory, last.at).max());
@@ -159,7 +160,8 @@ impl<'h> Dates<'h> {
         let to = self.known.partition_point(|one| one.at <= last.at);
         let begins = self.known[from..to].first().map_or(otherwise, |one| one.time);
         let log_object = self.known[..to].iter().rfind(|one| one.source == Source::LogObject);
-        // A record that is later than the entries after a gap comes from a clock that was ahead.
+        // A completion record that is later than the entries after a gap comes from a clock that
+        // was ahead.
         let next = self.known.get(to).map_or(Time(u64::MAX), |next| next.time);
         let records =
             recorded(self.inventory, last.at).filter(|time| time.since(next) <= SKEW_MS_MAX);
@@ -266,7 +268,8 @@ impl Inventory {
             let Some(proof) = next.map(|next| rest[next].time).or(record) else {
                 return Err(incomplete(self, &Moment { time: last.time, ..end }));
             };
-            // A clock that was still ahead when the archive ended has left no fall in it.
+            // If a clock was still ahead when the archive ended, no step back reveals that. So
+            // `now` is compared.
             let is_ahead = time <= now && proof.since(now) > FAR_MS;
             if is_ahead || between.any(|one| !one.is_known && one.at > last.at) {
                 return Err(unknown(time));

@@ -1,4 +1,4 @@
-//! A small database with each of its bytes damaged, and cut at each length.
+//! Tests a small database with each of its bytes damaged, and truncated at each length.
 
 use holdfast_bolt::Reader;
 
@@ -18,7 +18,7 @@ fn flat(content: &Content) -> Vec<u8> {
     flat
 }
 
-/// How many bytes of `good` are missing or changed in `found`, if these lie side by side.
+/// The length of the part of `good` that differs in `found`, between their common prefix and suffix.
 fn changed(good: &[u8], found: &[u8]) -> usize {
     let before = good.iter().zip(found).take_while(|(good, found)| good == found).count();
     let (good, found) = (good[before..].iter().rev(), found[before..].iter().rev());
@@ -28,7 +28,7 @@ fn changed(good: &[u8], found: &[u8]) -> usize {
 
 /// Reads everything, if the check finds no fault.
 fn checked(bytes: &[u8]) -> Option<Vec<u8>> {
-    // Both must end without a panic, whatever the other says.
+    // Reading and checking must each end without a panic, even if the other one fails.
     let content = read_all(bytes);
     let checked = Reader::open(bytes).and_then(|reader| reader.check());
     content.ok().filter(|_| checked.is_ok()).as_ref().map(flat)
@@ -44,7 +44,7 @@ fn older(bytes: &[u8]) -> Vec<u8> {
     checked(&bytes).expect("the older state is whole")
 }
 
-/// Damage to one byte is found, or concerns one entry. bbolt has no checksums for data.
+/// Checks that damage to one byte is detected, or affects only one entry. bbolt has no checksums for data.
 fn damage_each_byte(good: &[u8], entry_bytes_max: usize) {
     let (sound, older) = (checked(good).expect("it is sound"), older(good));
     let (mut refused, mut bytes) = (0, good.to_vec());
@@ -67,12 +67,12 @@ fn damage_each_byte(good: &[u8], entry_bytes_max: usize) {
 }
 
 #[test]
-fn damage_to_any_byte_of_a_database_of_bbolt_is_harmless() {
+fn damage_to_any_byte_of_a_bbolt_database_is_detected_or_affects_one_entry() {
     damage_each_byte(&fixture("tiny.db"), 110);
 }
 
 #[test]
-fn damage_to_any_byte_of_our_database_is_harmless() {
+fn damage_to_any_byte_of_our_database_is_detected_or_affects_one_entry() {
     let pairs = (0..9_u8).map(|number| (vec![number + 1; 3], vec![number; 10]));
     let pairs = Content { pairs: pairs.collect(), ..Content::default() };
     let buckets = vec![(b"a".to_vec(), pairs.clone()), (b"b".to_vec(), pairs)];
@@ -80,7 +80,7 @@ fn damage_to_any_byte_of_our_database_is_harmless() {
 }
 
 #[test]
-fn a_file_that_ends_early_is_refused_or_whole() {
+fn a_truncated_file_is_refused_or_gives_all_its_content() {
     let good = fixture("tiny.db");
     let sound = read_all(&good).expect("it is sound");
     let mut refused = 0;

@@ -9,7 +9,8 @@ use super::{Content, read_all, write_all};
 
 const PAGE: usize = 4096;
 
-/// Pages 3 to 5 are leaves, 6 is the branch above them, and 7 is the page that names the bucket.
+/// A valid file with three leaves (`LEAVES`), a branch above them (`BRANCH`), and a page that names
+/// the bucket (`ROOT`).
 fn good() -> Vec<u8> {
     let pairs = (0..3_u8).map(|number| (vec![b'a' + number], vec![number; 40_000]));
     let bucket = Content { pairs: pairs.collect(), ..Content::default() };
@@ -35,7 +36,7 @@ fn error(patches: &[(usize, &[u8])]) -> String {
         bytes[*at..][..patch.len()].copy_from_slice(patch);
     }
     let reader = Reader::open(&bytes).expect("the meta pages are sound");
-    // A cursor finds less than the check, but its reading must end, too.
+    // A cursor detects less damage than `check` does, but it must still terminate.
     drop(read_all(&bytes));
     reader.check().expect_err("it is damaged").to_string()
 }
@@ -45,7 +46,7 @@ fn place(page: usize) -> String {
 }
 
 #[test]
-fn references_that_lead_astray_are_refused() {
+fn invalid_page_references_are_refused() {
     let child = |number| element(BRANCH, number) + 8;
     for (page, why) in [
         (BRANCH, "it refers to page 33, which is above it in the same tree"),
@@ -64,7 +65,7 @@ fn references_that_lead_astray_are_refused() {
 }
 
 #[test]
-fn headers_that_lie_are_refused() {
+fn invalid_page_headers_are_refused() {
     let leaf = LEAVES[1] * PAGE;
     for (at, patch, why) in [
         (leaf, &[7][..], "it says that it is page 7"),
@@ -76,14 +77,14 @@ fn headers_that_lie_are_refused() {
         (leaf + 12, &[10], "page 23 is in use at two places"),
     ] {
         let found = error(&[(at, patch)]);
-        // Which of two pages took the other's place depends on which is read first.
+        // If two pages overlap, the order of reading decides which one the error names.
         let found = found.split(" is damaged: ").last().expect("it says why");
         assert_eq!(found, why);
     }
 }
 
 #[test]
-fn elements_that_lie_are_refused() {
+fn invalid_page_elements_are_refused() {
     let first = element(LEAVES[1], 0);
     for (at, patch, why) in [
         (first, &[2][..], "element 0 of 1 has unknown flags 00000002"),

@@ -9,7 +9,6 @@ use std::io::Read;
 
 use holdfast_bolt::{Bucket, Entry, Error, Layout, Plan, ReadAt, Reader, Writer};
 
-/// The content of a bucket, including nested buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Content {
     sequence: u64,
@@ -38,7 +37,7 @@ fn read_bucket<S: ReadAt>(bucket: &Bucket<'_, S>, depth: usize) -> Result<Conten
     Ok(content)
 }
 
-/// Writes the buckets of `content`, which hold no further ones.
+/// Writes the buckets of `content`, which must have no nested buckets.
 fn write_all(content: &Content) -> Vec<u8> {
     let mut writer = Writer::new(plan(content), Vec::new()).expect("a Vec takes everything");
     for (name, bucket) in &content.buckets {
@@ -61,7 +60,7 @@ fn plan(content: &Content) -> Layout {
     plan.finish()
 }
 
-/// A committed database.
+/// Reads a database file that is checked into the repository.
 fn fixture(name: &str) -> Vec<u8> {
     let path = format!("{}/tests/fixtures/{name}", env!("CARGO_MANIFEST_DIR"));
     let packed = std::fs::read(&path).unwrap_or_else(|cause| panic!("{path}: {cause}"));

@@ -53,7 +53,7 @@ proptest! {
     })]
 
     #[test]
-    fn what_is_written_can_be_read(content in buckets(), sought in key()) {
+    fn a_written_database_can_be_read_back(content in buckets(), sought in key()) {
         let bytes = write_all(&content);
         prop_assert_eq!(bytes.len() as u64, plan(&content).file_bytes());
         let reader = Reader::open(&bytes).expect("it is sound");
@@ -88,7 +88,7 @@ fn trees_of_several_levels_and_many_buckets_are_sound() {
 }
 
 #[test]
-fn what_bbolt_does_not_take_is_refused() {
+fn keys_and_values_that_bbolt_does_not_accept_are_refused() {
     let refused = |result: Result<(), WriteError>| result.expect_err("it is refused").to_string();
     let mut plan = Plan::new();
     let error = refused(plan.pair(b"a", 0));
@@ -108,7 +108,7 @@ fn what_bbolt_does_not_take_is_refused() {
     assert!(refused(plan.bucket(b"a", 0)).ends_with("bucket a comes after b"));
 }
 
-/// Writes other pairs than those that are planned: a of 1 byte, b of 2, c of 70,000, d of 4.
+/// Plans the pairs a (1 byte), b (2), c (70,000) and d (4), writes `pairs` instead, and returns the error.
 fn write_other(pairs: &[(&str, usize)]) -> String {
     let mut plan = Plan::new();
     plan.bucket(b"x", 0).expect("it is the first");

@@ -147,7 +147,7 @@ fn write(state: &State, records: &[(RecordKey, Vec<u8>)]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_read_can_be_written() {
+fn a_snapshot_that_was_read_can_be_written_again() {
     for version in VERSIONS {
         let bytes = snapshot(version);
         let state = Database::open(&bytes).and_then(|file| file.state()).expect("it is sound");
@@ -173,7 +173,7 @@ fn an_empty_state_can_be_written() {
 }
 
 #[test]
-fn a_checksum_is_missing_right_or_wrong() {
+fn a_missing_checksum_is_reported_and_a_wrong_one_is_an_error() {
     let mut bytes = snapshot("3.7");
     let end = bytes.len() - 32;
     assert_eq!(check_sum(&bytes[..end], |_| {}).expect("it can be read"), Sum::Missing);
@@ -206,7 +206,7 @@ fn read_rows(bucket: &str, rows: &[(&[u8], &[u8])]) -> String {
 }
 
 #[test]
-fn damaged_rows_are_named() {
+fn the_error_names_the_damaged_row() {
     for (bucket, key, value, why) in [
         ("meta", "term", "123", "it has 3 bytes, not 8"),
         ("meta", "confState", "[]", "it is no JSON object"),

@@ -35,7 +35,7 @@ fn log() -> Log<Vec<u8>> {
 }
 
 #[test]
-fn members_are_those_of_the_snapshot_and_the_log_up_to_the_database() {
+fn v2_members_come_from_the_snapshot_and_the_log_up_to_the_databases_last_entry() {
     for (consistent_index, wanted) in [(0, &["two"][..]), (5, &["two", "one"])] {
         let store = V2Store::of_snapshot(&snapshot_file(STORE.as_bytes())).expect("it is sound");
         let mut state = State { consistent_index, ..State::default() };

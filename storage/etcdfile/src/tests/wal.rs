@@ -77,7 +77,7 @@ fn a_flipped_byte_is_noticed_or_harmless() {
     assert!(noticed > bytes.len(), "most of the file is content: {noticed}");
 }
 
-/// A write that did not end leaves a shorter log.
+/// An interrupted write leaves a shorter log.
 #[test]
 fn a_log_that_is_cut_ends_earlier() {
     let bytes = file("3.7");
@@ -102,7 +102,7 @@ fn a_log_that_is_cut_ends_earlier() {
 }
 
 #[test]
-fn missing_files_are_named() {
+fn the_error_names_missing_log_files() {
     let bytes = file("3.7");
     let name = |sequence: u64, index: u64| format!("wal/{sequence:016x}-{index:016x}.wal");
     let open = |names: &[String], after| {

@@ -3,7 +3,8 @@
 //! The log also has the requests that etcd refused. So this file follows etcd's rules for
 //! directories, conditions and expiry, and keeps a checksum of each value for the conditions.
 //!
-//! Law: the index rises as in etcd, because conditions name it and `POST` makes a key from it.
+//! Law: the store's index rises exactly as in etcd, because conditions refer to the index and
+//! `POST` derives a key from it.
 //!
 //! Worked example: `PUT /1/a/b` makes a directory and one key. `DELETE /1/a` is refused, unless it
 //! is recursive.
@@ -12,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-/// A request of the v2 API.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Request {
     #[prost(string, tag = "2")]
@@ -60,7 +60,6 @@ struct Node {
 }
 
 impl Keys {
-    /// Reads the store of a snapshot.
     pub(super) fn of_json(store: &Value) -> Result<Self, String> {
         let index = store["CurrentIndex"].as_i64().and_then(|index| u64::try_from(index).ok());
         let mut keys = Self { index: index.ok_or("its store has no index")?, ..Self::default() };

@@ -18,8 +18,8 @@ use crate::values::sealed::Sealed;
 /// The number of files that become one.
 const TOGETHER: usize = 8;
 
-/// The files to write again, if there are any. Their records have at most `bytes_max` bytes,
-/// unless it is a single file that other members cannot read.
+/// Chooses the files to rewrite, if any. Their records have at most `bytes_max` bytes. The
+/// exception is a single compressed file that older members cannot read.
 pub(crate) fn choose(
     value_files: &[Arc<Sealed>],
     bytes_max: u64,

@@ -15,7 +15,6 @@ use crate::values::Values;
 use crate::values::sealed::Sealed;
 use crate::values::writer::ValueFileWriter;
 
-/// A file that is being rewritten.
 pub(crate) struct Rewriting {
     /// The position of the new file among those that stay.
     pub(crate) position: usize,

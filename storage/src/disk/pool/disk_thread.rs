@@ -17,13 +17,11 @@ use crate::disk::{Completion, Disk, DiskOp, Token};
 /// The thread calls this when there are completions to reap.
 pub(in crate::disk) type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// A thread with its queue and its completions.
 pub(in crate::disk) struct DiskThread {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// The data that the thread shares with its owner.
 pub(super) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub queue: ThreadQueue,
@@ -56,7 +54,6 @@ impl DiskThread {
         self.shared.queue.push(token, op);
     }
 
-    /// Adds the completions since the last call.
     pub fn reap(&self, into: &mut Vec<Completion>) {
         into.append(&mut held(&self.shared.done));
     }
@@ -78,7 +75,6 @@ impl Drop for DiskThread {
 }
 
 impl Shared {
-    /// Publishes completions, and wakes the owner.
     pub fn complete(&self, completions: &mut Vec<Completion>) {
         held(&self.done).append(completions);
         (self.wake)();

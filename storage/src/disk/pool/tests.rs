@@ -14,8 +14,8 @@ use crate::disk::{
     NoRoom, Owner, Token,
 };
 
-/// A disk in memory that records its writes, waits until it is opened, and fails writes of certain
-/// bytes.
+/// A disk in memory that records its writes, blocks them until the test opens the latch, and fails
+/// writes of certain bytes.
 #[derive(Default)]
 struct Latch {
     disk: MemoryDisk,
@@ -77,7 +77,6 @@ fn token(owner: Owner, number: u64) -> Token {
     Token { owner, number }
 }
 
-/// Waits until `count` operations have completed.
 fn reap(pool: &Pool, count: usize) -> Vec<Completion> {
     let mut done = Vec::new();
     let start = Instant::now();
@@ -97,7 +96,7 @@ fn stuck() -> (Arc<Latch>, Pool, FileName, FileName) {
     latch.disk.perform(create(&b)).expect("creates");
     let pool = Pool::new(latch.clone(), Box::new(|| {}));
     pool.submit(token(Owner::Wal, 1), write(&a, 1));
-    // Before the thread has taken it, the next write would share its sync.
+    // Wait until the thread has taken this write. Otherwise the next write would share its sync.
     while !pool.log.is_idle() {
         std::thread::yield_now();
     }
@@ -120,7 +119,7 @@ fn writes_that_wait_for_one_file_share_a_sync() {
 }
 
 #[test]
-fn what_shared_a_failure_has_failed() {
+fn writes_that_share_a_sync_with_a_failed_write_fail_too() {
     let (latch, pool, a, _) = stuck();
     for (number, byte) in [(2, 2), (3, Latch::BAD), (4, 4)] {
         pool.submit(token(Owner::Wal, number), write(&a, byte));
@@ -136,7 +135,7 @@ fn what_shared_a_failure_has_failed() {
 }
 
 #[test]
-fn a_write_without_room_comes_back_with_those_behind_it() {
+fn a_write_to_a_full_disk_is_returned_with_the_writes_queued_behind_it() {
     let (latch, pool, a, _) = stuck();
     for (number, byte) in [(2, 2), (3, Latch::LARGE), (4, 4)] {
         pool.submit(token(Owner::Wal, number), write(&a, byte));
@@ -155,7 +154,7 @@ fn a_write_without_room_comes_back_with_those_behind_it() {
 }
 
 #[test]
-fn the_log_does_not_wait_for_the_rest() {
+fn operations_of_the_log_and_of_the_engine_complete_and_wake_the_owner() {
     let disk = Arc::new(MemoryDisk::new());
     let wakes = Arc::new(AtomicU64::new(0));
     let counter = wakes.clone();
@@ -173,7 +172,7 @@ fn the_log_does_not_wait_for_the_rest() {
 }
 
 #[test]
-fn dropping_performs_what_was_submitted() {
+fn dropping_the_pool_performs_all_submitted_operations() {
     let (latch, pool, a, _) = stuck();
     for number in 2..50 {
         pool.submit(token(Owner::Wal, number), write(&a, number as u8));

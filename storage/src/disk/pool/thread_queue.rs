@@ -12,7 +12,6 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::{DiskOp, Token};
 
-/// A queue on which a thread can wait.
 #[derive(Default)]
 pub(super) struct ThreadQueue {
     /// The number of operations in `queue`, readable without its lock.
@@ -21,7 +20,6 @@ pub(super) struct ThreadQueue {
     arrived: Condvar,
 }
 
-/// The waiting operations, and the state of the thread.
 #[derive(Default)]
 pub(super) struct Queue {
     pub orders: VecDeque<(Token, DiskOp)>,
@@ -51,8 +49,8 @@ impl ThreadQueue {
         self.waiting.load(Ordering::Acquire) == 0
     }
 
-    /// Waits until the queue has an operation, then calls `take` with it. `None` if the queue is
-    /// closed and empty. Looks `spins` times before it sleeps.
+    /// Waits until the queue has an operation, then calls `take` with the queue. `None` if the
+    /// queue is closed and empty. Polls `spins` times before it sleeps.
     pub fn next<T>(&self, spins: usize, take: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         for _ in 0..spins {
             if self.waiting.load(Ordering::Acquire) > 0 {

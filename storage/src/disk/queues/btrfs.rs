@@ -56,7 +56,7 @@ fn run(command: &mut Command) -> Result<(), String> {
 }
 
 #[test]
-fn a_log_goes_on_and_starts_on_a_full_btrfs() {
+fn a_log_survives_a_full_btrfs_and_can_be_opened_on_it() {
     for (kind, make) in QUEUES {
         let scratch = tempfile::tempdir().expect("a folder");
         let mounted = match Btrfs::mount(scratch.path()) {

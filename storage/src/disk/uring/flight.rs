@@ -40,19 +40,18 @@ use crate::disk::{Buffer, Completion, Done, FileName, NoRoom, Token, is_full};
 /// short, interrupted or refused write.
 const ATTEMPTS_MAX: u32 = 1_000;
 
-/// A write of the log that has not ended.
+/// A write of the log that is in flight.
 pub(super) struct Flight {
     pub token: Token,
     file: FileName,
     pub handle: Arc<Handle>,
-    /// Whether the write must be durable.
     pub sync: bool,
     parts: Vec<Part>,
-    /// The number of pieces that the kernel has.
+    /// The number of pieces that were submitted to the kernel and have not completed.
     pending: usize,
     failed: Option<io::Error>,
-    /// The full disk that another write has met: this write does not count even if it succeeds (law
-    /// 4).
+    /// The error of another write in flight that found the disk full. If it is set, this write
+    /// fails even if all its pieces succeed (law 4).
     doubt: Option<io::Error>,
 }
 
@@ -61,7 +60,6 @@ struct Part {
     bytes: Buffer,
     written: usize,
     attempts: u32,
-    /// Whether it is written with O_DIRECT.
     direct: bool,
 }
 
@@ -77,12 +75,11 @@ pub(super) enum Piece {
 pub struct Rest<'a> {
     pub offset: u64,
     pub bytes: &'a [u8],
-    /// Whether it is written with O_DIRECT.
     pub direct: bool,
 }
 
 impl Flight {
-    /// An operation with these parts, and its first pieces.
+    /// Returns an operation with these parts, and the pieces to submit first.
     pub fn new(
         token: Token,
         file: FileName,
@@ -143,17 +140,17 @@ impl Flight {
         self.failed.get_or_insert(error);
     }
 
-    /// The kind of its error, if it found the disk full.
+    /// The kind of this operation's error, if the disk was full.
     pub fn full(&self) -> Option<io::ErrorKind> {
         self.failed.as_ref().filter(|error| is_full(error)).map(io::Error::kind)
     }
 
-    /// Another write in flight has found the disk full.
+    /// Marks this write as failed, because another write in flight has found the disk full.
     pub fn doubt(&mut self, kind: io::ErrorKind) {
         self.doubt.get_or_insert(kind.into());
     }
 
-    /// Whether the kernel has none of its pieces.
+    /// Whether none of this operation's pieces is pending in the kernel.
     pub fn is_idle(&self) -> bool {
         self.pending == 0
     }

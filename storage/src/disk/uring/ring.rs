@@ -29,14 +29,13 @@ use crate::disk::file::FileDisk;
 /// The size of the submission queue. The log has only a few pieces in flight.
 const ENTRIES: u32 = 64;
 
-/// How often a waiting caller offers the same pieces to the kernel, and the pause between attempts.
+/// How many times a waiting caller retries a refused submission, and the pause between attempts.
 const REFUSALS_MAX: u32 = 5_000;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(1);
 
 /// The flag of `io_uring_enter` that waits for completions.
 const ENTER_GETEVENTS: u32 = 1;
 
-/// An io_uring and the operations in it.
 pub(super) struct Ring {
     uring: IoUring,
     /// Operations by slot. There are as many slots as there were operations in flight at the same
@@ -123,13 +122,14 @@ impl Ring {
         self.send(ended);
     }
 
-    /// If an operation has found the disk full, none that is in flight beside it counts as written.
+    /// If the operation in `slot` has found the disk full, marks all other operations in flight as
+    /// not written.
     fn spread_doubt(&mut self, slot: usize) {
         let Some(kind) = self.flights[slot].as_ref().and_then(Flight::full) else { return };
         self.flights.iter_mut().flatten().for_each(|flight| flight.doubt(kind));
     }
 
-    /// Waits until the kernel has completed something, if it has any pieces.
+    /// Waits for a completion, if any piece is pending in the kernel.
     pub fn wait(&mut self, ended: &mut Vec<Completion>) -> io::Result<()> {
         for _ in 0..REFUSALS_MAX {
             self.send(ended);
@@ -188,7 +188,7 @@ impl Ring {
         }
     }
 
-    /// Stops giving pieces to the kernel (law 2).
+    /// Stops submitting for good, and fails the pieces that the kernel has not taken (law 2).
     fn break_off(&mut self, errno: Errno, ended: &mut Vec<Completion>) {
         self.broken = Some(errno);
         for tag in std::mem::take(&mut self.unsent) {
@@ -198,7 +198,7 @@ impl Ring {
         }
     }
 
-    /// Ends the operation in a slot if the kernel has none of its pieces.
+    /// Ends the operation in a slot if none of its pieces is pending in the kernel.
     fn end_if_done(&mut self, slot: usize, ended: &mut Vec<Completion>) {
         ended.extend(self.flights[slot].take_if(|flight| flight.is_idle()).map(Flight::end));
     }

@@ -39,7 +39,6 @@ fn token(number: u64) -> Token {
     Token { owner: Owner::Wal, number }
 }
 
-/// Waits until `count` operations have completed.
 fn reap(uring: &Uring, count: usize) -> Vec<Completion> {
     let mut done = Vec::new();
     let start = Instant::now();
@@ -80,7 +79,7 @@ fn two_batches_are_in_flight_together() {
 }
 
 #[test]
-fn the_event_announces_completions() {
+fn the_eventfd_announces_completions() {
     let scratch = tempfile::tempdir().expect("a folder");
     let Some((_, uring, file)) = rig(&scratch) else { return };
     let event = uring.event().expect("can be cloned");
@@ -99,7 +98,7 @@ fn the_event_announces_completions() {
 }
 
 #[test]
-fn what_cannot_be_opened_ends_at_once() {
+fn a_write_to_a_file_that_cannot_be_opened_fails_at_once() {
     let scratch = tempfile::tempdir().expect("a folder");
     let Some((_, uring, _)) = rig(&scratch) else { return };
     uring.submit(token(1), write(&FileName::new("wal", "never"), &[(0, 1, 1)], true));
@@ -108,10 +107,10 @@ fn what_cannot_be_opened_ends_at_once() {
     assert_eq!((done[0].token, error.kind()), (token(1), io::ErrorKind::NotFound));
 }
 
-/// One piece of an operation fails, whatever the result of the other. The next operation is not
-/// affected.
+/// A failed piece fails its operation, whatever the result of the other piece. The next operation
+/// is not affected.
 #[test]
-fn a_write_that_fails_fails_its_order_alone() {
+fn a_failed_piece_fails_only_its_own_operation() {
     let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, uring, file)) = rig(&scratch) else { return };
     // The kernel refuses offsets beyond the largest file size.
@@ -164,7 +163,7 @@ fn run_alone(test: &str) {
 }
 
 #[test]
-fn dropping_waits_for_what_was_submitted() {
+fn dropping_the_queue_waits_for_all_submitted_operations() {
     let scratch = tempfile::tempdir().expect("a folder");
     for kicked in [true, false] {
         let Some((disk, uring, file)) = rig(&scratch) else { return };
@@ -200,7 +199,7 @@ fn a_full_ring_makes_room() {
 
 /// More completions than the ring has room for, with an owner that never waits in the kernel.
 #[test]
-fn completions_beyond_the_ring_are_found() {
+fn completions_that_overflow_the_ring_are_still_reaped() {
     let scratch = tempfile::tempdir().expect("a folder");
     let Some((_, uring, file)) = rig(&scratch) else { return };
     for number in 0..400 {
@@ -256,7 +255,7 @@ fn short_and_interrupted_writes_are_continued() {
 }
 
 #[test]
-fn a_failure_is_final() {
+fn a_failed_piece_is_not_retried_and_fails_its_operation() {
     const IO: i32 = -5;
     const CANCELED: i32 = -125;
     let scratch = tempfile::tempdir().expect("a folder");
@@ -271,13 +270,13 @@ fn a_failure_is_final() {
 }
 
 #[test]
-fn a_withdrawn_piece_fails_its_operation_when_the_kernel_has_no_other() {
+fn a_piece_that_the_kernel_refuses_fails_its_operation_once_no_other_is_pending() {
     use std::io::ErrorKind::{OutOfMemory, ResourceBusy};
     let scratch = tempfile::tempdir().expect("a folder");
     let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
     let file = FileName::new("wal", "a");
     disk.perform(DiskOp::Create { file: file.clone(), len: 0 }).expect("creates");
-    // The other piece is withdrawn, written, written in part, or fails.
+    // The other piece is refused too, written, written in part, or fails.
     for other in [None, Some(4096), Some(512), Some(-5)] {
         let mut flight = flight(&disk, &file);
         flight.withdrawn(OutOfMemory.into());
@@ -291,10 +290,10 @@ fn a_withdrawn_piece_fails_its_operation_when_the_kernel_has_no_other() {
     }
 }
 
-/// Write and sync are one request. So if one finds the disk full, nothing that was in flight counts
-/// as written.
+/// Write and sync are one request. So if a write finds the disk full, no write that was in flight
+/// counts as written.
 #[test]
-fn an_order_without_room_comes_back_and_so_does_what_was_in_flight_with_it() {
+fn a_write_to_a_full_disk_is_returned_together_with_all_writes_in_flight() {
     const FULL: i32 = -28;
     let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, _uring, file)) = rig(&scratch) else { return };
@@ -314,9 +313,8 @@ fn an_order_without_room_comes_back_and_so_does_what_was_in_flight_with_it() {
     }
 }
 
-/// A kernel that postpones a write again and again does not keep the log busy for ever.
 #[test]
-fn patience_ends() {
+fn a_write_that_keeps_getting_eagain_fails_after_limited_retries() {
     let scratch = tempfile::tempdir().expect("a folder");
     let Some((disk, _uring, file)) = rig(&scratch) else { return };
     let mut flight = flight(&disk, &file);

@@ -3,8 +3,8 @@
 //! Each page has a checksum of its own. So a damaged leaf costs only the keys between its neighbours.
 //! A change file has one checksum, and may have changed any key.
 //!
-//! The newest record of a key gives its row, unless a later record is gone. Damage can have taken
-//! that record. A compaction can have removed it, too, if it was a deletion.
+//! A key's row is rebuilt from its newest record. That row is wrong if a later record is gone,
+//! either through damage or because it was a deletion that a compaction has removed.
 //!
 //! Law: a row that the index does not confirm is doubtful, unless all later records are there.
 //!
@@ -35,9 +35,9 @@ use crate::values::Values;
 /// The key tree, as far as it is known.
 pub(super) struct Rows {
     pub(super) tree: Tree,
-    /// The pages of the keys between these two are lost, in descending order. `None` is the end.
+    /// The key ranges whose pages are lost, in descending order. `None` is the end of the key space.
     unknown: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// If a change file is lost: a revision up to which the tree had all changes before it.
+    /// Set if a change file is lost: the tree is complete up to this revision, and may lack later changes.
     outdated_after: Option<RevSub>,
 }
 
@@ -86,13 +86,13 @@ impl Rows {
         self.outdated_after.is_none() && self.unknown.iter().all(|(_, end)| is_of_keys(end))
     }
 
-    /// Whether the files have lost rows of keys.
     pub(super) fn lacks_keys(&self) -> bool {
         let is_of_keys = |start: &[u8]| start.first().is_none_or(|table| *table == KEYS);
         self.outdated_after.is_some() || self.unknown.iter().any(|(start, _)| is_of_keys(start))
     }
 
-    /// Makes the missing rows. No record is gone from `complete_from` on. Returns the doubtful keys.
+    /// Rebuilds the missing rows. All records from `complete_from` on exist. Returns the keys whose
+    /// rows may be outdated.
     pub(super) fn complete(
         &mut self,
         values: &Values,
@@ -122,7 +122,8 @@ impl Rows {
         Ok(doubtful)
     }
 
-    /// Makes a row from a record, unless the tree knows better. Returns the key if it has done so.
+    /// Rebuilds a key's row from a record, unless the tree is already up to date. Returns the key
+    /// if its row was written.
     fn take<'r>(&mut self, record: &'r Record) -> Option<&'r [u8]> {
         let pair = KeyValue::decode(&record.kv).filter(|pair| !pair.key.is_empty())?;
         let key = TreeKey::new(KEYS, pair.key);
@@ -168,7 +169,7 @@ impl Rows {
     }
 }
 
-/// The revision of the newest row of a key.
+/// The highest modification revision among the rows of all keys.
 pub(super) fn newest_row(tree: &Tree) -> Option<RevSub> {
     let mut newest = None;
     scan_keys(tree, &mut |_, row| newest = newest.max(Some(row.modified)));
@@ -217,7 +218,7 @@ const LONG_VALUE: u8 = 4;
 const WIDE_LENGTHS: u8 = 8;
 
 impl Pages<'_> {
-    /// The rows of all whole leaves. Parents follow their children, so the file is read backwards.
+    /// The rows of all intact leaves. Parents follow their children, so the file is read backwards.
     fn rows(&self, root: PageRef, findings: &mut Vec<Fault>) -> Rows {
         if is_missing(self.disk, &self.file.name) {
             findings.push(missing(&self.file.name));
@@ -281,7 +282,6 @@ impl Pages<'_> {
         is_whole.then_some(Page { bytes, crc, kind, level, count })
     }
 
-    /// The key and the value of an entry.
     fn entry(&self, page: &Page, nth: usize) -> Option<(Vec<u8>, Vec<u8>)> {
         let prefix_len = usize::from(Reader::new(&page.bytes[12..]).u16()?);
         let mut slots = Reader::new(&page.bytes[HEADER..]);
@@ -304,7 +304,7 @@ impl Pages<'_> {
         Some((key, if flags & LONG_VALUE != 0 { self.chain(value)? } else { value.to_vec() }))
     }
 
-    /// The bytes of the overflow pages that a reference and a length stand for.
+    /// Reads a chain of overflow pages. `reference` has its first page and its length.
     fn chain(&self, reference: &[u8]) -> Option<Vec<u8>> {
         let mut reference = Reader::new(reference);
         let (mut number, mut crc, len) = (reference.u32()?, reference.u32()?, reference.u32()?);

@@ -1,7 +1,7 @@
-//! Finds a manifest without a superblock, and makes a lost manifest again.
+//! Finds a manifest without a superblock, and rebuilds a lost manifest.
 //!
-//! A manifest only lists files, and the superblock has its checksum. So a list that is made from the
-//! files in the folder is the lost one if it has this checksum.
+//! A manifest only lists files, and the superblock has its checksum. So a manifest that is rebuilt
+//! from the files in the folder is correct if it has this checksum.
 //!
 //! Worked example: the folder has two value files, a page file and two change files. The revisions in
 //! them give their order. The encoded list has the superblock's checksum, so nothing is lost.
@@ -28,8 +28,8 @@ pub(super) fn files_of(files: &[(FileName, u64)], kind: Kind) -> impl Iterator<I
     wanted.map(|(name, len)| DataFile { name: name.clone(), len: *len })
 }
 
-/// The newest whole manifest that includes the entry `least`, and whose page file exists. A transfer
-/// writes the page file last, so an interrupted transfer does not count.
+/// The newest intact manifest that includes the entry `least`, and whose page file exists. A
+/// transfer writes the page file last, so an interrupted transfer does not count.
 pub(super) fn newest(
     disk: &dyn Disk,
     files: &[(FileName, u64)],
@@ -71,7 +71,7 @@ pub(super) fn rebuilt(
     arrange(&mut manifest, &mut changes, superblock.manifest, &mut attempts).then_some(manifest)
 }
 
-/// A change file, and the revision of its newest row of a key.
+/// A change file, and the highest revision among its rows of keys.
 type ChangeFile = (FileRef, Option<RevSub>);
 
 fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
@@ -83,8 +83,8 @@ fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
     Some((reference, newest_row(&tree)))
 }
 
-/// Appends files from `left` to the manifest until it is the `wanted` one. Returns whether it is. A
-/// file without rows of keys can have any place in the order.
+/// Tries orders of the files in `left`, appending them to the manifest until it matches `wanted`.
+/// Returns whether it matches. A file without rows of keys can have any place in the order.
 fn arrange(
     manifest: &mut Manifest,
     left: &mut Vec<ChangeFile>,

@@ -1,7 +1,7 @@
 //! Verifies every block of the value files, and keeps each record that passes its own checksum.
 //!
-//! A damaged block becomes a [gap](crate::values::gaps) whose patch has the readable records. So scans
-//! go past it.
+//! A damaged block is recorded as a [gap](crate::values::gaps), with its readable records as the
+//! patch (the block's replacement). So scans continue past it.
 //!
 //! Law: every record that is missing lies in one of the lost ranges, unless a compaction has removed it.
 //!
@@ -37,7 +37,6 @@ type Readable = (Vec<Arc<Sealed>>, Vec<Range<RevSub>>);
 /// A file with the blocks that are known, and whether further blocks may be lost.
 type Opened = (Sealed, bool);
 
-/// Reads the value files of a manifest.
 pub(super) fn of_manifest(
     source: &Source,
     manifest: &Manifest,
@@ -66,7 +65,7 @@ pub(super) fn of_folder(
     verify(source, files, mark, findings)
 }
 
-/// `crc` identifies the footer that the file must have.
+/// Opens a value file that may be damaged. `crc` is the expected checksum of its footer.
 fn open(source: &Source, file: DataFile, crc: Option<u32>, findings: &mut Findings) -> Opened {
     let (disk, file) = (&*source.disk, Arc::new(file));
     let cause = match Sealed::open(disk, file.clone()) {
@@ -112,7 +111,6 @@ fn verify(
     (sealed, walk.lost)
 }
 
-/// The verification of all blocks.
 struct Walk<'a> {
     source: &'a Source,
     lost: Vec<Range<RevSub>>,
@@ -120,7 +118,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Verifies the blocks of a file. Neighbouring damaged blocks are one finding.
+    /// Verifies the blocks of a file. Adjacent damaged blocks are reported together.
     fn blocks(&mut self, file: &Sealed, findings: &mut Vec<Fault>) {
         let (mut number, mut runs) = (0, Vec::<(Range<usize>, Fault)>::new());
         while number < file.footer.blocks.len() {
@@ -169,7 +167,7 @@ impl Walk<'_> {
     }
 }
 
-/// The number of whole blocks that one read finds from `first` on, or the damage of that block.
+/// The number of intact blocks that one read finds from `first` on. Fails if block `first` is damaged.
 fn whole_blocks(file: &Sealed, source: &Source, first: usize) -> Result<usize, Fault> {
     let blocks = file.blocks(source, first, source.piece_bytes)?;
     let is_whole = |block: &&Block| block.raw_records().all(|record| record.verify().is_ok());

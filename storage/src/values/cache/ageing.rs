@@ -4,7 +4,7 @@
 //! stay cached would each keep a page. So they are copied when the cache has shrunk by a third.
 //!
 //! Worked example: a burst has cached 100 MB, of which 30 MB are the newest versions of their keys.
-//! Half a minute later the others are dropped, and the 30 MB lie side by side.
+//! Half a minute later the other 70 MB are dropped, and the 30 MB are contiguous in memory.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl ValueCache {
     /// [`ValueCache::AGEING_PERIOD`], on a thread that has the time to free and copy them.
     #[doc(hidden)]
     pub fn age(&self) {
-        let newest = Generation(self.histories.load(Relaxed).wrapping_sub(1));
+        let newest = Generation(self.generations.load(Relaxed).wrapping_sub(1));
         let (mut bytes, mut peak_bytes) = (0, 0);
         for shard in &self.shards {
             let mut shard = lock(shard);
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn only_newest_and_used_values_outlast_the_ageing() {
         let cache = ValueCache::new(16 << 20);
-        let generation = cache.new_history();
+        let generation = cache.new_generation();
         for main in 1..=100 {
             cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }
@@ -90,7 +90,7 @@ mod tests {
             [1, 2, 101, 200].map(|main| has(&cache, generation, main)),
             [false, true, true, false]
         );
-        cache.new_history();
+        cache.new_generation();
         (0..3).for_each(|_| cache.age());
         assert_eq!(cache.counts().bytes, 0, "another state has replaced this one");
     }
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn records_are_copied_once_after_the_cache_has_shrunk_by_a_third() {
         let cache = ValueCache::new(16 << 20);
-        let generation = cache.new_history();
+        let generation = cache.new_generation();
         for main in 1..=100 {
             cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }

@@ -5,8 +5,8 @@
 //!  2. `spares` has each spare slot once. Only that queue drops a spare item.
 //!  3. `bytes` is the size of all items, and `spare_bytes` that of the spare ones.
 //!
-//! Worked example: the slots hold `a`, `b` and `c`, the hand is at `a`, and `a` was used. To make
-//! room, the hand forgets that use and drops `b`.
+//! Worked example: the slots hold `a`, `b` and `c`, the clock hand is at `a`, and `a` was used. To
+//! make room, the hand clears the used flag of `a` and evicts `b`.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
@@ -20,7 +20,6 @@ use crate::values::block::Block;
 /// count, and what the allocator rounds up.
 pub(crate) const ITEM_OVERHEAD: usize = 192;
 
-/// Identifies an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Key(pub u64, pub u32, pub u32);
 
@@ -41,7 +40,7 @@ impl Hash for Key {
     }
 }
 
-/// Passes on the hash of a [`Key`].
+/// A hasher that returns the precomputed hash of a [`Key`] unchanged.
 #[derive(Default)]
 struct Unchanged(u64);
 
@@ -59,7 +58,6 @@ impl Hasher for Unchanged {
     }
 }
 
-/// A record, or a block of records.
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
     Record(Record),
@@ -78,17 +76,17 @@ impl Item {
 /// Why an item is offered to the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// A reader has needed it.
+    /// A read has missed the cache.
     Missed,
-    /// A list has needed it. A full shard takes one in [`LISTED_SHARE`] of these.
+    /// A list has missed the cache. A full shard admits one in [`LISTED_SHARE`] of these.
     Listed,
-    /// The same, but it has cost no read of its own.
+    /// Like `Listed`, but the item came with the disk read for another one.
     ListedNeighbour,
-    /// It will probably be read, and has cost no read of its own.
+    /// The item will probably be read, and came with the disk read for another one.
     Likely,
-    /// The same for a record that was just written.
+    /// The item is a record that was just written, and will probably be read.
     Written,
-    /// It was written, and probably nobody reads it.
+    /// The item was just written, and will probably not be read.
     Spare,
     /// No reader has asked for the item, so it must not evict another one. If it is a record, it is the
     /// newest version of its key.
@@ -106,8 +104,8 @@ struct Slot {
     idle_periods: u16,
 }
 
-/// The calls of [`Shard::age`] that an unused item survives: any item, and a newest record. The notice that a
-/// record was replaced can be missed, so these do not stay forever either.
+/// How many calls of [`Shard::age`] an unused item survives: any item, and the newest record of a
+/// key. The latter expires too, because the cache may miss that it was replaced.
 const IDLE_PERIODS_MAX: u16 = 2;
 const NEWEST_IDLE_PERIODS_MAX: u16 = 360;
 
@@ -124,25 +122,25 @@ pub(super) struct Shard {
     places: HashMap<Key, u32, BuildHasherDefault<Unchanged>>,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
-    /// The slot that second chance looks at next.
+    /// The clock hand: the slot that the eviction examines next.
     hand: usize,
     spares: VecDeque<u32>,
     spare_bytes: usize,
-    /// Parts of the hashes of dropped items, about as many as there are items. A later one replaces
-    /// an earlier one at the same place.
+    /// Partial hashes of evicted items, about as many as there are items. A new hash overwrites an
+    /// older one in the same position.
     dropped: Vec<u32>,
     pub bytes: usize,
-    /// The most bytes since the records were last copied (`ageing.rs`).
+    /// The peak of `bytes` since the records were last packed (`ageing.rs`).
     pub peak_bytes: usize,
     pub hits: u64,
-    /// The records of lists that have found no room.
+    /// Counts the records that lists have offered while the shard was full.
     listed: u64,
     /// Missed items that were found in `dropped`.
     pub avoidable_reads: u64,
 }
 
 impl Shard {
-    /// An item, which then counts as used.
+    /// Looks up an item, and marks it as used.
     pub(super) fn get(&mut self, key: Key) -> Option<&Item> {
         self.place(key).map(|place| self.use_place(place))
     }
@@ -152,7 +150,7 @@ impl Shard {
         self.places.get(&key).copied()
     }
 
-    /// The item in a slot, which then counts as used.
+    /// Returns the item in a slot, and marks it as used.
     pub(super) fn use_place(&mut self, place: u32) -> &Item {
         let slot = self.slots[place as usize].as_mut().expect("law 1");
         (slot.is_used, slot.idle_periods) = (true, 0);
@@ -164,8 +162,8 @@ impl Shard {
         &self.slots[place as usize].as_ref().expect("law 1").item
     }
 
-    /// Whether the shard takes an item with content of `len` bytes. If it has the item, it only notes what
-    /// the admission says about it.
+    /// Whether the shard admits an item with content of `len` bytes. If the item is already cached,
+    /// only updates its `is_newest` flag, and returns false.
     pub(super) fn admits(
         &mut self,
         key: Key,
@@ -221,7 +219,7 @@ impl Shard {
         }
     }
 
-    /// The key of a record has changed. Only readers of older revisions need the record now.
+    /// Notes that a newer version has replaced a record. Only readers of older revisions still need it.
     pub(super) fn replaced(&mut self, key: Key, limit: usize) {
         if self.places.contains_key(&key) {
             self.make_spare(key, limit);
@@ -229,7 +227,7 @@ impl Shard {
         }
     }
 
-    /// Makes an item spare, if the shard has it.
+    /// Marks an item as spare (first to be evicted), if the shard has it.
     fn make_spare(&mut self, key: Key, limit: usize) {
         let Some(&place) = self.places.get(&key) else { return };
         let slot = self.slots[place as usize].as_mut().expect("law 1");
@@ -258,7 +256,7 @@ impl Shard {
         }
     }
 
-    /// Drops items until the shard keeps this limit: the spare ones first.
+    /// Evicts items until the shard is within `limit`, beginning with the spare (probably unneeded) ones.
     pub(super) fn trim(&mut self, limit: usize) {
         self.trim_spares(limit / 8, limit);
         while self.bytes > limit && !self.places.is_empty() {
@@ -309,7 +307,7 @@ impl Shard {
         })
     }
 
-    /// The pair of a record, which does not count as used.
+    /// The pair of a record. Does not mark the record as used.
     pub(super) fn pair_mut(&mut self, key: Key) -> Option<&mut Bytes> {
         let place = self.place(key)?;
         match &mut self.slots[place as usize].as_mut().expect("law 1").item {
@@ -353,7 +351,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_laws_hold_and_a_key_finds_its_own_item(
+        fn the_invariants_of_a_shard_hold_and_each_key_finds_its_own_item(
             steps in vec((0..8usize, 0..40u64, 0..20_000usize), 1..400),
         ) {
             let (mut shard, mut limit) = (Shard::default(), 10_000);

@@ -3,10 +3,11 @@
 //! Laws:
 //!  1. A file with a readable entry after the checkpoint stays, and so does the newest segment.
 //!  2. The segments that stay follow each other without a gap.
-//!  3. All files stay unless the log has the checkpoint's last entry. It may be of another history.
+//!  3. All files stay unless the log has the checkpoint's last entry. Otherwise the log may belong
+//!     to another history.
 //!
 //! Worked example: three segments end with the entries 30, 60 and 90, and the checkpoint with 70.
-//! The first two segments and the spares are not needed.
+//! The first two segments and the preallocated files are not needed.
 
 use holdfast_core::id::{Incarnation, Index, Position};
 use holdfast_core::store::Fault;
@@ -32,7 +33,7 @@ impl LogInspection {
         for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
             scans.push(scan(disk, file, &identity, Index(u64::MAX), &mut bytes)?);
         }
-        // Files without a header come first: spares, and damaged segments.
+        // Files without a header sort first: unused (spare) files, and damaged segments.
         scans.sort_by_key(|scan| scan.head.as_ref().map(|head| head.first_number));
         let (spares, segments) = scans.split_at(scans.partition_point(|scan| scan.head.is_none()));
         if !segments.iter().flat_map(|scan| scan.found.values()).any(|found| has(found, at)) {

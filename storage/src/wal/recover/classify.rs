@@ -5,16 +5,16 @@
 //! *rotted*: its bytes were durable and have changed since. Cutting it could lose an acknowledged
 //! write, so the member refuses to start.
 //!
-//! The difference is *proof*: a batch was durable if any watermark is at or above its number, or
-//! if the [`witness`](crate::wal::witness) names it or a later batch. Nothing else proves that:
+//! A batch is *proven* durable if the watermark of any header is at or above its number, or if the
+//! [`witness`](crate::wal::witness) file names it or a later batch. The following are no proof:
 //!  - a good descriptor, because it may be written at the same time as the body;
 //!  - a later batch that is complete, because several are in flight at once;
 //!  - the kernel's boot id, because a killed process leaves torn batches, too;
 //!  - `commit`.
 //!
-//! The price: if the last batches before a crash rot, they have no proof. They look like torn
-//! batches, and are cut with a note. Storage engines that flush twice do not pay this price. Only
-//! the batches of the last second can lack a proof.
+//! The price: the last batches before a crash are not yet proven durable. If they rot, they look
+//! like torn batches, and are cut with a note. Storage engines that flush twice do not pay this
+//! price. Only the batches of the last second are affected.
 //!
 //! Laws:
 //!  1. Every combination of [`Seen`] has exactly one verdict (a test enumerates them).
@@ -39,24 +39,22 @@ pub enum Body {
 /// The state of a batch's slot in the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Descriptor {
-    /// Identical to the header. If the header is unreadable: complete.
+    /// Identical to the header, or merely intact if the header is unreadable.
     Same,
-    /// Complete, but different from the header.
+    /// Intact, but different from the header.
     Other,
     /// Not readable.
     Absent,
 }
 
-/// The findings about one batch number.
+/// What recovery has found for one batch number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The state in the data area.
     pub body: Body,
-    /// The state in the directory.
     pub descriptor: Descriptor,
     /// Whether its chain is the checksum of the header of the batch before it.
     pub chained: bool,
-    /// Whether a watermark or the witness proves that it was durable.
+    /// Whether a later header or the witness file shows that the batch was durable.
     pub proven: bool,
     /// Whether there is any trace of a later batch.
     pub later: bool,
@@ -82,8 +80,8 @@ pub fn classify(seen: Seen) -> Verdict {
         (Body::Whole, Descriptor::Other | Descriptor::Absent, true, _, _) => {
             Verdict::KeepAndDescribe
         }
-        // Cuts are durable before anything is appended, so no crash leaves this state. A write was
-        // lost, or went to the wrong place.
+        // The chain of checksums is broken. No crash leaves this state, because cuts are durable
+        // before anything is appended. So a write was lost, or went to the wrong place.
         (Body::Whole, _, false, _, _) => Verdict::Damaged,
         (Body::Broken | Body::Absent, _, _, true, _) => Verdict::Damaged,
         (Body::Absent, Descriptor::Absent, _, false, false) => Verdict::End,
@@ -97,9 +95,9 @@ pub fn classify(seen: Seen) -> Verdict {
 mod tests {
     use super::*;
 
-    /// A row: the states that it covers, with one letter for each field, and their verdict. Body:
-    /// Whole, Broken, Absent. Descriptor: Same, Other, Absent. Chained, proven and later: Yes, No.
-    /// `*` stands for any letter.
+    /// The expected verdicts. Each row has a pattern with one letter for each field. Body: Whole,
+    /// Broken, Absent. Descriptor: Same, Other, Absent. Chained, proven and later: Yes, No. `*`
+    /// stands for any letter.
     const TABLE: [(&str, Verdict); 11] = [
         ("WSY**", Verdict::Good),
         ("WOY**", Verdict::KeepAndDescribe),
@@ -133,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn every_combination_hits_exactly_one_row() {
+    fn every_batch_state_matches_exactly_one_row_of_the_verdict_table() {
         let mut seen_cases = std::collections::BTreeSet::new();
         for (case, seen) in all() {
             let rows: Vec<_> = TABLE.iter().filter(|(row, _)| covers(row, &case)).collect();
@@ -145,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_laws_hold() {
+    fn no_durable_batch_is_cut_and_no_incomplete_batch_is_kept() {
         for (case, seen) in all() {
             let verdict = classify(seen);
             let cut = matches!(verdict, Verdict::Torn | Verdict::End);

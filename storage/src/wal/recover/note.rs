@@ -1,7 +1,7 @@
 //! What recovery tells the operator about a log that it has opened.
 //!
-//! Worked example: after a power cut the last batch is torn. The note [`RecoveryNote::Cut`] names its
-//! entries, and says that nobody was told of them.
+//! Worked example: after a power cut the last batch is torn. The note [`RecoveryNote::Cut`] names
+//! its entries, and says that they were never acknowledged.
 
 use std::fmt;
 
@@ -13,23 +13,22 @@ use crate::wal::witness::Witness;
 /// A remark on something that recovery has found or changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryNote {
-    /// The log was cut. Nobody was told that the lost batches were durable, unless the disk has
-    /// damaged exactly these last batches.
+    /// The log was cut. The lost batches were never acknowledged, unless the disk has damaged
+    /// exactly these last batches.
     Cut {
         /// The first batch that is gone.
         number: u64,
         place: String,
         /// The first and the last index of the lost entries, if they are known.
         entries: Option<(Index, Index)>,
-        /// Whether the kernel was started again since. Then the machine had stopped, and not only
-        /// the process.
+        /// Whether the machine has rebooted since. If not, only the process had stopped.
         rebooted: bool,
     },
     /// Missing descriptors of complete batches were written again.
     Redescribed { batches: u64 },
     /// The installation of a snapshot was not completed. The log is as it was before.
     RestartVoid {
-        /// The position behind which the log would have continued.
+        /// The position after which the log would have continued.
         at: Position,
     },
     /// A file was still being made when the last run ended. It was removed.
@@ -39,7 +38,7 @@ pub enum RecoveryNote {
     Empty,
     /// The witness file `wal/end` was missing or damaged. Recovery writes a new one.
     Unwitnessed,
-    /// The log was damaged, and was made anew of what was left.
+    /// The log was damaged, and was rebuilt from what was left.
     Damaged {
         /// The first damaged place.
         place: String,
@@ -125,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_says_what_had_stopped_and_which_entries_are_gone() {
+    fn the_note_of_a_cut_says_whether_the_machine_rebooted_and_which_entries_are_gone() {
         for (last, rebooted, stopped, end) in [
             (Some(6), true, "the machine", "entries 5 to 6 are gone"),
             (Some(5), false, "the process", "entries 5 to 5 are gone"),

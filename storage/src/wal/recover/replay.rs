@@ -66,7 +66,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Continues the log behind a snapshot at `at`.
+    /// Continues the log after a snapshot at `at`.
     pub fn restart(&mut self, at: Position) {
         self.terms = Terms::new(at);
         self.spans.clear();

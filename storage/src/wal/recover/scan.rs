@@ -7,10 +7,10 @@
 //!
 //! Laws:
 //!  1. Any content is accepted: no panic, and memory in proportion to the file.
-//!  2. In a file with a header, only batches of its current life count. Other batches are from
-//!     earlier lives.
-//!  3. Batches in a file without a header are evidence, never content. In its data area they may
-//!     also be bytes that a client has sent.
+//!  2. In a file with a header, only batches with the header's `uuid` count. Other batches are from
+//!     earlier uses (*lives*) of the file.
+//!  3. Batches in a file without a header only show that something is lost. They never become part
+//!     of the log. In the data area they may even be bytes that a client has sent.
 //!  4. Unreadable blocks count as damaged. But an unreadable header or directory is a fault,
 //!     because without them it is unknown what is lost.
 //!
@@ -66,7 +66,7 @@ impl Found {
     }
 }
 
-/// The content of a file.
+/// What a scan has found in a file.
 #[derive(Debug)]
 pub struct Scan {
     pub file: FileName,
@@ -75,13 +75,13 @@ pub struct Scan {
     /// The actual size of the file, in bytes.
     pub len: u64,
     pub geometry: Geometry,
-    /// Its header, if one of the two copies is whole.
+    /// Its header, if one of the two copies is intact.
     pub head: Option<SegmentHeader>,
     /// The batches by their numbers.
     pub found: BTreeMap<u64, Found>,
-    /// All valid batch headers at the beginning of a block, of any life.
+    /// All valid batch headers at the beginning of a block, including those from earlier uses of the file.
     pub headers: Vec<Header>,
-    /// The offsets where a batch of the current life begins whose header is damaged.
+    /// The offsets at which a batch of this segment begins with a damaged header.
     pub begun: Vec<u64>,
     pub directory: Vec<u8>,
 }
@@ -112,7 +112,7 @@ pub fn scan(
     Ok(scan)
 }
 
-/// Like [`scan`], but takes unreadable blocks for zeros wherever they are, and accepts any length.
+/// Like [`scan`], but treats all unreadable blocks as zeros, and accepts any length.
 pub fn scan_damaged(
     disk: &dyn Disk,
     (file, len): (FileName, u64),
@@ -200,8 +200,8 @@ fn read_head(bytes: &[u8], file: &FileName, sequence: u64) -> Result<Option<Segm
     for copy in [0, BLOCK] {
         match SegmentHeader::decode(&bytes[copy..]) {
             Ok(head) if head.sequence != sequence || Geometry::of(head.len).is_none() => {}
-            // Two different copies belong to the old and the new life of a file that was used
-            // again. The new one counts.
+            // If the two copies differ, the file was reused, and one copy is from before that. The
+            // newer one counts.
             Ok(head) => {
                 if best.as_ref().is_none_or(|best| best.first_number < head.first_number) {
                     best = Some(head);
@@ -243,8 +243,8 @@ fn check_identity(
 }
 
 impl Scan {
-    /// Whether a header that was found in this file belongs to its current life, and has a possible
-    /// place and number.
+    /// Whether a header that was found in this file belongs to the file's current use, and has a
+    /// possible offset and number.
     fn is_own(&self, header: &Header) -> bool {
         let inside = (self.geometry.data..self.geometry.len).contains(&header.offset);
         let life = self.head.as_ref().is_none_or(|head| {
@@ -319,9 +319,10 @@ impl Scan {
         self.found.contains_key(&(first + last))
     }
 
-    /// Whether the directory looks like that of a full segment: the last batch and the newest batch
-    /// that fills no directory block both have a descriptor. A running segment looks the same at the
-    /// last batch of a group, and at the three before it if a recovery has just described the others.
+    /// Whether the directory looks like that of a full segment: both the last batch and the newest
+    /// batch that fills no directory block have a descriptor. An unfinished segment looks the same
+    /// at the last batch of a group of descriptors. It also does at the three batches before that,
+    /// if a recovery has just written the other descriptors.
     pub fn may_have_ended(&self) -> bool {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let fills_block = |number: u64| (number - first) % (LANES * SLOTS) >= LANES * (SLOTS - 1);
@@ -331,7 +332,7 @@ impl Scan {
         telling.into_iter().flatten().all(is_described)
     }
 
-    /// The number of batches of the current life, and the offset where they end.
+    /// The number of batches in the file's current use, and the offset where they end.
     pub fn extent(&self) -> (u64, u64) {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let last = self.found.values().next_back().map(|found| &found.header);
@@ -340,7 +341,7 @@ impl Scan {
         })
     }
 
-    /// All complete descriptors in the directory, of any life.
+    /// All intact descriptors in the directory, including those from earlier uses of the file.
     pub fn descriptors(&self) -> Vec<Slot> {
         let slots = self.directory.chunks_exact(HEADER).enumerate();
         slots
@@ -357,7 +358,6 @@ impl Scan {
     }
 }
 
-/// A descriptor.
 pub struct Slot {
     /// Its offset in the directory.
     pub at: usize,

@@ -5,10 +5,10 @@
 //! all that recovery needs. Damage to the batches themselves is found when they are read, because
 //! each is verified then ([`read`](crate::wal::read)).
 //!
-//! Laws: a file is settled only if
+//! Laws: a file is *settled* (need not be read completely) only if
 //!  1. another file follows it, and its directory is complete, with an unbroken chain of checksums
 //!     from its own header to that of the next file;
-//!  2. a watermark proves each of its batches, so that none can belong to a torn end;
+//!  2. a later header's watermark shows that all its batches were durable, so that none can be torn;
 //!  3. no batch has an entry above the checkpoint, restarts the log, or has entries of two terms.
 //!
 //! Worked example: three files have the batches 1–9, 10–19 and 20–24 with the entries 1 to 240. The
@@ -23,8 +23,7 @@ use super::classify::{Body, Descriptor};
 use super::scan::{Found, Scan};
 use crate::wal::batch::{Header, header_crc};
 
-/// The settled ones of the surveyed files, by the number in their names, with descriptions of their
-/// batches.
+/// Selects the files that need not be read completely, keyed by the number in their names.
 pub fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
     surveys.sort_by_key(|scan| scan.head.as_ref().map(|head| head.first_number));
     let marks = surveys.iter().flat_map(|scan| scan.found.values());

@@ -11,7 +11,7 @@
 //!
 //! Laws:
 //!  1. The file gets its name only when it is complete.
-//!  2. It is made on every disk, because a thin volume cannot be seen below its file system.
+//!  2. The file is made on every disk, because a thin volume below the file system cannot be detected.
 //!
 //! Worked example: `Create reserve.new → Write noise → Rename reserve.new reserve → ready`. When a
 //! write is refused: `Remove reserve → missing`.
@@ -50,8 +50,8 @@ impl Reserve {
         Reserve { bytes, state: State::Missing }
     }
 
-    /// Call this for a file with the reserve's name. Returns whether it is the reserve, which has
-    /// this length.
+    /// Call this for an existing file with the reserve's name. Accepts it as the reserve if it has
+    /// the right length, and returns whether it has.
     pub fn find(&mut self, len: u64) -> bool {
         let found = self.bytes > 0 && len == self.bytes;
         if found {
@@ -111,7 +111,6 @@ impl Reserve {
         })
     }
 
-    /// Handles the end of the removal.
     pub fn released(&mut self) {
         self.state = State::Refused;
     }

@@ -1,15 +1,17 @@
-//! Reads a log that may be a copy: the evidence for that, and the part of it that was once a whole log.
+//! Reads a log that may be a copy. Finds the evidence for that, and the part of the copy that was
+//! once a consistent log.
 //!
-//! A tool copies file by file, and block by block. So the copy of a running log may lack any batch that
-//! was written meanwhile, and may have later ones. A backup that is unpacked over a directory leaves
-//! segments of a later time beside its own. Left out: what a start does with the result
+//! A backup tool copies file by file, and block by block. So the copy of a running log may lack any
+//! batch that was written meanwhile, and may have later ones. A backup that is unpacked over a
+//! directory leaves newer segments beside its own. Left out: what a start does with the result
 //! (`server/member/src/driver/recovery/copy.rs`).
 //!
 //! Laws:
 //!  1. Nothing is written to the disk, except that [`CopiedLog::end_if_whole`] removes unfinished files.
-//!  2. The entries of the result come from one *run*: whole batches that an unbroken chain of checksums
-//!     links. So the member has had exactly this log at some moment.
-//!  3. The term, the vote and the virtual tail are the highest that any file shows.
+//!  2. The entries of the result come from one *run*: intact batches that an unbroken chain of
+//!     checksums links. So the member has had exactly this log at some moment.
+//!  3. The term, the vote and the virtual tail (the last entry that may have been acknowledged) are
+//!     the highest that any file shows.
 //!
 //! Worked example: the checkpoint is at 4@1, and the runs have 3@1 to 9@1, and 30@2 to 35@2. The result
 //! has the entries 5 to 9, the term 2, and the tail 35@2.
@@ -30,9 +32,9 @@ use crate::wal::segment::{Geometry, LANES, SegmentHeader, sequence_of};
 use crate::wal::witness::{Origin, Reached, Witness};
 use crate::wal::{WalIdentity, WalOptions};
 
-/// A log whose witness has two valid copies.
+/// A log whose witness file (`wal/end`, which records its durable end) has two valid copies.
 pub struct CopiedLog<'a> {
-    /// The witness and the superblock are other files than those for which the witness was written.
+    /// Both the witness and the superblock have other file ids than those that the witness records.
     pub is_moved: bool,
     /// The witness was written at an orderly stop.
     pub is_stopped: bool,
@@ -43,10 +45,10 @@ pub struct CopiedLog<'a> {
     identity: WalIdentity,
 }
 
-/// The best log that the files give.
+/// The best log that can be read from the files.
 pub struct CopiedRest {
     pub left: Salvage,
-    /// The log goes up to the batch that the witness names.
+    /// The log reaches the last durable batch according to the witness file (`wal/end`).
     pub has_witnessed: bool,
     /// The files show a loss that no copying explains.
     pub is_damaged: bool,
@@ -62,14 +64,15 @@ impl<'a> CopiedLog<'a> {
         Some(CopiedLog { is_moved, is_stopped, term, reached, disk, identity })
     }
 
-    /// Names the present end of this log, so that an operator's consent holds for no later loss.
+    /// A token for the current end of this log. An operator's consent names it, so that the consent
+    /// does not cover a later loss.
     pub fn token(&self) -> u32 {
         let Reached { number, last, seq, .. } = self.reached;
         let fields = [self.identity.member.0, self.term.0, number, last.0, seq.0];
         crc32fast::hash(fields.map(u64::to_le_bytes).as_flattened())
     }
 
-    /// The last entry that the witness names.
+    /// The last durable entry according to the witness file (`wal/end`).
     pub fn last(&self) -> Index {
         self.reached.last
     }
@@ -84,9 +87,9 @@ impl<'a> CopiedLog<'a> {
         Ok(files)
     }
 
-    /// Whether a segment has acknowledged a batch that this witness would not have allowed (laws 2 and 5 of
-    /// the [`witness`](crate::wal::witness)). The witness is then an older file than that segment. After an
-    /// orderly stop, any such batch counts.
+    /// Whether a segment is newer than the [`witness`](crate::wal::witness) file: it has an
+    /// acknowledged batch of a later segment or term than the witness records (its laws 2 and 5).
+    /// After an orderly stop, an unacknowledged batch counts too.
     ///
     /// # Errors
     /// The files are of another member or of a newer release, or cannot be listed.
@@ -102,7 +105,8 @@ impl<'a> CopiedLog<'a> {
         Ok(false)
     }
 
-    /// Reads only two headers, because each start asks.
+    /// The number of the segment's first batch, if that is later than `wal/end` records. Reads only
+    /// two headers, because this runs at each start.
     fn first_number_if_later(&self, file: &FileName) -> Option<u64> {
         let mut bytes = [0; BLOCK];
         self.disk.read_medium(file, 0, &mut bytes).ok()?;
@@ -118,7 +122,8 @@ impl<'a> CopiedLog<'a> {
         end_if_whole(self.disk, self.identity, options, after)
     }
 
-    /// The log that continues the checkpoint at `after`. A file of the state names the entry `newest`.
+    /// The log that continues the checkpoint at `after`. `newest` is the latest entry that a file
+    /// of the state names.
     ///
     /// # Errors
     /// The files are of another member or of a newer release, or cannot be listed.
@@ -144,7 +149,8 @@ impl<'a> CopiedLog<'a> {
         let votes = headers.iter().map(|header| (header.hard_state.term, header.hard_state.vote));
         let (term, vote) = votes.chain(self.reached.vote).fold((newest.term, None), Ord::max);
         left.hard_state = HardState { term, vote, commit: left.hard_state.commit.max(after.index) };
-        // The witness lacks the term of its last entry, which is at most the member's.
+        // The witness file does not record the term of its last entry. Use the member's term as an
+        // upper bound.
         let is_known = headers.iter().any(|header| self.is_witnessed(header));
         let witnessed =
             (!is_known).then_some(Position { term: self.term, index: self.reached.last });
@@ -153,7 +159,8 @@ impl<'a> CopiedLog<'a> {
         Ok(CopiedRest { left, has_witnessed, is_damaged, lacks_start })
     }
 
-    /// The log of a run, if the run continues the checkpoint, and whether it includes the witnessed batch.
+    /// The log in a chain of batches, if it continues the checkpoint. Also returns whether it
+    /// includes the batch that `wal/end` names.
     fn log_of(&self, mut run: Vec<Batch>, after: Position) -> Option<(bool, Salvage)> {
         let mut fragments = fragments_of(&mut run);
         fragments.forget_upto(after.index);
@@ -171,8 +178,8 @@ impl<'a> CopiedLog<'a> {
     }
 }
 
-/// Whether a needed batch is damaged. A tool reads a file from front to back, and so its directory first. It
-/// can find half a batch only at the place where the member is writing.
+/// Whether a needed batch has damage that copying cannot explain. A backup tool reads a file from
+/// front to back, directory first. So it can copy half a batch only where the member is writing.
 fn has_rot(scan: &Scan, after: Position) -> bool {
     let is_proven = |number: u64| {
         let mut next = scan.found.range(number + 1..=number + LANES).map(|(_, found)| found);
@@ -186,13 +193,14 @@ fn has_rot(scan: &Scan, after: Position) -> bool {
         })
 }
 
-/// Whether the member has begun to use the file for a later segment while the tool has read it.
+/// Whether the member began to reuse the file for a later segment while the backup tool was reading it.
 fn is_reused(scan: &Scan, bytes: &[u8]) -> bool {
     let last = scan.found.keys().next_back();
     bytes.chunks(BLOCK).filter_map(Header::decode).any(|header| Some(&header.number) > last)
 }
 
-/// Groups the whole batches into runs (law 2). A log that was made anew repeats the numbers of an earlier one.
+/// Groups the intact batches into unbroken chains of checksums (law 2). Batch numbers do not
+/// suffice, because a rebuilt log repeats those of an earlier one.
 fn runs(mut batches: Vec<(u64, Batch)>) -> Vec<Vec<Batch>> {
     batches.retain(|(_, batch)| batch.is_whole);
     batches.sort_by_key(|(number, _)| *number);

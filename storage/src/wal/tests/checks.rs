@@ -1,4 +1,4 @@
-//! Tests each condition and bound of batches and of the witness alone.
+//! Tests single conditions and bounds of batches and of the witness file (`wal/end`).
 
 use holdfast_core::entry::Append;
 use holdfast_core::id::{Index, Position, Term, WalSeq};
@@ -24,7 +24,7 @@ fn written() -> (World, FileName, Header) {
 }
 
 #[test]
-fn a_header_has_only_numbers_that_a_log_can_reach() {
+fn a_header_with_an_impossible_index_or_batch_number_is_refused() {
     let (header, limit) = (written().2, u64::MAX / 2);
     let cases = [
         (1, 1, true),
@@ -66,7 +66,7 @@ fn a_batch_is_read_only_if_its_header_fits_its_place_and_its_records() {
 }
 
 #[test]
-fn a_read_has_one_entry_and_further_ones_within_its_bounds() {
+fn a_read_returns_at_least_one_entry_and_more_only_within_its_limits() {
     let mut world = written().0;
     world.append(vec![entry(4, 1, 1)], hard_state(1, 0, 0));
     world.perform_all();
@@ -80,7 +80,7 @@ fn a_read_has_one_entry_and_further_ones_within_its_bounds() {
 }
 
 #[test]
-fn an_append_joins_a_plain_batch_that_it_follows_and_fits() {
+fn an_append_joins_a_batch_only_if_it_is_consecutive_fits_and_follows_no_restart() {
     let (hard_state, seq, both) = (hard_state(1, 0, 0), WalSeq(1), HEADER + 2 * (RECORD + 8));
     let append = |index| Append { seq, hard_state, entries: vec![entry(index, 1, 8)] };
     let mut batch =
@@ -93,7 +93,7 @@ fn an_append_joins_a_plain_batch_that_it_follows_and_fits() {
 }
 
 #[test]
-fn the_copies_of_the_witness_are_written_in_turn_and_together_only_into_a_short_file() {
+fn the_two_copies_in_the_witness_file_are_written_alternately_unless_it_is_short() {
     let (mut world, block) = (written().0, BLOCK as u64);
     let mut rewrite = |len: u64| {
         world.wal.rewrite_witness(Some(len), &mut world.waiting);
@@ -111,7 +111,7 @@ fn the_copies_of_the_witness_are_written_in_turn_and_together_only_into_a_short_
 
 /// The power fails while a segment is begun. Its batches reach the disk, and its header does not.
 #[test]
-fn a_batch_that_no_segment_has_counts_as_torn_only_if_a_later_one_shows() {
+fn a_batch_in_a_file_without_header_counts_as_torn_only_if_a_later_batch_exists() {
     let begins_segment = |op: &DiskOp| match op {
         DiskOp::Write { file, parts, .. } => {
             *file == file_name(2) && parts.iter().any(|(offset, _)| *offset == 0)

@@ -1,8 +1,8 @@
-//! Random histories with crashes, compared with a simple model.
+//! Random runs of the log with crashes, compared with a simple model.
 //!
-//! Each seed appends, replaces entries, votes, purges, seals, restarts behind snapshots, and
-//! crashes with operations in flight, which tears writes at 512 bytes. Left out: damage to durable
-//! data.
+//! Each seed appends, replaces entries, votes, purges, writes empty batches, restarts the log after
+//! snapshots, and crashes with operations in flight, which tears writes at 512 bytes. Left out:
+//! damage to durable data.
 
 use holdfast_core::id::{Index, Position};
 use holdfast_core::support::rng::Rng;
@@ -57,7 +57,7 @@ impl Life {
         }
     }
 
-    /// The disk becomes full, or keeps a few free blocks, or has room again.
+    /// Randomly makes the disk full, leaves it a few free blocks, or gives it room again.
     fn change_room(&mut self) {
         self.refusals += u64::from(self.world.wal.is_full());
         let DiskSpace { free, total } = self.world.disk.space().expect("is known");
@@ -67,7 +67,7 @@ impl Life {
         self.world.wal.retry(&mut self.world.waiting);
     }
 
-    /// The highest index that all states since the synced one have.
+    /// The highest index that every state of the log since the last synced one has.
     fn safe_last(&self) -> u64 {
         let synced = self.world.wal.synced().0 as usize;
         self.world.states[synced..].iter().map(State::last).min().expect("there is one")
@@ -112,7 +112,7 @@ impl Life {
         self.world.wal.purge(Index(commit.saturating_sub(keep)), &mut self.world.waiting);
     }
 
-    /// Installs a snapshot: restarts the log behind it, then moves the checkpoint. A crash may come
+    /// Installs a snapshot: restarts the log after it, then moves the checkpoint. A crash may come
     /// before, between or after.
     fn restart(&mut self) {
         self.world.disk.set_capacity(1 << 40);

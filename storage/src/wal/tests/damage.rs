@@ -1,4 +1,4 @@
-//! Tests that damage to durable data is detected, and never gives other entries.
+//! Tests that damage to durable data is detected, and never yields wrong entries.
 //!
 //! The damage is flipped bits, zeroed sectors, and truncated files. The log has
 //! several segments, some of them used again, and replaced entries. Left out: crashes.
@@ -14,8 +14,7 @@ use crate::wal::{RecoveryNote, Wal, WalIdentity, fuzz_recover};
 
 const SMALL: u64 = 64 << 10;
 
-/// A log with a history: several segments, files that were used again, and replaced entries.
-/// Everything is durable.
+/// A much-used log: several segments, reused files, and replaced entries. Everything is durable.
 fn lived(sealed: bool) -> World {
     let mut world = World::new(SMALL, 2);
     for index in 1..=100 {
@@ -102,7 +101,7 @@ fn a_zeroed_sector_in_a_sealed_log_is_harmless_or_refused() {
 }
 
 #[test]
-fn a_fault_says_what_is_lost() {
+fn the_fault_of_a_damaged_log_says_what_is_lost() {
     let world = lived(true);
     let mut image = world.disk.image();
     let target = entry(70, 1, 2_000);
@@ -120,7 +119,7 @@ fn a_fault_says_what_is_lost() {
 }
 
 #[test]
-fn damage_in_the_last_batch_is_cut_while_nothing_proves_it_and_refused_once_something_does() {
+fn a_damaged_last_batch_is_cut_unless_it_is_known_to_have_been_durable() {
     // The damage is in a record, or in the header of its batch.
     for (sealed, before) in [(false, 0), (true, 0), (false, 96), (true, 96)] {
         let world = lived(sealed);
@@ -215,9 +214,9 @@ fn entries_are_verified_when_read_back() {
 }
 
 /// Recovery does not read files below the checkpoint, but their entries can still be read later.
-/// That finds damage in them.
+/// Damage in them is found then.
 #[test]
-fn a_settled_file_is_as_if_it_had_been_read_and_is_verified_when_it_is() {
+fn a_file_that_recovery_skips_gives_the_same_log_and_is_verified_when_read() {
     let image = lived(true).disk.image();
     for after in 50..=102 {
         let mut world = lived(true);
@@ -251,7 +250,7 @@ fn a_settled_file_is_as_if_it_had_been_read_and_is_verified_when_it_is() {
 }
 
 #[test]
-fn any_bytes_are_survived() {
+fn recovery_survives_random_damage_to_the_segments() {
     let mut rng = Rng::new(3);
     let image: Vec<Vec<u8>> = segments(&lived(false)).into_values().collect();
     for _ in 0..100 {
@@ -282,7 +281,7 @@ fn any_bytes_are_survived() {
 /// The data area of a file without header and directory still shows that the log has continued
 /// there.
 #[test]
-fn the_loss_of_the_newest_header_is_not_the_end_of_the_log() {
+fn the_loss_of_the_newest_segment_header_is_not_mistaken_for_the_end_of_the_log() {
     let world = lived(true);
     let mut image = segments(&world);
     let newest = |bytes: &[u8]| {
@@ -299,8 +298,8 @@ fn the_loss_of_the_newest_header_is_not_the_end_of_the_log() {
     assert!(fault.cause.contains("is missing now"), "{fault}");
 }
 
-/// Files contain values as clients have sent them, even files that the log has given up. A value
-/// that looks like a batch must not prove anything.
+/// Segment files contain values as clients have sent them, even after a purge. A value that looks
+/// like a batch must not influence recovery.
 #[test]
 fn a_client_cannot_forge_a_batch() {
     let world = lived(true);

@@ -14,7 +14,7 @@ fn world() -> World {
     world
 }
 
-/// Appends entries, with this many half seconds after each.
+/// Appends entries, with `periods` ticks of half a second after each.
 fn write(world: &mut World, entries: usize, periods: usize) {
     for _ in 0..entries {
         world.append(vec![entry(world.state().last() + 1, 1, 100)], hard_state(1, 0, 0));
@@ -30,7 +30,7 @@ fn checkpoint(world: &mut World) {
     world.perform_all();
 }
 
-/// The lengths of all segments and spares, in the order of their creation.
+/// The lengths of all segment files, used or preallocated, in the order of their creation.
 fn lengths(world: &World) -> Vec<u64> {
     let mut files = world.disk.list("wal").expect("the folder exists");
     files.retain(|(file, _)| file.name().ends_with(".seg"));
@@ -61,7 +61,7 @@ fn fast_writes_replace_the_small_segments_and_a_restart_keeps_the_length() {
 }
 
 #[test]
-fn small_segments_take_turns_if_no_longer_one_fits() {
+fn small_segments_are_reused_if_no_longer_one_fits() {
     let mut world = world();
     write(&mut world, 1, 0);
     let DiskSpace { free, total } = world.disk.space().expect("is known");

@@ -35,7 +35,7 @@ fn reopen(world: &World, image: Image) -> Result<RecoveredLog, Fault> {
 
 /// Each file is removed or zeroed after each disk operation.
 #[test]
-fn no_lost_file_takes_an_acknowledged_entry_with_it() {
+fn the_loss_of_any_one_file_never_silently_loses_an_acknowledged_entry() {
     let (mut world, mut rng) = (World::new(SMALL, 2), Rng::new(1));
     let (mut whole, mut refused) = (0, 0);
     for index in 1..=60 {
@@ -84,7 +84,7 @@ fn the_loss_of_the_witness_together_with_the_newest_file_is_refused() {
     assert!(fault.cause.contains("the file after wal/0000000000000001.seg"), "{fault}");
 }
 
-/// Both files are removed after each disk operation.
+/// Removes the witness file (`wal/end`) and the newest segment after each disk operation.
 fn lose_witness_and_newest_file(entry_bytes: usize) {
     let (mut world, mut rng, mut refused) = (World::new(SMALL, 2), Rng::new(4), 0);
     for index in 1..=60 {
@@ -104,18 +104,18 @@ fn lose_witness_and_newest_file(entry_bytes: usize) {
 }
 
 #[test]
-fn the_first_acknowledged_batch_of_a_file_is_not_lost_with_the_witness() {
+fn losing_the_witness_file_and_a_segment_with_an_acknowledged_batch_is_noticed() {
     lose_witness_and_newest_file(2_000);
 }
 
 #[test]
-fn a_segment_of_one_batch_shows_the_loss_of_the_next_file() {
+fn the_loss_of_the_segment_after_one_with_a_single_batch_is_noticed() {
     lose_witness_and_newest_file(30_000);
 }
 
 /// The long segments have more batches than a group of descriptors.
 #[test]
-fn a_power_failure_without_a_witness_does_not_look_like_a_lost_file() {
+fn a_power_failure_without_the_witness_file_is_not_mistaken_for_a_lost_segment() {
     let mut rng = Rng::new(3);
     for (segment_bytes, appends) in [(SMALL, 40), (1 << 20, 126)] {
         let mut world = World::new(segment_bytes, 2);
@@ -135,7 +135,7 @@ fn a_power_failure_without_a_witness_does_not_look_like_a_lost_file() {
 }
 
 #[test]
-fn a_segment_that_ends_among_its_last_descriptors_shows_the_loss_of_the_next_file() {
+fn a_lost_segment_is_noticed_if_the_previous_one_ends_near_a_full_descriptor_group() {
     for batches in 122..=130 {
         let mut world = World::new(1 << 20, 2);
         for index in 1..batches {
@@ -157,12 +157,13 @@ fn a_log_without_any_file_is_refused_although_there_is_no_checkpoint() {
 }
 
 #[test]
-fn a_zeroed_end_is_refused_once_the_end_was_noted() {
+fn a_zeroed_end_of_the_log_is_refused_once_the_witness_file_records_the_end() {
     let mut world = with_entries(5);
     world.wal.witness(&mut world.waiting);
     world.wal.seal(&mut world.waiting);
     world.perform_all();
-    // The data area begins at block 6, with the log's own first batch. The seal is in block 12.
+    // The data area begins at block 6, with the log's own first batch. The final empty batch is in
+    // block 12.
     for block in 6..=12 {
         let mut image = world.disk.image();
         image.get_mut(&file_name(1)).expect("it is there")[block * BLOCK..].fill(0);
@@ -195,8 +196,8 @@ fn the_witness_costs_one_write_for_each_segment_or_vote_and_none_while_the_log_i
 }
 
 #[test]
-fn the_witness_notes_the_newest_durable_batch_that_is_no_seal() {
-    // Batch 1 is the log's own.
+fn the_witness_file_records_the_newest_durable_batch_that_is_no_empty_seal() {
+    // Batch 1 is the empty one that the log's creation has written.
     let mut world = with_entries(3);
     append(&mut world, 4);
     assert_eq!(world.wal.to_witness(), 4, "batch 5 is not durable");
@@ -231,7 +232,7 @@ fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
 }
 
 #[test]
-fn a_running_log_leaves_a_segment_whose_header_is_overwritten() {
+fn a_running_log_stops_using_a_segment_whose_header_is_overwritten() {
     for (copies, is_lost) in [(1, false), (2, true)] {
         let mut world = with_entries(3);
         let mut image = world.disk.image();
@@ -286,7 +287,7 @@ fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
 }
 
 #[test]
-fn a_witness_of_the_release_before_opens_and_has_no_vote() {
+fn a_witness_file_of_the_previous_release_opens_and_has_no_vote() {
     let mut world = with_entries(3);
     let mut image = world.disk.image();
     let witness = image.get_mut(&Witness::file()).expect("it is there");
@@ -299,12 +300,12 @@ fn a_witness_of_the_release_before_opens_and_has_no_vote() {
 }
 
 #[test]
-fn a_whole_log_that_ends_before_its_checkpoint_gives_no_vote() {
+fn a_log_that_ends_before_its_checkpoint_is_not_salvaged() {
     let left = salvage(&with_entries(3).disk, identity(9), Position::new(8, 1));
     assert!(left.expect("is read").is_none());
 }
 
-/// Earlier releases wrote no witness.
+/// Earlier releases wrote no witness file (`wal/end`).
 #[test]
 fn a_log_without_a_witness_opens_with_a_note_and_gets_one() {
     let mut rng = Rng::new(2);
@@ -333,7 +334,7 @@ fn a_new_log_forgets_the_witness_of_an_earlier_one() {
 }
 
 #[test]
-fn only_entries_and_votes_make_a_log_used() {
+fn a_log_counts_as_used_only_after_an_entry_or_a_vote() {
     let mut world = World::new(SMALL, 2);
     world.restart_checked(world.disk.image());
     assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(false));

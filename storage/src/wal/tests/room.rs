@@ -1,8 +1,7 @@
 //! Tests of the log on a full disk that never overwrites in place.
 //!
-//! Such disks are btrfs, ZFS and thin volumes. Left out: random histories ([`crash`](super::crash)
-//! uses some such disks), and full disks that prevent only the next segment
-//! ([`scenes`](super::scenes)).
+//! Such disks are btrfs, ZFS and thin volumes. Left out: random runs ([`crash`](super::crash) uses
+//! some such disks), and full disks that prevent only the next segment ([`scenes`](super::scenes)).
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, WalSeq};
@@ -18,7 +17,7 @@ fn entries(index: u64) -> Vec<Entry> {
     vec![entry(index, 1, 100)]
 }
 
-/// A log with two entries, a spare segment and a reserve.
+/// A log with two entries, a preallocated segment and a reserve file.
 fn ready() -> World {
     let mut world = World::on(MemoryDisk::new().overwriting_elsewhere(), SMALL, 2);
     for index in 1..=2 {
@@ -50,7 +49,7 @@ fn full_without_reserve() -> World {
 }
 
 #[test]
-fn the_reserve_goes_first_and_what_was_refused_is_written_again() {
+fn a_full_disk_deletes_the_reserve_and_the_refused_write_is_retried() {
     let mut world = ready();
     leave(&world, 0);
     world.append(entries(3), hard_state(1, 0, 0));
@@ -65,7 +64,7 @@ fn the_reserve_goes_first_and_what_was_refused_is_written_again() {
 }
 
 #[test]
-fn nothing_is_acknowledged_before_what_was_refused() {
+fn no_later_batch_is_acknowledged_while_a_refused_write_waits() {
     let mut world = full_without_reserve();
     world.append(entries(4), hard_state(1, 0, 0));
     world.append(entries(5), hard_state(1, 0, 0));
@@ -82,7 +81,7 @@ fn nothing_is_acknowledged_before_what_was_refused() {
 }
 
 #[test]
-fn there_is_room_again_when_segment_and_reserve_are_back() {
+fn the_log_reports_room_again_only_when_its_next_segment_and_reserve_exist() {
     let mut world = full_without_reserve();
     world.append(entries(4), hard_state(1, 0, 0));
     world.wal.retry(&mut world.waiting);
@@ -146,9 +145,9 @@ fn a_start_on_a_full_disk_uses_the_reserve() {
     assert_eq!(world.wal.synced(), WalSeq(3), "a member can be elected and delete");
 }
 
-/// A file cannot become a spare if there is no room to overwrite its header. Then it is removed.
+/// A purged file cannot be reused if there is no room to overwrite its header. Then it is removed.
 #[test]
-fn what_is_purged_gives_room() {
+fn a_purge_on_a_full_disk_frees_space() {
     let mut world = ready();
     for index in 3..=40 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
@@ -191,7 +190,7 @@ fn a_purge_frees_the_bytes_that_were_predicted() {
 }
 
 #[test]
-fn the_files_that_a_checkpoint_includes_have_no_later_entry() {
+fn removing_the_files_that_a_checkpoint_includes_loses_no_later_entry() {
     let image = long().disk.image();
     let included = |disk: &MemoryDisk, at| LogInspection::included_in(disk, at).expect("is read");
     for (index, has_witness) in (1..=40).flat_map(|index| [(index, true), (index, false)]) {
@@ -232,7 +231,7 @@ fn with_refused_directory() -> (World, u64) {
     (world, index)
 }
 
-/// Only the complete directory of a segment shows that a lost file has followed.
+/// If the next segment is lost, only the complete directory of the previous one shows that it has existed.
 #[test]
 fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
     let (mut world, index) = with_refused_directory();

@@ -1,6 +1,6 @@
 //! Tests of single situations, in the order of a log's life.
 //!
-//! Left out: random histories ([`crash`](super::crash)) and damage ([`damage`](super::damage)).
+//! Left out: random runs ([`crash`](super::crash)) and damage ([`damage`](super::damage)).
 
 use std::io;
 
@@ -136,7 +136,7 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
 }
 
 #[test]
-fn a_check_reads_whole_batches_until_they_have_the_allowed_bytes() {
+fn a_scrub_reads_whole_batches_until_they_reach_the_allowed_bytes() {
     let mut world = World::new(SMALL, 2);
     // With its header, each batch has as many blocks as its index says.
     for index in 1..=3 {
@@ -213,7 +213,7 @@ fn a_full_disk_stops_the_next_segment_and_not_the_log() {
 }
 
 #[test]
-fn a_failed_write_is_never_believed_again() {
+fn a_failed_write_stops_the_log_for_good() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=1, 1), hard_state(1, 0, 0));
     world.append(entries(2..=2, 1), hard_state(1, 0, 0));
@@ -235,7 +235,7 @@ fn a_failed_write_is_never_believed_again() {
 }
 
 #[test]
-fn a_seal_is_written_once_and_only_when_there_is_something_to_prove() {
+fn an_empty_seal_batch_is_written_once_and_only_after_new_entries_or_votes() {
     let mut world = World::new(SMALL, 2);
     let mut ops = Vec::new();
     assert!(!world.wal.seal(&mut ops), "a new log has nothing to prove");
@@ -271,7 +271,7 @@ fn a_torn_tail_is_cut_with_a_note_and_does_not_come_back() {
 }
 
 #[test]
-fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
+fn a_restart_after_a_snapshot_is_undone_unless_the_checkpoint_has_the_snapshot() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=8, 1), hard_state(1, 0, 5));
     world.perform_all();
@@ -313,11 +313,12 @@ fn a_restart_behind_a_snapshot_holds_once_the_checkpoint_does() {
 }
 
 #[test]
-fn a_snapshot_waits_for_the_witness_of_its_restart_and_no_seal_follows() {
+fn a_snapshot_waits_until_the_witness_file_records_its_restart_and_no_batch_follows() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=8, 1), hard_state(1, 0, 5));
     world.perform_all();
-    // The term stays, so the batch becomes durable without a write of the witness.
+    // The term does not change, so the batch becomes durable without a write of the witness file
+    // (`wal/end`).
     let (at, batch) = (Position::new(100, 1), world.wal.durable() + 1);
     world.wal.restart(snapshot(at), hard_state(1, 0, 100), &mut world.waiting);
     world.perform(0);
@@ -348,7 +349,7 @@ fn an_empty_folder_is_a_new_log_unless_there_is_a_checkpoint() {
 }
 
 #[test]
-fn a_crash_while_the_log_is_created_begins_anew() {
+fn a_crash_while_the_log_is_created_leads_to_a_new_empty_log() {
     let mut rng = Rng::new(1);
     let options =
         WalOptions { segment_bytes: SMALL, depth: 2, reserve_bytes: 0, ..WalOptions::default() };
@@ -356,7 +357,7 @@ fn a_crash_while_the_log_is_created_begins_anew() {
     let whole = world.disk.image();
     for _ in 0..200 {
         let mut image = whole.clone();
-        // The witness is written when the first batch is durable.
+        // The witness file (`wal/end`) is only written once the first batch is durable.
         image.remove(&Witness::file());
         for bytes in image.values_mut() {
             for sector in bytes.chunks_mut(512).filter(|_| rng.chance(50)) {
@@ -372,7 +373,7 @@ fn a_crash_while_the_log_is_created_begins_anew() {
 }
 
 #[test]
-fn sizes_may_change_between_runs() {
+fn the_segment_size_may_change_between_runs() {
     let mut world = World::new(SMALL, 2);
     for index in 1..=30 {
         world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));

@@ -43,7 +43,6 @@ pub fn snapshot(at: Position) -> SnapshotMeta {
     SnapshotMeta { at, voters: Vec::new(), learners: Vec::new() }
 }
 
-/// A simple model of a log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
     pub base: u64,
@@ -122,7 +121,6 @@ impl World {
         assert_eq!(self.states.len() as u64, self.wal.next_seq().0);
     }
 
-    /// Performs the waiting operation at `at`.
     pub fn perform(&mut self, at: usize) {
         let (token, op) = self.waiting.swap_remove(at);
         let result = self.disk.perform(op);
@@ -132,7 +130,6 @@ impl World {
         assert_eq!(synced.unwrap_or(before), self.wal.synced());
     }
 
-    /// Performs all waiting operations.
     pub fn perform_all(&mut self) {
         while !self.waiting.is_empty() {
             self.perform(0);

@@ -1,7 +1,8 @@
-//! The third part of the witness: which files it was written for, and how their member has ended.
+//! The third part of the witness file (`wal/end`): the ids of the files that it was written for,
+//! and how their member has stopped.
 //!
-//! A start compares this with the files that it finds, and so recognises a copy
-//! ([`copy`](crate::wal::salvage::copy)). A release without this part writes zeros, which are no evidence.
+//! A start compares these ids with the files that it finds, and so recognises a copy
+//! ([`copy`](crate::wal::salvage::copy)). A release without this part writes zeros, which mean "unknown".
 //!
 //! Worked example: `cp -a` copies a directory. The witness in the copy names the inodes and birth times of
 //! the original's witness and superblock.
@@ -21,9 +22,9 @@ const COPY: u64 = 2;
 pub(in crate::wal) struct Origin {
     /// Counts the writes of the file. It orders two copies that name the same batch.
     pub writes: u64,
-    /// The witness and the superblock, if they are known.
+    /// The file ids of the witness file and of the superblock, if they are known.
     pub files: Option<[FileId; 2]>,
-    /// The member has stopped in order.
+    /// The member has shut down cleanly.
     pub is_stopped: bool,
     /// The member has started from a copy, and has had no leader since.
     pub is_copy: bool,
@@ -34,7 +35,8 @@ impl Origin {
         Some([disk.file_id(&Witness::file())?, disk.file_id(&Superblock::file())?])
     }
 
-    /// Whether both files are other ones now. A repair, or an older log that is put back, replaces only one.
+    /// Whether the ids of both files have changed. A repair, or an older log that is put back,
+    /// changes only one.
     pub fn is_moved(&self, found: Option<[FileId; 2]>) -> bool {
         let differ = |(noted, found): ([FileId; 2], [FileId; 2])| {
             noted.into_iter().zip(found).all(|(noted, found)| noted.differs(found))
@@ -79,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_part_counts_only_beside_the_first_part_that_it_was_written_with() {
+    fn the_origin_is_valid_only_with_the_first_part_that_it_was_written_with() {
         let origin =
             Origin { writes: 7, files: files((1, 2), (3, 4)), is_stopped: true, is_copy: true };
         assert_eq!(Origin::decode(&origin.encode(9), 9), origin);
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn only_two_other_files_show_a_copy() {
+    fn a_directory_counts_as_a_copy_only_if_both_file_ids_differ() {
         let origin = Origin { files: files((1, 10), (2, 20)), ..Origin::default() };
         for (found, is_moved) in [
             (files((1, 10), (2, 20)), false),

@@ -53,7 +53,8 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
         pair.rigs[1].reopen(seed);
     }
     assert!(removed_at_start > 40, "{removed_at_start} files were left to a start");
-    // Only a crash between the marker's removal and its creation forgets the discarding.
+    // The discarding is forgotten only by a crash between removing the `.discarded` file and
+    // recreating it.
     assert!(remembered > 50, "{remembered}");
 }
 
@@ -122,7 +123,7 @@ fn a_transfer_that_has_skipped_discarded_files_begins_again() {
 }
 
 #[test]
-fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
+fn the_state_is_not_discarded_while_a_staged_snapshot_may_share_its_files() {
     let rng = &mut Rng::new(1);
     let mut pair = outdated(rng);
     pair.ship(5);
@@ -132,7 +133,7 @@ fn no_state_is_discarded_beside_a_snapshot_that_may_share_its_files() {
 }
 
 #[test]
-fn a_superblock_that_waits_for_room_does_not_keep_the_state() {
+fn a_superblock_that_waits_for_room_does_not_prevent_discarding_the_state() {
     let rng = &mut Rng::new(1);
     let mut rig = Rig::lived(20, 20, rng);
     rig.publish();

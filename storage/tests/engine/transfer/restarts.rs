@@ -70,8 +70,8 @@ impl Pair {
         self.offered().iter().map(|(_, len)| len).sum()
     }
 
-    /// The end of each file is sent again: a block of the disk, and one more if the footer begins
-    /// in it.
+    /// The most bytes that are resent at the ends of the files: for each file one disk block, and
+    /// one more if the footer begins in it.
     fn ends(&self) -> usize {
         self.offered().len() * 2 * BLOCK
     }
@@ -134,7 +134,7 @@ fn a_receiver_that_is_killed_at_any_step_gets_only_the_rest() {
 }
 
 #[test]
-fn power_cuts_and_new_checkpoints_in_any_order_end_with_the_state() {
+fn a_transfer_completes_despite_power_cuts_and_new_checkpoints_in_any_order() {
     for seed in 0..60 {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);
@@ -184,7 +184,7 @@ fn a_large_snapshot_that_was_complete_is_checked_and_not_sent_again() {
     assert!(pair.total() > 4 << 20, "{} bytes", pair.total());
     pair.send_until(|_| false);
     pair.restart_receiver(true, rng);
-    // A sender whose offer gets no answer gives up after 22 periods.
+    // A sender whose offer gets no answer gives up after 22 ticks.
     pair.bytes = 0;
     pair.ship(5);
     let mut periods = 0;
@@ -206,7 +206,7 @@ fn a_large_snapshot_that_was_complete_is_checked_and_not_sent_again() {
 }
 
 #[test]
-fn damage_to_what_has_arrived_is_sent_again() {
+fn received_data_that_was_damaged_before_a_restart_is_sent_again() {
     let rng = &mut Rng::new(63);
     let mut pair = large(600, rng);
     for (file, len) in pair.offered() {
@@ -223,7 +223,7 @@ fn damage_to_what_has_arrived_is_sent_again() {
 }
 
 #[test]
-fn a_member_without_its_key_index_continues_too() {
+fn a_member_without_its_key_index_resumes_a_transfer_after_a_restart() {
     let rng = &mut Rng::new(64);
     let mut pair = large(600, rng);
     pair.rigs[1].absorb(rng);
@@ -240,7 +240,7 @@ fn a_member_without_its_key_index_continues_too() {
 }
 
 #[test]
-fn files_that_nobody_continues_are_removed() {
+fn the_files_of_a_transfer_that_is_never_resumed_are_removed() {
     for is_overtaken in [false, true] {
         let rng = &mut Rng::new(65);
         let mut pair = Pair::new(rng);

@@ -47,7 +47,7 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
 }
 
 #[test]
-fn only_a_fast_link_to_a_new_release_gets_a_wide_window() {
+fn only_a_fast_link_to_a_receiver_that_buffers_chunks_gets_a_wide_window() {
     for (buffers_chunks, round_trips, expected) in [(true, 25, 16), (true, 2, 2), (false, 25, 1)] {
         let rng = &mut Rng::new(1);
         let mut pair = sending(buffers_chunks, rng);
@@ -69,7 +69,7 @@ fn a_window_survives_lost_and_repeated_messages() {
 
 #[test]
 fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
-    // The periods that a chunk occupies the link, the delay of each message, and the lost chunk.
+    // The ticks for which a chunk occupies the link, the delay of each message, and the lost chunk.
     for (busy, delay, lost) in [(3, 0, None), (9, 1, None), (0, 4, None), (3, 1, Some(5))] {
         let rng = &mut Rng::new(1);
         let mut pair = Pair::new(rng);
@@ -101,7 +101,7 @@ fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
             }
         }
         assert_eq!(pair.shipped, Some(true), "{busy} {delay}");
-        // The chunk behind a lost one may be sent again, too.
+        // The chunk after a lost one may be sent again, too.
         let repeated = pair.chunks - pair.places.len() as u64;
         assert!(sent > 8 && repeated <= u64::from(lost.is_some()), "{busy} {delay}: {repeated}");
         pair.install();

@@ -31,8 +31,8 @@ fn load(pages: &[[u8; 4096]], root: PageRef) -> Result<Tree, Fault> {
     Tree::load(&mut next, root, "tree/1")
 }
 
-/// Corrects the checksums of all pages, and those in the references to them. So loading reaches the
-/// checks behind the checksums.
+/// Corrects the checksums of all pages, and those in the references to them. So loading gets past
+/// the checksums to its other checks.
 fn reseal(pages: &mut Pages, root: &mut PageRef) {
     for index in 0..pages.len() {
         let crc = crc32fast::hash(&pages[index][4..]).to_le_bytes();
@@ -53,7 +53,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn what_is_written_loads(
+    fn written_pages_load_as_the_same_tree(
         ops in prop::collection::vec(op(), 0..600),
         probes in prop::collection::vec(key(), 1..20),
     ) {
@@ -89,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn behind_the_checksums_nothing_is_believed(
+    fn damaged_pages_with_valid_checksums_are_refused_or_load_as_a_valid_tree(
         ops in prop::collection::vec(op(), 0..300),
         changes in prop::collection::vec(
             (any::<prop::sample::Index>(), prop_oneof![0usize..64, 0usize..4096], any::<u8>()), 1..4),
@@ -124,7 +124,7 @@ fn cause(pages: &[[u8; 4096]], root: PageRef) -> String {
 }
 
 #[test]
-fn pages_of_another_place_are_faults() {
+fn misplaced_or_missing_pages_and_wrong_roots_are_faults() {
     let (pages, root) = two_levels();
     assert!(pages.len() > 3);
     let mut swapped = pages.clone();
@@ -177,7 +177,7 @@ fn a_wrong_live_count_is_a_fault() {
 }
 
 #[test]
-fn a_whole_page_of_an_older_checkpoint_is_a_fault() {
+fn an_intact_page_of_an_older_checkpoint_is_a_fault() {
     let (pages, root) = two_levels();
     let mut tree = Tree::new();
     for n in 0..900u32 {
@@ -190,7 +190,7 @@ fn a_whole_page_of_an_older_checkpoint_is_a_fault() {
 }
 
 #[test]
-fn a_writer_works_in_slices_while_the_tree_changes() {
+fn a_page_writer_keeps_writing_its_version_while_the_tree_changes() {
     let mut tree = Tree::new();
     for n in 0..2000u32 {
         tree.insert(format!("key-{n:05}").as_bytes(), &n.to_le_bytes(), n % 3 == 0);

@@ -24,7 +24,7 @@ fn assert_of_round(root: &Root, round: u64, keys: u64) {
 }
 
 #[test]
-fn readers_see_their_round_while_the_writer_goes_on() {
+fn readers_keep_their_published_version_while_the_writer_continues() {
     const KEYS: u64 = if cfg!(miri) { 120 } else { 700 };
     const ROUNDS: u64 = if cfg!(miri) { 8 } else { 150 };
     let mut tree = Tree::new();
@@ -74,7 +74,7 @@ fn a_root_outlives_its_tree() {
 }
 
 #[test]
-fn without_roots_pages_change_in_place() {
+fn pages_change_in_place_while_no_root_is_held() {
     let mut tree = Tree::new();
     for n in 0..5000 {
         tree.insert(&key(n), b"12345678", true);
@@ -90,7 +90,7 @@ fn without_roots_pages_change_in_place() {
 
 /// An old root keeps its own pages, and not those of the versions after it.
 #[test]
-fn an_old_root_keeps_only_what_it_sees() {
+fn an_old_root_keeps_only_the_pages_of_its_own_version() {
     let mut tree = Tree::new();
     for n in 0..2000 {
         tree.insert(&key(n), b"12345678", true);
@@ -114,7 +114,7 @@ fn an_old_root_keeps_only_what_it_sees() {
 }
 
 #[test]
-fn long_keys_that_differ_in_the_last_byte() {
+fn long_keys_that_differ_only_in_the_last_byte_are_kept_apart() {
     let mut tree = Tree::new();
     let long = |len: usize, last: u8| [&vec![b'k'; len - 1][..], &[last]].concat();
     let keys = [long(1 << 20, 1), long(1 << 20, 2), long(2 << 20, 1), long(513, 0), long(512, 0)];

@@ -24,19 +24,17 @@ pub(super) enum Flood {
     ManyPuts,
 }
 
-/// A flood on one member.
 #[derive(Clone, Copy)]
 pub(super) struct Flooding<'a> {
     pub flood: Flood,
     pub address: SocketAddr,
-    /// Another member. It gets the deletes, which would never have their turn behind all floods.
+    /// A member that is not flooded. It gets the deletes, which would starve behind the floods.
     pub spared: SocketAddr,
     pub token: Option<&'a str>,
     pub time: Duration,
 }
 
 impl Flooding<'_> {
-    /// Stores what the flood needs.
     pub fn prepare(&self) -> Result<(), String> {
         let (keys, val_size, batch) = match self.flood {
             Flood::Lists => (200_000, 1_000, 100),
@@ -52,7 +50,6 @@ impl Flooding<'_> {
         }
     }
 
-    /// Runs the flood, and describes its own results.
     pub fn run(&self) -> Result<String, String> {
         let (prefix, puts) = (&self.prefix(), self.load(Op::Put));
         let target = Target { address: self.address, token: self.token, time: self.time };

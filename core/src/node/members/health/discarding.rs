@@ -1,19 +1,20 @@
 //! Brings back a member that is left behind, and has no room for two states.
 //!
-//! A member with a full disk misses the deletes that would free it. So the leader sends it a snapshot
-//! once the data are an eighth smaller than the member's. If a snapshot fits only in place of the
-//! member's state, the member asks the leader whether it may *discard* that state.
+//! A member with a full disk misses the deletes that would free its disk. So the leader sends it a
+//! snapshot once the leader's data are an eighth smaller than the member's. If a snapshot fits only
+//! in place of the member's state, the member asks the leader whether it may *discard* that state.
 //!
 //! Leaves out the files (`storage/src/engine/discard.rs`), and whether the snapshot would fit
 //! (`server/member/src/driver/room.rs`).
 //!
 //! Laws:
-//!  1. The leader permits the step only if a majority of the voters, without that member, confirms a
-//!     whole state that includes the member's. Each of them compares the fingerprints. A member before
-//!     peer protocol 10 confirms nothing.
-//!  2. One member lacks its state at a time. The leader knows that from the members' reports, and from its
-//!     own last permission. A member that asks confirms nothing for another one.
-//!  3. Any finding, differing data or the alarm CORRUPT forbids asking, confirming and permitting.
+//!  1. The leader permits the discard only if a majority of the voters, not counting that member,
+//!     confirm that they have an intact state that includes the member's. Each of them compares the
+//!     log fingerprints. A member with a peer protocol below 10 confirms nothing.
+//!  2. At most one member lacks its state at a time. The leader checks this by the members' reports, and
+//!     by its own last permission. A member that asks to discard confirms nothing for another member.
+//!  3. A member does not ask, confirm or permit while it knows of a broken assumption, differing
+//!     data or the alarm CORRUPT.
 //!  4. The log stays, and with it the term, the vote and the last entry. So the member votes as before.
 //!
 //! Worked example: n3 has 90 MB up to 500@2, and 10 MB are free. An operator deletes all but 15 MB. The
@@ -32,8 +33,8 @@ use crate::node::output::{Effect, Output};
 use crate::store::Store;
 use crate::time::Instant;
 
-/// Election timeouts for which a member asks after a snapshot has found no room. The leader then leaves
-/// as many to the member for its report that it lacks its state (law 2).
+/// Election timeouts for which a member asks to discard its state after a snapshot did not fit. After a
+/// permission, the leader waits as long for the member to report that it lacks its state (law 2).
 const REQUEST_TIMEOUTS: u32 = 2;
 
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ pub(in crate::node) struct Discarding {
     permitted: Option<MemberId>,
     /// The peers that have reported a full disk since the last tick, and the bytes that they keep.
     full_peers: BTreeMap<MemberId, u64>,
-    /// A snapshot would help a full peer if this leader's files had no unreadable records.
+    /// A snapshot would help a peer with a full disk if this leader first reclaimed its dead records.
     pub wants_reclaim: bool,
 }
 
@@ -66,7 +67,7 @@ struct Survey {
     term: Term,
     number: u64,
     whole: BTreeSet<MemberId>,
-    /// No other request counts before this time.
+    /// The leader ignores other requests until this time.
     until: Instant,
 }
 
@@ -138,20 +139,21 @@ impl Node {
         }
     }
 
-    /// The driver has discarded the state.
     pub(in crate::node) fn state_discarded(&mut self, out: &mut Output) {
         let at = self.applier.published().applied;
         self.await_state_after(at.index);
         out.facts.push(Fact::StateDiscarded { at });
     }
 
-    /// The state up to `applied` is gone, and further entries would take the room of the snapshot.
+    /// Waits for a snapshot after the state up to `applied` was discarded. Further entries would
+    /// use the snapshot's disk space.
     pub(in crate::node) fn await_state_after(&mut self, applied: Index) {
         self.repairs.await_state_after(applied, &mut self.raft);
         self.space.awaits_snapshot = true;
     }
 
-    /// Asks the voters about a peer's request, unless another request counts (law 2).
+    /// Asks the voters about a peer's request to discard its state, unless another request is open
+    /// (law 2).
     pub(super) fn take_discard_request(
         &mut self,
         now: Instant,
@@ -206,7 +208,7 @@ impl Node {
             && members.all(|id| self.raft.trouble(id) != Some(Trouble::LacksState))
     }
 
-    /// Whether this member has a whole state that includes a peer's, and means to keep it.
+    /// Whether this member has an intact state that includes a peer's, and does not plan to discard it.
     pub(super) fn has_whole(&self, state: Point) -> bool {
         state.fingerprint.is_some()
             && self.raft.point(state.at.index) == Some(state)
@@ -217,7 +219,8 @@ impl Node {
             && self.is_undisputed()
     }
 
-    /// Law 3. A virtual tail also shows that the disk has lost something.
+    /// Whether nothing casts doubt on this member's data (law 3). A log that lacks acknowledged
+    /// entries does.
     fn is_undisputed(&self) -> bool {
         self.fencing.findings.present().is_none()
             && !self.auditor.knows_difference()

@@ -9,7 +9,6 @@ use crate::twin::differences::output::TTL;
 use crate::twin::generate::auth::Users;
 use crate::twin::script::step::{Step, Tool};
 
-/// The commands, with their weights.
 pub const COMMANDS: &[(&str, usize)] = &[
     ("get", 40),
     ("put", 30),
@@ -105,7 +104,7 @@ fn effects(meant: &str) -> Vec<Step> {
 fn complete(draft: &mut Draft, draw: &mut Draw) {
     let meant = draft.meant;
     let reads = ["get", "list", "status", "health", "hashkv"].iter().any(|it| meant.ends_with(it));
-    // A command that fails on one side only must not make the stores differ, if that can be avoided.
+    // Only reads get hosts in brackets: a write that fails on one side only would make the stores differ.
     let hosts =
         ["127.0.0.1", "http://127.0.0.1", "HTTP://localhost", "", "[127.0.0.1]", "[localhost]"];
     let host = draw.pick(if reads { &hosts } else { &hosts[..4] });
@@ -117,9 +116,10 @@ fn complete(draft: &mut Draft, draw: &mut Draw) {
     }
     let flag = Flag::of_help("  -w, --write-out string").expect("it is a flag");
     let value = format(draw, reads);
-    // Most commands that write lack the format protobuf. The twin could not mask a TTL in it either.
+    // Most commands that write do not support the format protobuf. The twin could not mask a TTL in
+    // that format either.
     let has_format = value != "protobuf" || reads || ["put", "del", "txn"].contains(&meant);
-    // etcdctl notices that `user get --detail` has no table only if the user has a role.
+    // `user get --detail` has no table format, but etcdctl reports that only if the user has a role.
     if draw.chance(60) && has_format && (meant, &value[..]) != ("user get", "table") {
         draft.flags.push(Given { flag, value });
     }
@@ -137,7 +137,8 @@ fn complete(draft: &mut Draft, draw: &mut Draw) {
     }
 }
 
-/// etcd has no fixed order for permissions that begin at the same key. So only a prefix keeps the drawn key.
+/// Gives each range of a permission its own start key, because etcd has no fixed order for
+/// permissions with the same one. Only a `--prefix` range keeps its key.
 fn give_range_own_key(draft: &mut Draft, at: usize) {
     draft.flags.retain(|given| {
         !["prefix", "from-key"].contains(&&*given.flag.name) || given.value == "true"
@@ -236,7 +237,8 @@ fn transaction(draw: &mut Draw) -> String {
     if draw.chance(15) {
         let end = text.len().saturating_sub(1 + draw.below(12));
         text.truncate(text.floor_char_boundary(end));
-        // `ctl` takes input that ends after a whole line of the last block.
+        // Cuts the line end, too, because `ctl` accepts input that ends after a whole line of the
+        // last block.
         text.truncate(text.trim_end_matches('\n').len());
     }
     text

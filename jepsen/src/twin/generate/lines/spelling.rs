@@ -29,7 +29,7 @@ pub struct Given {
 }
 
 impl Flag {
-    /// Reads a line of a help page, such as `  -w, --write-out string   set the output format`.
+    /// Parses a line of a help text, such as `  -w, --write-out string   set the output format`.
     pub fn of_help(line: &str) -> Option<Flag> {
         let names = line.strip_prefix("  ")?.trim_start().split("  ").next()?;
         let (short, long) = names.split_once("--").filter(|_| names.starts_with('-'))?;
@@ -56,7 +56,7 @@ pub(super) fn words(draft: &Draft, may_abbreviate: bool, draw: &mut Draw) -> Vec
     parts.extend(early.iter().map(|operand| vec![operand.clone()]));
     for given in &draft.flags {
         let at = match draw.below(10) {
-            // Before the command, cobra takes the next word for the value of `--help`.
+            // `--help` never comes before the command: cobra would take the next word as its value.
             0 if given.flag.name != "help" => draw.below(parts.len() + 1),
             1..4 if given.flag.name != "help" => names.max(draw.below(parts.len() + 1)),
             _ => parts.len(),

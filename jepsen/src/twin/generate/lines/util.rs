@@ -1,6 +1,7 @@
 //! The operands and the values of flags for the commands of `util`.
 //!
-//! Each side works on a snapshot of its own member, which is renewed after some writes.
+//! Each side (etcd, Holdfast) works on a snapshot of its own member. The snapshot is renewed after
+//! some writes.
 
 use super::spelling::{Flag, Kind};
 use super::{Draft, Draw, Lines, format, plain, truth, weighted};
@@ -8,7 +9,6 @@ use crate::twin::client::commands::SNAPSHOT;
 use crate::twin::generate::kv;
 use crate::twin::script::step::{Step, Tool};
 
-/// The commands, with their weights.
 pub const COMMANDS: &[(&str, usize)] = &[
     ("snapshot status", 5),
     ("snapshot restore", 5),
@@ -39,7 +39,8 @@ impl Lines {
         let mut draft =
             Draft { meant, flags, operands: operands(draw, meant), input: String::new() };
         if meant == "migrate" {
-            // With an empty path and a wrong version, each program reports another mistake first.
+            // No empty values: for an empty path with a wrong version, the two programs report
+            // different mistakes first.
             draft.flags.retain(|given| !given.value.is_empty());
             draft.ensure("target-version", Kind::Text, "3.7");
         }

@@ -16,7 +16,7 @@ pub const PASSWORD: &str = "secret";
 /// A path below `/v3`, and a request.
 pub type Call = (&'static str, Value);
 
-/// `None` if no client can ask for the operation.
+/// The call for an operation. `None` if no client can ask for it.
 pub fn of(op: &Op) -> Option<Call> {
     let alarm = |action: i32, member: u64, kind: i32| {
         ("maintenance/alarm", json!({ "action": action, "memberID": member, "alarm": kind }))

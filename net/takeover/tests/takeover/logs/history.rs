@@ -1,7 +1,8 @@
-//! Makes a history on real etcds: a case for each rule of a mixed state, and then random operations.
+//! Runs operations on real etcds for a recording: a case for each rule by which Holdfast applies
+//! etcd's log, and then random operations.
 //!
-//! An operation reaches the log as a client's call, or as the proposal of a member of Holdfast. So the
-//! history also shows that etcd applies Holdfast's entries. It predicts no outcome.
+//! An operation reaches the log as a client's call, or as the proposal of a member of Holdfast. So
+//! the recording also shows that etcd applies Holdfast's entries. This file predicts no outcome.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -88,8 +89,8 @@ impl History {
         for ops in cases {
             self.ask("", Op::Txn(txn(ops)));
         }
-        // etcd's hash takes a key for dead at a revision that has deleted it and then put it. That
-        // changes the hash only if no other key lives. No operation deletes this one.
+        // etcd's hash treats a key as deleted at a revision that has deleted it and then put it. That
+        // changes the hash only if no other key exists. So this key is added, and never deleted.
         self.ask("", Op::Put(put("!")));
     }
 
@@ -147,7 +148,7 @@ impl History {
         }
     }
 
-    /// etcd logs these calls, although they make no sense.
+    /// Makes calls that make no sense, but that etcd logs.
     fn odd_calls(&mut self) {
         let (id, peer_urls) = (MemberId(0), self.etcd.state.members[0].peer_urls.clone());
         for change in [MemberChange::Remove { id }, MemberChange::Update { id, peer_urls }] {
@@ -312,7 +313,8 @@ impl History {
         self.etcd.samples.last().map_or(1, |sample| sample.revision)
     }
 
-    /// A refused range would leave the asked member of etcd 3.6 with other data than the sampled one.
+    /// Whether `op` could make the two etcds diverge: in etcd 3.6, a refused range in a transaction
+    /// leaves the asked member with other data than the sampled one.
     fn may_part(&self, op: &Op) -> bool {
         let Op::Txn(txn) = op else { return false };
         self.etcd.release < Release(3, 7, 0)

@@ -1,7 +1,7 @@
 //! Records two real etcds. Clients ask one of them, and all samples are of the other one.
 //!
-//! The asked member of etcd 3.6 applies some transactions in its own way. Two voters also keep their
-//! quorum beside a third one that never starts.
+//! In etcd 3.6, the member that a client asks applies some transactions differently. Also, two
+//! voters keep their quorum when a third one is added and never starts.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -135,7 +135,7 @@ impl Recorder {
 
     fn try_sample(&self) -> Option<(Sample, State)> {
         let (index, port) = (self.commit()?, self.ports(SAMPLED).1);
-        // This page waits until the committed entries are applied.
+        // This HTTP endpoint waits until the committed entries are applied.
         http(port, "GET /downgrade/enabled", "", b"").ok()?.as_bool()?;
         let read = || Database::open(File::open(self.file("snap/db")).ok()?).ok()?.state().ok();
         let (state, answer) = (read()?, http(port, "GET /members/hashkv", "", b"{}").ok()?);

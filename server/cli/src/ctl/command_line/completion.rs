@@ -22,7 +22,6 @@ const SHELLS: [(&str, Shell); 4] = [
     ("powershell", Shell::PowerShell),
 ];
 
-/// The names of the shells, as the values of an operand.
 pub fn shells() -> PossibleValuesParser {
     choice(&SHELLS.map(|(name, _)| name))
 }

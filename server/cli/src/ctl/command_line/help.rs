@@ -1,7 +1,7 @@
-//! The help pages of the commands.
+//! The help texts of the commands.
 //!
-//! Law: the page of a command has all its flags and operands, except the flags of every command.
-//! Those have a page of their own, as in etcdctl.
+//! Law: the help of a command lists all its flags and operands, except the global flags. These have
+//! a help text of their own, as in etcdctl.
 //!
 //! Worked example: `help endpoint status` says that `--cluster` belongs to all commands of
 //! `endpoint`.
@@ -59,7 +59,7 @@ pub(crate) fn unknown_topic(words: &[impl AsRef<[u8]>]) -> String {
     format!("Unknown help topic [{}]\n", quoted.collect::<Vec<_>>().join(" "))
 }
 
-/// The page that lists the global flags.
+/// The help text that lists the global flags.
 pub fn options() -> String {
     format!("The following options can be passed to any command:\n\n{}", table(GLOBAL, false))
 }
@@ -69,7 +69,6 @@ fn words(path: &[&'static Command]) -> String {
     words.join(" ")
 }
 
-/// A line for each command.
 fn commands(all: impl Iterator<Item = &'static Command>) -> String {
     // The column is as wide as the longest name of the first level, so that all sections are alike.
     all.map(|command| format!("  {:11} {}\n", command.name, command.help)).collect()

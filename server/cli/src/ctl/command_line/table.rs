@@ -17,7 +17,7 @@ pub fn watch_flags() -> Flags {
     Flags::new(WATCH_FLAGS.to_vec())
 }
 
-/// The commands of the first level by their purpose, for the first help page.
+/// The top-level commands, grouped by purpose for the main help text.
 pub const SECTIONS: [(&str, &[&str]); 5] = [
     ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "watch"]),
     (
@@ -596,7 +596,6 @@ const TTL_FLAGS: &[Flag] = &[Flag::switch("keys", "show the attached keys")];
 const MEMBER_LIST_FLAGS: &[Flag] =
     &[Flag::text("consistency", "l", "l: linearizable, s: serializable")];
 
-/// The flags of every command.
 pub const GLOBAL: &[Flag] = &[
     Flag {
         name: "endpoints",

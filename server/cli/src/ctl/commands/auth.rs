@@ -271,7 +271,7 @@ fn revoked(role: &str, key: &[u8], end: &[u8]) -> Vec<u8> {
 fn new_user(session: &Session) -> Result<(Vec<u8>, Vec<u8>), Exit> {
     let flags = &session.invocation.flags;
     let given = &session.operands()[0];
-    // The member's refusal has the words of an ended login, so the client would log in again and again.
+    // A member's error for an empty name is that of an expired login, so the client would retry for ever.
     if given.is_empty() {
         return Err(Exit::new(Exit::ERROR, "etcdserver: user name is empty"));
     }

@@ -1,9 +1,9 @@
 //! The commands `check perf` and `check datascale`, which test a cluster with a load of puts.
 //!
-//! There is no progress bar, which etcdctl draws on the standard error. Laws: 1. the workloads, the
-//! criteria and the output are etcdctl's; 2. a key prefix that is in use is refused, and the
-//! written keys are deleted at the end; 3. a put that is late because all connections are busy is
-//! not made up for, but one that is late because of a coarse clock is.
+//! Unlike etcdctl, these commands draw no progress bar. Laws: 1. the workloads, the criteria and
+//! the output are etcdctl's; 2. a key prefix that is in use is refused, and the written keys are
+//! deleted at the end; 3. the rate catches up after a delay by a coarse timer, but not after a
+//! delay by busy connections.
 //!
 //! Worked example: `check perf` makes 150 puts per second for a minute over 50 connections. It
 //! prints `PASS` if more than 135 per second were answered, each within half a second, and the
@@ -47,7 +47,6 @@ pub struct Scale {
     pub clients: usize,
 }
 
-/// The results of the puts.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
     /// The latency of each answered put, in seconds.
@@ -210,10 +209,9 @@ type Sizes = (usize, usize);
 const RATE: Sizes = (256, 1024);
 const SCALE: Sizes = (512, 512);
 
-/// The size of a pair in the output.
+/// The size of a key-value pair, as the output reports it.
 const PAIR_BYTES: usize = SCALE.0 + SCALE.1;
 
-/// The schedule of the puts.
 #[derive(Debug)]
 struct Pace {
     next: Instant,
@@ -279,7 +277,7 @@ async fn measure(clients: &[Client], prefix: &[u8], pace: Pace, sizes: Sizes) ->
     stats
 }
 
-/// A panic of another worker cannot leave the schedule half changed, so it is still used.
+/// Ignores a poisoned lock, because a worker's panic cannot leave the schedule half changed.
 fn lock(pace: &Mutex<Pace>) -> std::sync::MutexGuard<'_, Pace> {
     pace.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -372,14 +370,13 @@ async fn resident(settings: &Settings, endpoint: &str, when: &str) -> Result<f64
 
 const RESIDENT: &str = "process_resident_memory_bytes";
 
-/// The resident memory in a page of metrics, if it is above 0.
+/// The resident memory according to the metrics text, if it is above 0.
 pub fn resident_of(metrics: &str) -> Option<f64> {
     let value = metrics.lines().find_map(|line| line.strip_prefix(RESIDENT))?;
     value.trim().parse().ok().filter(|bytes| *bytes > 0.0)
 }
 
-/// An endpoint's metrics, after the head of the answer. HTTP/1.0 makes the endpoint send them in
-/// one piece.
+/// Fetches an endpoint's metrics text. HTTP/1.0 avoids a chunked response.
 ///
 /// # Errors
 /// The endpoint does not answer; the text is the reason.
@@ -396,5 +393,5 @@ pub async fn metrics(secure: &Secure, endpoint: &str) -> Result<String, String> 
     work.await.map_err(|cause| cause.to_string())
 }
 
-/// Longer than any page of metrics.
+/// Longer than any metrics text.
 const METRICS_BYTES_MAX: u64 = 16 << 20;

@@ -26,11 +26,11 @@ use crate::ctl::{Session, complain};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
     pub endpoint: String,
-    /// Whether it can commit, and there is no alarm.
+    /// Whether the endpoint can commit, and there is no alarm.
     pub healthy: bool,
     /// How long the read took.
     pub took: String,
-    /// Why it is not healthy; empty if it is.
+    /// Why the endpoint is unhealthy; empty if it is healthy.
     pub error: String,
 }
 
@@ -68,7 +68,7 @@ async fn health_of(client: Client, endpoint: String) -> Health {
         _ => go_notation::duration(start.elapsed()),
     };
     let error = match read {
-        // A denied permission was decided through the log, too, so the member is healthy.
+        // A member that denies the permission has gone through the log, too, so it is healthy.
         Err(failure) if failure.status.code() != Code::PermissionDenied => {
             error_text(&failure.status)
         }

@@ -2,8 +2,8 @@
 //!
 //! The parser is a pure function. Targets are `ver`/`version`, `c`/`create`, `m`/`mod`,
 //! `val`/`value` and `lease`; operators `=`, `!=`, `>`, `<`. Keys and values are Go string
-//! literals. A lease is a hexadecimal id, as in the other commands. etcdctl crashes with a stack
-//! trace at a lease, and at an unknown operator, which is an error here.
+//! literals. A lease is a hexadecimal id, as in the other commands. etcdctl crashes on a lease and
+//! on an unknown operator. Here an unknown operator is an error.
 //!
 //! Worked example: `ver("a") = "1"` compares the version of `a` with 1.
 

@@ -234,7 +234,7 @@ fn del_operands() -> Exit {
     Exit::new(Exit::BAD_ARGS, text)
 }
 
-/// Warns before a range is deleted, and waits. Its two operands may have been meant as two keys.
+/// Warns and waits before a range is deleted, because the two operands may have been meant as two keys.
 pub fn warn_of_range(flags: &Flags, operands: &[Vec<u8>]) {
     let [key, end] = operands else { return };
     if flags.switch("range") {

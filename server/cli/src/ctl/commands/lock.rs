@@ -101,7 +101,7 @@ pub async fn elect(mut session: Session) -> Result<(), Exit> {
     result.and(lease.revoke().await)
 }
 
-/// Takes a place in the line, and waits until it is the first one. Also returns the revision of
+/// Joins the queue of a lock or an election, and waits to be first. Also returns the revision from
 /// [`Place::wait`].
 async fn first_in_line(
     client: &Client,
@@ -129,8 +129,8 @@ pub fn election(operands: &[Vec<u8>], listen: bool) -> Result<(Vec<u8>, Option<V
     }
 }
 
-/// Connects to a member within the command's time limit. Later calls have no limit, because a
-/// cluster that has lost its leader elects another one first.
+/// Connects to a member within the command's time limit. Later calls have no limit, because they
+/// may have to wait for an election.
 async fn connected(client: &Client) -> Result<Client, Failure> {
     client.connect().await?;
     Ok(client.patient())
@@ -171,7 +171,7 @@ impl Observer {
     }
 
     /// Shows the proposals of a leader until its key is deleted. Without a leader, waits for any
-    /// change in the line.
+    /// change in the election's queue.
     async fn follow(&mut self, create: pb::WatchCreateRequest, is_led: bool) -> Result<(), Exit> {
         let mut watches = Watches::new(&self.client);
         watches.add(create);
@@ -187,7 +187,7 @@ impl Observer {
                 )?;
             }
             match message.end {
-                // After a compaction, the caller reads the line again.
+                // After a compaction, the caller reads the election's queue again.
                 Some(_) if message.answer.compact_revision != 0 => return Ok(()),
                 Some(_) => return Err(lost()),
                 None => {}
@@ -209,7 +209,6 @@ fn lost() -> Exit {
     Exit::new(Exit::ERROR, "elect: observer lost")
 }
 
-/// The lease of a command, which is kept alive.
 struct Lease {
     client: Client,
     id: i64,
@@ -245,8 +244,8 @@ impl Lease {
         }
     }
 
-    /// Revokes the lease. This deletes its keys, and so gives up the lock or the place in the line.
-    /// Another signal ends the wait for the revocation; the lease then expires by itself.
+    /// Revokes the lease. This deletes its keys, and so gives up the lock or the place in the
+    /// queue. Another signal ends the wait for the revocation; the lease then expires by itself.
     async fn revoke(&self) -> Result<(), Exit> {
         let request = pb::LeaseRevokeRequest { id: self.id };
         let revoked = self.client.ask(&method::LEASE_REVOKE, &request);
@@ -298,7 +297,7 @@ async fn supervise(child: &mut Child, lease: &mut Lease) -> Result<(ExitStatus, 
     // NOWAIT leaves the child to the later `wait`. Until then, no other process can get its id.
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     let ended = start_aside(move || waitid(WaitId::Pid(pid), options)).map_err(|cause| {
-        // Nobody could renew the lease while the command runs.
+        // Without the waiting thread, the lease could not be renewed while the command runs.
         let _ = kill_process(pid, rustix::process::Signal::TERM);
         Exit::new(Exit::ERROR, cause)
     })?;
@@ -318,7 +317,7 @@ async fn supervise(child: &mut Child, lease: &mut Lease) -> Result<(ExitStatus, 
                 Renewal::Gone => {
                     is_lost = true;
                     complain(LOST);
-                    // The command may have ended just now.
+                    // An error is ignored, because the command may have just ended.
                     let _ = kill_process(pid, rustix::process::Signal::TERM);
                 }
             },
@@ -354,7 +353,7 @@ impl Signals {
         }
     }
 
-    /// Waits for a result, but a signal makes it an error (law 5).
+    /// Waits for a result, but returns an error if a signal arrives first (law 5).
     async fn cancel<T>(&mut self, wait: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
         tokio::select! {
             biased;

@@ -124,7 +124,7 @@ async fn find_leader(settings: &Settings) -> Result<(Client, u64), Exit> {
     Err(failure.map_or(none, Exit::from))
 }
 
-/// The member among the operands of `move-leader`.
+/// Parses the id of the new leader from the operands of `move-leader`.
 ///
 /// # Errors
 /// There is not exactly one operand, or it is no hexadecimal number.
@@ -234,7 +234,7 @@ async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit>
 /// Opens the stream of a snapshot, and warns if the member is fenced.
 async fn open(client: &Client) -> Result<Answers<pb::SnapshotResponse>, Exit> {
     let interrupted = |failure: Failure| failure.exit(Exit::INTERRUPTED, str::to_owned);
-    // If this call fails, the snapshot either works or has a better message.
+    // An error is ignored: the snapshot call then either works, or fails with a better message.
     let status = client.patient().ask_once(&method::STATUS, &pb::StatusRequest {}).await;
     let errors = status.map(|status| status.errors).unwrap_or_default();
     let request = tokio_stream::once(pb::SnapshotRequest {});
@@ -272,7 +272,7 @@ async fn receive(
         hash.update(early);
         held.extend_from_slice(last);
         if to_writer.send(piece.blob).await.is_err() {
-            // The writer has failed, and says why below.
+            // The writer has failed. Its error is reported below.
             break;
         }
     }
@@ -311,11 +311,11 @@ fn write_pieces(
 
 const HASH_BYTES: usize = 32;
 
-/// The pieces that are received while the file is being flushed. Each has 32 KiB.
+/// The most pieces that are buffered while the file is being flushed. Each has 32 KiB.
 const WAITING_PIECES: usize = 256;
 
-/// The file is flushed each time that this many bytes were written. A member whose log is on the
-/// same disk waits for each flush, so none should be long.
+/// The bytes between two flushes of the file. A member whose log is on the same disk waits for each
+/// flush, so flushes must be short.
 const FLUSHED_BYTES: u64 = 4 << 20;
 
 fn io(what: &str, path: &Path, cause: &std::io::Error) -> Exit {
@@ -323,7 +323,6 @@ fn io(what: &str, path: &Path, cause: &std::io::Error) -> Exit {
     Exit::new(Exit::INTERRUPTED, format!("could not {what} {path} ({what} {path}: {cause})"))
 }
 
-/// The hash of an endpoint's keys.
 #[derive(Clone, Debug)]
 pub struct Hash {
     pub endpoint: String,

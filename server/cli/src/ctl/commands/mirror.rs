@@ -71,7 +71,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     let mut mirror = Mirror {
         source: source.patient(),
         names,
-        // Revisions up to 1 mean all keys.
+        // With a start revision up to 1, all existing keys are copied first.
         copied: (revision <= 1).then(BTreeSet::new),
         next: revision,
         writer: Writer {
@@ -116,14 +116,14 @@ async fn is_same_cluster(
     }
     let lease = pb::LeaseGrantRequest { id, ttl: PROBE_TTL };
     let grant = async || destination.ask(&method::LEASE_GRANT, &lease).await;
-    // After a lost answer, the lease of the first attempt exists.
+    // If an answer was lost, the retry finds that the lease exists already.
     if let Err(failure) = insist(&destination, "destination", grant).await
         && failure.status.message() != "etcdserver: lease already exists"
     {
         return Err(failure.exit(Exit::ERROR, |why| format!("the destination: {why}")));
     }
     let found = insist(&source, "source", &ask).await;
-    // The lease also expires by itself.
+    // The revocation may fail, because the lease also expires by itself.
     let revoke = pb::LeaseRevokeRequest { id };
     drop(timeout(PATIENCE, destination.ask(&method::LEASE_REVOKE, &revoke)).await);
     Ok(found?.ttl > 0)
@@ -138,10 +138,9 @@ async fn count(written: Arc<AtomicU64>) {
     }
 }
 
-/// The names of keys at the destination.
+/// Maps keys of the source to their names at the destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
-    /// The prefix of the keys that are copied.
     prefix: Vec<u8>,
     replacement: Vec<u8>,
 }
@@ -166,7 +165,7 @@ impl Names {
         Ok(Names { prefix: prefix.to_vec(), replacement: replacement.to_vec() })
     }
 
-    /// The name at the destination.
+    /// The name of a key at the destination.
     ///
     /// # Errors
     /// The name would be empty.
@@ -251,8 +250,8 @@ impl Mirror {
         }
     }
 
-    /// Writes the keys of a page, and deletes the keys that were copied before and are missing in
-    /// it. The page reaches from `first` to `last`, or to the end.
+    /// Writes one page of a list of keys, and deletes the previously copied keys that it lacks. The
+    /// page covers the keys from `first` to `last`, or to the end.
     async fn take_page(
         &mut self,
         first: &Bytes,
@@ -351,7 +350,7 @@ impl Writer {
     }
 
     async fn add(&mut self, request: Request, bytes: usize) -> Result<(), Exit> {
-        // A limit of 0 means none: it is reached only while there is nothing to write.
+        // A limit of 0 means no limit: it matches only while `ops` is empty.
         if self.ops.len() == self.ops_max || self.bytes + bytes > TXN_BYTES {
             self.flush().await?;
         }
@@ -367,7 +366,7 @@ impl Writer {
         let success = std::mem::take(&mut self.ops);
         self.bytes = 0;
         let (count, request) = (success.len(), pb::TxnRequest { success, ..Default::default() });
-        // Writing this twice does no harm, because later writes wait for it.
+        // A retry of this transaction does no harm, because later writes wait for it.
         insist(&self.destination, "destination", async || {
             self.destination.ask_idempotent(&method::TXN, &request).await
         })
@@ -397,7 +396,7 @@ async fn insist<T>(
     }
 }
 
-/// The number of keys in the next page, so that its size is about [`PAGE_BYTES`].
+/// The number of keys in the next page of the list, so that its size is about [`PAGE_BYTES`].
 fn next_limit(page: &[KeyValue]) -> i64 {
     let bytes: usize = page.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
     let fitting = PAGE_BYTES * page.len().max(1) / bytes.max(1);
@@ -415,10 +414,10 @@ const FIRST_PATIENCE: Duration = Duration::from_secs(5);
 /// How long one call may take before it is repeated.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The seconds to live of the lease that tells two clusters apart.
+/// The TTL in seconds of the lease that tells two clusters apart.
 const PROBE_TTL: i64 = 3600;
 
-/// The number of keys in the first page, when the size of the values is unknown.
+/// The number of keys in the first page of a list, when the size of the values is unknown.
 const PAGE_KEYS_FIRST: i64 = 100;
 const PAGE_KEYS_MAX: i64 = 1000;
 const PAGE_BYTES: usize = 8 << 20;

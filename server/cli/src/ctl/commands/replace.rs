@@ -3,12 +3,13 @@
 //!
 //! Laws:
 //!  1. A member is removed only if nothing listens at its URLs, and a majority of the voters answers.
-//!  2. The list of members shows which steps are done, so a second run continues an interrupted one.
-//!     Only between the removal and the addition the peer URLs are gone, and `--peer-urls` must give
-//!     them.
-//!  3. A learner of Holdfast in a mixed cluster is left to `takeover next`, which waits for its comparison.
-//!  4. The log of a member advises `--name` and `--peer-urls`, and the id in its data. If that id was removed,
-//!     the command replaces the member that has these URLs now.
+//!  2. The list of members shows which steps are done, so a second run continues an interrupted
+//!     one. Between the removal and the addition, the list lacks the peer URLs, so `--peer-urls`
+//!     must give them.
+//!  3. In a cluster that is being taken over from etcd, a learner of Holdfast is not promoted here.
+//!     `takeover next` promotes it after its data were compared with etcd's.
+//!  4. The command that a member's log recommends has `--name`, `--peer-urls`, and the id from the
+//!     member's data. If that id was removed, the command replaces the member that has these URLs now.
 //!
 //! Worked example: `member replace m3` is interrupted while it waits for the start of m3. The list
 //! then has a learner without a name. The next run waits until that learner calls itself m3, and
@@ -35,11 +36,10 @@ use crate::ctl::print::Answer;
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
 
-/// The pause before a request is repeated.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How long failed requests are repeated. A member counts as healthy five seconds after it has
-/// connected, and an election may come on top.
+/// How long failed requests are retried. A member counts as healthy five seconds after it has
+/// connected, and an election may add to that.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// How long a connection to the old member may take.
@@ -125,13 +125,14 @@ impl Replacement {
         self.add(&urls).await
     }
 
-    /// Finds the member of the operand. Its successor takes its name, unless `--name` is given.
+    /// Finds the member that the operand names. The new member gets the same name, unless `--name`
+    /// is given.
     fn identify<'a>(
         &mut self,
         members: &'a [pb::Member],
         urls: &[String],
     ) -> Result<Option<&'a pb::Member>, Exit> {
-        // The URLs alone may by now belong to another member, whose data are whole.
+        // The name must match, too: the URLs may by now belong to another member with intact data.
         let is_successor = |it: &&pb::Member| {
             self.has_given_name
                 && it.name == self.name
@@ -209,7 +210,7 @@ impl Replacement {
         }
         let mut remedy = "remove the cause".to_owned();
         if is(&failure, Rejection::TooManyLearners) {
-            // An earlier run with other URLs has left such a learner.
+            // An earlier run with other URLs may have left a learner that has never started.
             let members = self.list().await?.members;
             if let Some(unused) = members.iter().find(|one| one.is_learner && one.name.is_empty()) {
                 let (id, urls) = (unused.id, unused.peer_ur_ls.join(","));
@@ -302,7 +303,8 @@ impl Replacement {
     }
 }
 
-/// Whether a URL of a member accepts connections. A member that is not ready yet answers no call.
+/// Whether a URL of a member accepts connections. No call is made, because a member that is not
+/// ready answers none.
 async fn listens(member: &pb::Member) -> bool {
     let runtime = TokioRuntime::new();
     for url in member.client_ur_ls.iter().chain(&member.peer_ur_ls) {
@@ -326,8 +328,8 @@ fn moved(pb::Member { id, name, .. }: &pb::Member) -> String {
     format!("If {name} has moved, first run member update {id:x} with its new --peer-urls")
 }
 
-/// The value of `--initial-cluster` for the learner `id`. The member's own flag may list too few
-/// members. A flag that lists only this member would make it found a second cluster.
+/// The value of `--initial-cluster` for the learner `id`. The member's old value may list too few
+/// members. If it lists only this member, the member would found a second cluster.
 fn initial_cluster(members: &[pb::Member], id: u64, name: &str) -> String {
     let pairs = members.iter().flat_map(|member| {
         let name = if member.id == id { name } else { member.name.as_str() };

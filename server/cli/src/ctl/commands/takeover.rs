@@ -1,11 +1,12 @@
 //! The commands `takeover status`, `takeover next` and `takeover back`.
 //!
-//! Leaves out which step is next (`net/takeover/src/steps.rs`).
+//! `net/takeover/src/steps.rs` decides which step is next.
 //!
 //! Laws:
-//!  1. A run does at most one step. Each attempt at it follows a new survey that gives the same step.
+//!  1. A run does at most one step. Before each attempt, a new survey (query of all members'
+//!     states) must give the same step.
 //!  2. A run succeeds when a survey shows the step as done, and all voters have caught up.
-//!  3. The switch needs `--confirm-switch`, and equal hashes of all members.
+//!  3. The switch to Holdfast's own log needs `--confirm-switch`, and equal hashes of all members.
 //!
 //! Worked example: `next` wants to remove e3. etcd refuses, because h1 has been connected for less than 5 s.
 //! The command tries again until e3 is no member.
@@ -38,14 +39,13 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// How long a step is tried and checked. etcd changes no members within 5 s of a new connection.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The member that a step adds.
 struct Newcomer {
     name: String,
     peer_urls: Vec<String>,
     client_urls: Vec<String>,
 }
 
-/// A step, with all that the operator has said about it.
+/// A step, with the operator's flags for it.
 struct Order {
     goal: Program,
     step: Step,
@@ -100,7 +100,7 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
         "" => newcomer.as_ref().and_then(|new| cluster.learner_at(&new.peer_urls)),
         name => Some(cluster.find(name).map_err(refused)?),
     };
-    // For the plan, a chosen learner is one that is about to start. `--member` names one to remove.
+    // The plan would treat a chosen learner as about to start, but `--member` names a learner to remove.
     let is_voter = |id: &MemberId| cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner);
     let step = cluster
         .step(goal, chosen.filter(|id| newcomer.is_some() || is_voter(id)))
@@ -200,7 +200,7 @@ impl Order {
         }
     }
 
-    /// Laws 1 and 2. Returns the last survey.
+    /// Retries the step until the members' states show it as done (laws 1 and 2). Returns the last states.
     async fn carry_out(&self, client: Client, mut cluster: Cluster) -> Result<Cluster, Exit> {
         if self.step == Step::Switch {
             cluster.compare_hashes(&client).await?;
@@ -263,7 +263,7 @@ impl Order {
         }
     }
 
-    /// Asks the leader for the step. Returns what to report if no later survey shows the step as done.
+    /// Asks the leader to do the step. Returns the message to print if the step never shows as done.
     async fn attempt(&self, client: &Client, cluster: &Cluster) -> Result<String, Exit> {
         let leader = cluster.survey.leader.and_then(|id| cluster.client_of(client, id).ok());
         let asked = leader.unwrap_or_else(|| client.restarted());
@@ -314,7 +314,8 @@ fn may_pass(failure: &Failure) -> bool {
         Rejection::LearnerNotReady,
         Rejection::NotLeader,
         Rejection::TimeoutLeaderTransfer,
-        // etcd makes an id from the URLs and the second. A member that was just removed can have that id.
+        // etcd derives an id from the URLs and the time in seconds, so it can repeat the id of a
+        // member just removed.
         Rejection::MemberNotFound,
     ];
     matches!(failure.status.code(), Code::Unavailable | Code::DeadlineExceeded)

@@ -35,7 +35,6 @@ const CELL_MAX: usize = 48;
 /// A member's name or endpoint, and its report.
 type Report<'a> = (&'a str, Result<Value, Exit>);
 
-/// One table of the screen.
 struct Section {
     title: &'static str,
     /// The list in a report, and its field that orders the rows.
@@ -184,7 +183,7 @@ fn screen(reports: &[Report<'_>], limit: usize) -> String {
         .ok()
         .filter(|size| size.ws_row > 1 && size.ws_col > 1);
     let (height, width) = size.map_or((24, 80), |size| (size.ws_row.into(), size.ws_col.into()));
-    // A low terminal has no room for empty lines.
+    // Empty lines are dropped if the terminal has few rows.
     let fitted =
         |rows| lines(reports, rows).into_iter().filter(|line| height > 36 || !line.is_empty());
     let rows = (1..=if limit == 0 { 20 } else { limit.min(height) })

@@ -72,7 +72,6 @@ impl Preset {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     pub create: pb::WatchCreateRequest,
-    /// A program and its arguments.
     pub exec: Vec<Vec<u8>>,
 }
 
@@ -111,7 +110,6 @@ impl Plan {
     }
 }
 
-/// Shows the changes of all watches.
 struct Follower {
     watches: Watches,
     /// The program to run for each change, by the id of the watch.

@@ -1,15 +1,15 @@
-//! Sends the questions of the console to a member, over HTTP/1 at its endpoint.
+//! Sends the requests of the web console to a member, over HTTP/1 at its endpoint.
 //!
 //! Laws:
-//!  1. Questions go to one member until it fails, because each member has its own charts.
-//!     Then the next endpoint is asked. No question changes data, so a repetition does no harm.
-//!  2. The caller is the user who has logged in on the page, or else the one of the command. The
+//!  1. Requests go to one member until it fails, because each member has its own charts. Then the
+//!     next endpoint is asked. No request changes data, so a retry does no harm.
+//!  2. The caller is the user who has logged in on the web page, or else the command's user. The
 //!     command's password and token never reach the browser.
-//!  3. The question for the load of a certain member goes to that member. Its address comes from the
-//!     cluster, never from the page.
+//!  3. A request for the load of a certain member goes to that member. Its address comes from the
+//!     cluster, never from the web page.
 //!
 //! Worked example: the token of `--user root` has expired. The member answers with the status 401.
-//! The command logs in again and repeats the question, and the page notices nothing.
+//! The command logs in again and retries the request, and the web page notices nothing.
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -36,7 +36,6 @@ const CLUSTER_BYTES_MAX: usize = 4 << 20;
 const NO_CONSOLE: &str = "it has no console for this command: it is a peer port, etcd, a gRPC \
                           proxy, or an older release of Holdfast";
 
-/// The endpoints of the command, and its login.
 pub(super) struct Members {
     client: Client,
     routes: Vec<Route>,
@@ -59,7 +58,7 @@ impl Members {
         let answer = members.ask(&question).await.map_err(|status| failed(status.message()))?;
         match answer.status() {
             StatusCode::OK => Ok(members),
-            // The page will ask for a password.
+            // The web page will ask for a password.
             StatusCode::UNAUTHORIZED if members.login.borrow().is_none() => Ok(members),
             _ => match timeout(members.client.settings.time, reason(answer)).await {
                 Ok(why) => Err(failed(&why)),
@@ -78,7 +77,7 @@ impl Members {
         }
     }
 
-    /// Law 3.
+    /// Sends a request to the member with this id, at the address that the cluster lists (law 3).
     async fn ask_member(
         &self,
         id: &str,
@@ -105,7 +104,7 @@ impl Members {
         for url in settings.as_secure(urls.unwrap_or_default()) {
             let Ok(route) = settings.secure.page(&url) else { continue };
             why = match self.ask_in_time(&route, question).await {
-                // This status would end the login of the whole page.
+                // If the browser got this status, it would log the user out of the whole console.
                 Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
                     "it does not know this login".into()
                 }
@@ -164,7 +163,7 @@ impl Members {
         asked.unwrap_or_else(|_| Err(route.unreached(&ErrorKind::TimedOut.into())))
     }
 
-    /// Fails if another endpoint may do better.
+    /// Sends a request to one endpoint. Returns an error if another endpoint is worth trying.
     async fn ask_one(
         &self,
         route: &Route,
@@ -204,7 +203,7 @@ fn broken(error: &hyper::Error) -> io::Error {
     }
 }
 
-/// Why an endpoint has refused a question: the message in its JSON, or else the first line of its text.
+/// Why an endpoint has refused a request: the message in its JSON, or else the first line of its text.
 async fn reason(answer: Response<Incoming>) -> String {
     let status = answer.status();
     let body = http1::collect(answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();

@@ -83,7 +83,6 @@ impl Fields {
         self.add(name, go_notation::quote_bytes(value.as_ref()));
     }
 
-    /// The id of a member or a cluster.
     fn id(&mut self, name: &str, id: u64) {
         if self.hex { self.add(name, format!("{id:x}")) } else { self.add(name, id) }
     }

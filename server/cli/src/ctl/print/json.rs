@@ -128,7 +128,7 @@ fn op(answer: &pb::ResponseOp) -> Json {
     Object::default().add("Response", inner).into()
 }
 
-/// One answer of a watch stream. Its structure is the client's own, so it has every field.
+/// One answer of a watch stream. It is no protobuf message in etcdctl, so zero fields are printed, too.
 fn watch(answer: &pb::WatchResponse) -> Object {
     let events = match answer.events.as_slice() {
         [] => Json::Null,
@@ -194,7 +194,7 @@ fn changed(
         let object = new.into_iter().fold(object, |object, new| object.opt("member", new));
         return object.opt("members", members).into();
     }
-    // This structure is the client's own, so empty fields stay.
+    // This is no protobuf message in etcdctl, so empty fields are printed, too.
     let header = header.map_or(Json::Null, |of| hex_header(of).into());
     let object = Object::default().add("header", header);
     let object = new.into_iter().fold(object, |object, new| object.add("member", new));

@@ -1,6 +1,6 @@
 //! `get --decode`: replaces the Kubernetes objects in an answer with their YAML.
 //!
-//! Only the format simple has this. Programs read the other formats, and expect the stored bytes.
+//! Only `--write-out=simple` decodes. Programs read the other formats, and expect the stored bytes.
 
 use holdfast_client::exit::Exit;
 use holdfast_kubernetes::Secrets;
@@ -10,11 +10,10 @@ use super::{Format, Printer};
 use crate::ctl::complain;
 use crate::ctl::flags::Flags;
 
-/// How `get` decodes values.
 #[derive(Clone, Copy)]
 pub(crate) struct Decoding {
     secrets: Secrets,
-    /// Without keys between them, the objects need YAML's separator.
+    /// YAML's document separator if no keys are printed between the objects, otherwise empty.
     separator: &'static str,
 }
 

@@ -11,7 +11,6 @@ use prost::Message;
 
 use super::Answer;
 
-/// An answer's message, if it has one.
 pub fn bytes(answer: &Answer) -> Option<Vec<u8>> {
     Some(match answer {
         Answer::Get(answer) => answer.encode_to_vec(),
@@ -24,7 +23,7 @@ pub fn bytes(answer: &Answer) -> Option<Vec<u8>> {
         Answer::MoveLeader(_, _, answer) => answer.encode_to_vec(),
         Answer::Downgrade(_, answer) => answer.encode_to_vec(),
         Answer::Alarms(answer) => answer.encode_to_vec(),
-        // All of these messages are a header in field 1.
+        // These answers all have only a header, in field 1, so one message type can encode them all.
         Answer::Done(_, header) => pb::AuthRoleAddResponse { header: *header }.encode_to_vec(),
         Answer::Role(_, answer) => answer.encode_to_vec(),
         Answer::Roles(answer) => answer.encode_to_vec(),

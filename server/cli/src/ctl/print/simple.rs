@@ -68,7 +68,6 @@ pub fn text(answer: &Answer, printer: Printer) -> Vec<u8> {
     lines.out
 }
 
-/// The message about a lease that cannot be renewed any more.
 pub fn lost(id: i64) -> String {
     format!("lease {id:016x} expired or revoked.\n")
 }

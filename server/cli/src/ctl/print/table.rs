@@ -34,7 +34,6 @@ pub fn text(answer: &Answer) -> Option<String> {
     Some(draw(titles, &rows))
 }
 
-/// The members: id, status, name, peer and client addresses, learner or not.
 pub fn members(answer: &pb::MemberListResponse) -> Cells {
     let row = |member: &pb::Member| {
         vec![

@@ -7,10 +7,10 @@
 //! | `APPLIED_*` | the entries of the members' ConfigMap, if it exists |
 //! | `WANTED_*` | the entries that it is to get |
 //!
-//! These are no flags, because an upgrade of the chart may keep an older image.
+//! These are variables instead of flags, because an upgrade of the chart may keep an older image.
 //!
-//! Law: only `prepare` adds or removes members. It replaces the `prepare` of an interrupted command. The
-//! other hooks of that command may still run, with another goal.
+//! Law: only the hook `prepare` adds or removes members. A new `prepare` replaces that of an interrupted
+//! command. The other hooks of the interrupted command may still run, with an outdated goal.
 //!
 //! Worked example: a first installation has failed, and no member answers. `prepare` lets an upgrade with
 //! the same members pass.
@@ -22,12 +22,12 @@ pub enum Hook {
     Check,
 }
 
-/// What a hook knows before it has asked a member.
+/// The state of the Helm release, as a hook knows it before it asks a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
     /// No object of the release exists.
     Absent,
-    /// No hook has seen its cluster yet.
+    /// No hook has seen the release's cluster yet.
     Installing,
     /// The objects are the wanted ones, so each wanted member has a pod.
     Unchanged,

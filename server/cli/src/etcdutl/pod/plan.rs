@@ -58,7 +58,7 @@ impl Goal {
         let surplus = members.iter().filter(|member| !wanted.contains(member));
         let surplus = surplus.max_by_key(|it| (it.is_learner, !healthy.contains(&it.id), &it.name));
         let surplus = surplus.filter(|_| self.only != Some(Only::Add));
-        // `--max-learners` would refuse a new member beside this one.
+        // With this surplus learner in the list, `--max-learners` would refuse a new member.
         if let Some(learner) = surplus.filter(|member| member.is_learner) {
             return Step::Remove(learner);
         }

@@ -23,7 +23,7 @@ pub fn password(client: &Client) -> Result<String, &'static str> {
     }
 }
 
-/// Does the steps that are missing.
+/// Does those steps of enabling authentication that are still missing.
 pub async fn enable_auth(client: &Client, password: &str) -> Result<(), Failure> {
     if client.ask(&method::AUTH_STATUS, &pb::AuthStatusRequest {}).await?.enabled {
         return Ok(());

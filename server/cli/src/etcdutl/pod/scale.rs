@@ -2,8 +2,8 @@
 //!
 //! Laws:
 //!  1. Runs with the same goal may overlap. The cluster refuses the second of two equal changes.
-//!  2. A run never adds a member that it has seen in the list. Somebody with another goal has
-//!     removed that member, and its pod may be about to go.
+//!  2. A run never adds a member again that it has seen in the list. If such a member disappears,
+//!     somebody with another goal has removed it, and its pod may soon be deleted.
 //!
 //! Worked example: a run waits for the start of its learner d. `helm rollback` removes d. The run
 //! ends with an error.
@@ -79,7 +79,7 @@ pub fn run(flags: &Flags) -> Result<String, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|cause| format!("starting the event loop: {cause}"))?;
     let result = runtime.block_on(scale(flags));
-    // The system's resolver may still look up a name.
+    // Does not wait for the system's resolver, which may still be looking up a name.
     runtime.shutdown_background();
     Ok(result?)
 }

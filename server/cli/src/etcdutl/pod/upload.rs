@@ -36,7 +36,7 @@ impl Inbox {
         while !file.exists() {
             std::thread::sleep(PAUSE);
         }
-        // The end of the container would kill the upload before it has reported its success.
+        // Waits, because the end of this container would kill the upload before it reports its success.
         std::thread::sleep(8 * PAUSE);
         file
     }

@@ -1,9 +1,9 @@
 //! Asks a member whether a client may open a watch.
 //!
-//! The question is a transaction with the client's token, whose unused branch reads the watched range. A
-//! member checks the permissions of both branches, and runs only the empty one. So the question costs the
-//! same for a range of any size. Its answer is linearizable, and has the revision after which a watch of
-//! new events starts.
+//! The proxy sends a transaction with the client's token, whose unused branch reads the watched
+//! range. A member checks the permissions of both branches, and runs only the empty one. So the
+//! check costs the same for a range of any size. The answer is linearizable, and has the revision
+//! after which a watch of new events starts.
 //!
 //! Law: a member decides on each new watch, even if an equal watch is open.
 //!
@@ -64,7 +64,8 @@ impl Proxy {
         let metadata = metadata(&call::Metadata { require_leader: true, ..given.clone() })?;
         let (began, known) = (Instant::now(), self.watching.header().revision);
         loop {
-            // A frozen member must not hold up the watch. The limit grows, so that a slow one can answer.
+            // A frozen member must not delay the watch. The timeout grows, so that a slow member
+            // can still answer.
             let limit = ASK_EVERY + began.elapsed();
             match self.upstream.ask_within(limit, method, metadata.clone(), question.clone()).await
             {

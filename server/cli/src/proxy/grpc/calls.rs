@@ -10,7 +10,7 @@
 //! Laws:
 //!  1. If a client cancels its call, the call to the member is cancelled, too.
 //!  2. A client's token is sent with each of its calls. The proxy itself checks no permissions.
-//!  3. The messages that wait for a client, or come from it, are limited.
+//!  3. The queues of messages to and from a client are bounded.
 //!
 //! Worked example: a put arrives. Its task sends the same bytes to a member, and returns the bytes
 //! of the answer.
@@ -47,15 +47,13 @@ const INBOX_MAX: usize = 1 << 16;
 /// The most renewals of one client that can be under way.
 const RENEWALS_MAX: usize = 1024;
 
-/// The state that all calls share.
 pub struct Proxy {
-    /// Sends answers to the clients.
     pub streams: Rc<Streams>,
     pub upstream: Rc<Upstream>,
     pub space: Space,
     /// Answers to serializable reads, which can be reused.
     pub reads: RefCell<Reads>,
-    /// Watches, which share those of the proxy.
+    /// The watches of clients, which share the proxy's own watches.
     pub watching: Watching,
     /// Renewals of leases, which clients share.
     pub renewals: Rc<Renewals>,
@@ -66,7 +64,6 @@ pub struct Proxy {
     calls: RefCell<HashMap<StreamId, Open>>,
 }
 
-/// A call under way.
 struct Open {
     method: Method,
     task: AbortHandle,
@@ -77,9 +74,7 @@ struct Open {
     requires_leader: bool,
 }
 
-/// The events that a call's task waits for.
 pub(super) struct CallInput {
-    /// Further messages of the client.
     pub messages: mpsc::Receiver<Bytes>,
     /// Notifies the task when the client can take more answers.
     pub room: Rc<Notify>,
@@ -177,11 +172,10 @@ impl Proxy {
             Ok(None) => Reply::End { stream, status: status_of(&Status::ok("")) },
             Err(status) => Reply::End { stream, status: status_of(&status) },
         };
-        // The client may have gone.
+        // An error is ignored, because the client may have disconnected.
         let _: Taken = self.streams.reply(reply);
     }
 
-    /// Those of `streams` whose clients require a leader.
     pub(super) fn that_require_leader(
         &self,
         streams: impl IntoIterator<Item = StreamId>,
@@ -219,7 +213,6 @@ impl Proxy {
         }
     }
 
-    /// Passes a call to a member.
     async fn pass(&self, call: &Call, message: Bytes) -> Result<Bytes, Status> {
         let request = self.space.request(call.method, message)?;
         let metadata = metadata(&call.metadata)?;
@@ -244,7 +237,8 @@ impl Proxy {
         let mut answer = self.pass(call, call.message.clone()).await?;
         let mut header = header_of(&answer)?;
         if self.is_ordered && ask.serializable && header.revision < seen {
-            // This member lags behind another one, from which a client has read.
+            // This member is behind a revision that a client has seen, so the read is repeated as a
+            // linearizable one.
             ask.serializable = false;
             answer = self.pass(call, ask.encode_to_vec().into()).await?;
             header = header_of(&answer)?;
@@ -282,7 +276,7 @@ impl Proxy {
         answered
     }
 
-    /// Makes a call with many answers.
+    /// Forwards a call whose answer is a stream.
     async fn listen(&self, call: &Call, line: &CallInput) -> Result<(), Status> {
         let request = self.space.request(call.method, call.message.clone())?;
         let (path, metadata) = (call.method.path(), metadata(&call.metadata)?);
@@ -367,7 +361,7 @@ fn outdates_reads(method: Method) -> bool {
         || matches!(method, RoleDelete | RoleGrantPermission | RoleRevokePermission)
 }
 
-/// The metadata of a call to a member (law 2).
+/// The metadata of a call to a member, with the client's token (law 2).
 pub(super) fn metadata(given: &call::Metadata) -> Result<MetadataMap, Status> {
     let mut metadata = MetadataMap::new();
     if let Some(token) = &given.token {

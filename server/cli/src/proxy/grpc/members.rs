@@ -10,8 +10,8 @@
 //! side. Without the prefix, the list has only this proxy. Without `--advertise-client-url`,
 //! clients get the cluster's members instead.
 //!
-//! Worked example: two proxies have `--resolver-prefix=/proxies`, and both list both of them. One
-//! is killed, and disappears from the list when its lease expires.
+//! Worked example: two proxies have `--resolver-prefix=/proxies`, and each lists both. One is
+//! killed, and disappears from the list when its lease expires.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,20 +33,16 @@ use crate::ctl::client::Client;
 /// The pause between two attempts, as in etcd.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The list of proxies.
 pub struct Members {
     /// `--advertise-client-url`
     address: String,
-    /// This machine's name.
     host: String,
     /// The names of registered proxies, by their addresses.
     known: RefCell<BTreeMap<String, String>>,
 }
 
-/// The parameters for registering a proxy.
 #[derive(Clone, Debug)]
 pub struct Registration {
-    /// Makes the proxy's own calls.
     pub client: Client,
     /// `--resolver-prefix`, with the namespace in front.
     pub prefix: Vec<u8>,
@@ -83,7 +79,6 @@ impl Members {
         pb::MemberListResponse { header: Some(header), members }
     }
 
-    /// Keeps this proxy registered.
     pub async fn register(self: Rc<Members>, by: Registration) {
         loop {
             match self.enter(&by).await {
@@ -170,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn registrations_are_etcds() {
+    fn registrations_are_read_in_the_format_of_etcd() {
         let value = br#"{"Op":0,"Addr":"10.0.0.1:23790","Metadata":"{\"name\":\"ip-10-0-0-1\"}"}"#;
         assert_eq!(entry(value), Some(("10.0.0.1:23790".into(), "ip-10-0-0-1".into())));
         assert_eq!(entry(br#"{"Addr":"a:1","Metadata":7}"#), Some(("a:1".into(), String::new())));

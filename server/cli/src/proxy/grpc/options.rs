@@ -108,7 +108,6 @@ const IDLE: [(&str, &str); 2] = [
     ("experimental-enable-grpc-logging", "--debug shows what there is"),
 ];
 
-/// The flags, checked.
 pub struct Options {
     /// `--listen-addr`
     pub address: String,
@@ -373,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_without_an_effect_are_told_of() {
+    fn flags_without_an_effect_cause_a_warning() {
         assert!(parsed(&[]).expect("defaults fit").warnings.is_empty());
         let options = parsed(&["--enable-pprof", "--experimental-leasing-prefix=/l"]);
         let warnings = options.expect("they are taken").warnings;

@@ -1,14 +1,14 @@
-//! Serves the proxy's pages over HTTP: health and metrics, its own and the members'.
+//! Serves the proxy's HTTP endpoints: health and metrics, of the proxy and of the members.
 //!
 //! | path | answer |
 //! |---|---|
 //! | `/health`, `/proxy/health` | whether a member answers a read within a second |
-//! | `/metrics` | a member's page |
-//! | `/proxy/metrics` | the proxy's own |
+//! | `/metrics` | a member's metrics |
+//! | `/proxy/metrics` | the proxy's own metrics |
 //! | `/debug/pprof/` | profiles, at `--listen-addr` with `--enable-pprof` |
 //!
-//! Laws: (1) everything else is 404, as from etcd's proxy; (2) the proxy has no `--cors`, so no page of
-//! another origin may use a browser's client certificate.
+//! Laws: (1) everything else is 404, as from etcd's proxy; (2) the proxy has no `--cors`, so no web
+//! page of another origin may use a browser's client certificate.
 //!
 //! Worked example: without a reachable member, `/health` has the status 503 and
 //! `{"health":"false","reason":"GET ERROR:…"}`.
@@ -45,14 +45,14 @@ use super::admission::is_refusal;
 use super::calls::Proxy;
 use crate::ctl;
 
-/// The time limit for the head of a request, for a connection without a request, and for a client
-/// that reads nothing of an answer.
+/// The timeout for a request header, for an idle connection, and for a client that reads nothing of
+/// an answer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long a check of health may take (etcd's).
+/// The timeout of a health check, as in etcd.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// How long a member's page of metrics may take.
+/// The timeout for fetching a member's metrics.
 const FETCH: Duration = Duration::from_secs(10);
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -145,7 +145,7 @@ async fn health(proxy: &Proxy) -> Response<Body> {
     let asked = proxy.upstream.ask(Method::Range, &metadata, request.into());
     let failure = match timeout(CHECK, asked).await {
         Ok(Ok(_)) => None,
-        // A member that can refuse a permission, or a caller without a login, is healthy.
+        // A member that refuses the read for a missing permission or login is healthy.
         Ok(Err(status)) if is_refusal(status.code()) => None,
         Ok(Err(status)) => Some(status.message().to_owned()),
         Err(_) => Some("context deadline exceeded".to_owned()),
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_what_follows_the_head() {
+    fn body_of_returns_the_body_of_a_successful_http_response() {
         assert_eq!(body_of("HTTP/1.1 200 OK\r\na: b\r\n\r\nup 1\n"), Ok("up 1\n".to_owned()));
         let refused = body_of("HTTP/1.1 404 Not Found\r\n\r\nx").expect_err("it is none");
         assert_eq!(refused, "the member answers HTTP/1.1 404 Not Found");

@@ -1,8 +1,8 @@
 //! Caches the answers to serializable ranges for a second.
 //!
 //! Laws:
-//!  1. An answer is reused for at most [`AGE_MAX`] after its request was sent. So a serializable read is
-//!     like one from a member that lags by that time, in its keys and in its permissions.
+//!  1. An answer is reused for at most [`AGE_MAX`] after its request was sent. So the keys and
+//!     permissions that a serializable read sees are at most that much older.
 //!  2. A write through this proxy removes the answers for ranges that it changes. Any other call that can
 //!     change keys or permissions removes all answers.
 //!  3. Only callers with the same token share answers, because permissions were checked for that
@@ -30,7 +30,6 @@ const BYTES_MAX: usize = 64 << 20;
 /// The token of the caller, and the bytes of the request.
 pub type Question = (Option<String>, Bytes);
 
-/// One key, or a range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     from: Bytes,
@@ -39,7 +38,6 @@ pub struct Span {
 }
 
 impl Span {
-    /// Takes the key and the range end of a request.
     pub fn new(from: &Bytes, to: &Bytes) -> Span {
         Span { from: from.clone(), to: to.clone() }
     }
@@ -63,11 +61,10 @@ struct Kept {
     until: Instant,
 }
 
-/// The cached answers.
 #[derive(Default)]
 pub struct Reads {
     kept: HashMap<Question, Kept>,
-    /// The questions, oldest first. The answers to some may have been removed.
+    /// The cache keys, oldest first. Some of their answers may have been removed already.
     order: VecDeque<Question>,
     bytes: usize,
     /// The newest revision that was written through this proxy.
@@ -83,7 +80,7 @@ impl Reads {
         self.kept.len()
     }
 
-    /// The answer to a question, if it can be reused.
+    /// The cached answer, if it can be reused.
     pub fn find(&mut self, now: Instant, question: &Question) -> Option<Bytes> {
         let found = self.kept.get(question).filter(|kept| now < kept.until);
         let found = found.map(|kept| kept.answer.clone());
@@ -125,15 +122,15 @@ impl Reads {
         stale.iter().for_each(|question| self.remove(question));
     }
 
-    /// Removes all answers, and refuses those that are under way.
+    /// Removes all answers. Answers to requests that are still in flight will not be cached.
     pub fn clear(&mut self, now: Instant) {
         self.kept.clear();
         self.order.clear();
         (self.bytes, self.cleared) = (0, Some(now));
     }
 
-    /// Removes an answer, but leaves its question in `order`. If the same question is cached again,
-    /// the old place in `order` can make the new answer go a little early.
+    /// Removes an answer, but leaves its key in `order`. If the same key is cached again, the stale
+    /// entry in `order` can evict the new answer a little early.
     fn remove(&mut self, question: &Question) {
         if let Some(kept) = self.kept.remove(question) {
             self.bytes -= kept.answer.len() + question.1.len();
@@ -141,7 +138,6 @@ impl Reads {
     }
 }
 
-/// The keys that a transaction may write.
 pub fn written_by(txn: &pb::TxnRequest) -> Vec<Span> {
     let mut spans = Vec::new();
     for op in txn.success.iter().chain(&txn.failure) {
@@ -202,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_given_until_it_is_old_or_written_over() {
+    async fn a_cached_answer_is_served_until_it_expires_or_its_keys_are_written() {
         let (mut reads, now) = (Reads::default(), Instant::now());
         let all = || span("a", "\0");
         reads.keep(now, question("q"), all(), ("x".into(), 5));
@@ -223,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_kept_is_bounded() {
+    async fn the_cache_is_bounded_in_answers_and_bytes() {
         let (mut reads, now) = (Reads::default(), Instant::now());
         let large = Bytes::from(vec![0; BYTES_MAX / 20]);
         for number in 0..3 * ANSWERS_MAX as u64 {

@@ -1,8 +1,8 @@
-//! Renews leases. Clients that wait for a renewal of the same lease share one.
+//! Renews leases. Clients that wait for a renewal of the same lease share one request.
 //!
 //! Laws:
-//!  1. A client's answer comes from a request that was sent after the client has asked. So no client is
-//!     told that a lease exists which was revoked before its question.
+//!  1. A client's answer comes from a request that was sent after the client has asked. So a lease
+//!     that was revoked before the client asked is never reported as alive.
 //!  2. A renewal waits for the one before it, but at most [`WAIT_MAX`]. Further clients join it meanwhile.
 //!  3. Only callers with the same token share a renewal, and only if both or neither require a leader.
 //!  4. A renewal ends when no client waits for it.
@@ -100,8 +100,8 @@ mod tests {
 
     use super::*;
 
-    /// Clients that ask after these pauses, at a member that takes `delay` for each answer. Returns the
-    /// number of the request that has answered each client.
+    /// Runs clients that renew after these pauses, at a member that takes `delay_ms` for each
+    /// answer. Returns, for each client, the number of the request that has answered it.
     async fn requests_of(clients: &[(u64, Option<&str>)], delay_ms: u64) -> Vec<i64> {
         let (renewals, sent) = (Rc::new(Renewals::default()), Rc::new(Cell::new(0)));
         let (local, mut asked) = (LocalSet::new(), Vec::new());
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_shares_only_a_renewal_that_is_sent_after_its_question() {
+    async fn a_client_shares_only_a_renewal_that_is_sent_after_it_has_asked() {
         let clients = [(0, None), (10, None), (20, None), (30, Some("t")), (60, None), (900, None)];
         assert_eq!(requests_of(&clients, 50).await, [0, 2, 2, 1, 3, 4]);
     }

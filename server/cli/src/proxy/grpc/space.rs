@@ -1,7 +1,7 @@
 //! Implements `--namespace`: clients see only the keys below a prefix, and do not see the prefix.
 //!
-//! Requests get the prefix before their keys, and answers lose it. This includes the names of locks
-//! and elections, which are keys, too. etcd's proxy leaves those as they are.
+//! The prefix is added to the keys of requests, and removed from those of answers. This includes
+//! the names of locks and elections, which are keys, too. etcd's proxy does not change these names.
 //!
 //! [`super::watches`] works with keys without the prefix. Law: a range never reaches beyond the
 //! prefix.
@@ -21,7 +21,6 @@ use tonic::Status;
 
 use super::calls::read;
 
-/// The end of a range that goes to the end of all keys.
 const TO_THE_END: &[u8] = b"\0";
 
 /// A prefix of keys. If it is empty, messages stay as they are.
@@ -31,7 +30,6 @@ pub struct Space {
 }
 
 impl Space {
-    /// The keys below this prefix, which may be empty.
     pub fn new(prefix: &[u8]) -> Space {
         Space { prefix: prefix.to_vec() }
     }
@@ -284,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_changed_at_every_depth_and_back() {
+    fn the_prefix_is_added_and_removed_at_every_depth_of_a_transaction() {
         let space = Space::new(b"x");
         let op = |request| pb::RequestOp { request: Some(request) };
         let put = pb::PutRequest { key: "k".into(), ..Default::default() };

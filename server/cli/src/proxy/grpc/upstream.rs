@@ -7,8 +7,8 @@
 //!  1. A failed call that may have changed data is not repeated. A call that changes nothing, or
 //!     was certainly not sent, goes to another member.
 //!  2. If no member can be reached, a call waits at most [`PATIENCE`] for one.
-//!  3. A member that has missed the limit of [`Upstream::ask_within`] may be frozen. It gets calls only if no
-//!     other member can, until it answers again.
+//!  3. A member that has exceeded the timeout of [`Upstream::ask_within`] may be frozen. Until it
+//!     answers again, it gets calls only if no other member is available.
 //!
 //! Worked example: one of three members is killed. The reads that it has not answered go to another
 //! member. The proxy tries about once a second to connect to the killed one again.
@@ -56,12 +56,11 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The TLS settings.
     pub secure: Secure,
     /// How often to check that a connection is alive, and how long to wait for the answer; `None`
     /// for no checks.
     pub keepalive: Option<(Duration, Duration)>,
-    /// Whether to check even if there is no call.
+    /// Whether to send keepalive pings even if there is no call.
     pub keepalive_idle: bool,
     /// The largest request, in bytes.
     pub send_max: usize,
@@ -84,12 +83,11 @@ impl Drop for Line {
     }
 }
 
-/// The connections to the members.
 pub struct Upstream {
     options: Options,
     lines: RefCell<BTreeMap<String, Rc<Line>>>,
     turn: Cell<usize>,
-    /// Counts the connections that were made, which wakes the calls that wait for one.
+    /// Counts the connections that were made. Each change wakes the calls that wait for a connection.
     opened: Rc<watch::Sender<u64>>,
 }
 
@@ -106,12 +104,10 @@ impl Upstream {
         Ok(upstream)
     }
 
-    /// The endpoints in use.
     pub fn urls(&self) -> Vec<String> {
         self.lines.borrow().keys().cloned().collect()
     }
 
-    /// The TLS settings for the members.
     pub fn secure(&self) -> &Secure {
         &self.options.secure
     }
@@ -163,7 +159,7 @@ impl Upstream {
         Ok(line)
     }
 
-    /// The next open connection, in turn.
+    /// The next open connection, in round-robin order.
     ///
     /// # Errors
     /// No member could be reached in time.
@@ -216,7 +212,8 @@ impl Upstream {
         if !line.is_silent.replace(true) {
             let line = Rc::downgrade(&line);
             tokio::task::spawn_local(async move {
-                // An error ends the silence, too: the member has answered, or a new connection will be made.
+                // An error also clears `is_silent`: the member has answered, or a new connection
+                // will be made.
                 drop(link.ask(Method::Status.path(), MetadataMap::new(), Bytes::new()).await);
                 line.upgrade().inspect(|line| line.is_silent.set(false));
             });

@@ -15,8 +15,8 @@
 //!     lacks: the source starts at the watch's next revision or before, and has not delivered an
 //!     event of that revision or a later one. The source must not be behind the watch, because old
 //!     events would delay new ones.
-//!  3. No events are kept for a client that reads slowly. Its watches leave their sources. Once it
-//!     has read, they continue at the first revision that they lack.
+//!  3. No events are buffered for a slow client. Its watches leave their sources. When the client
+//!     has read its messages, its watches continue at the first revision that they lack.
 //!  4. A source without watches is closed.
 //!  5. A compaction ends only those watches of a source that lack events from before the compacted
 //!     revision.
@@ -39,7 +39,7 @@ use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::Event;
 use prost::Message;
 
-/// The properties that watches must have in common to share a source.
+/// The properties that watches must have in common to share a source (the proxy's watch at a member).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
     /// The token, whose permissions count.
@@ -56,9 +56,8 @@ pub struct SourceId(pub u64);
 
 #[derive(Debug)]
 pub enum Step {
-    /// Send a message to a client.
     Tell(StreamId, Payload),
-    /// Open a source at a member. [`Watches::restart`] returns its request.
+    /// Open a source (the proxy's watch at a member). [`Watches::restart`] returns its request.
     Open(SourceId),
     Close(SourceId),
     AskProgress(SourceId),
@@ -78,9 +77,9 @@ struct Source {
     kind: Rc<Kind>,
     /// The source delivers every event from this revision on.
     from: i64,
-    /// The revision of the newest event that it has delivered.
+    /// The revision of the newest event that the source has delivered.
     last: i64,
-    /// It has delivered every event up to this revision.
+    /// The source has delivered every event up to this revision.
     done: i64,
     /// The member's revision when it created the source's watch.
     goal: i64,
@@ -89,7 +88,7 @@ struct Source {
 }
 
 impl Source {
-    /// Whether it has delivered all events up to `goal`, so that all further events are new.
+    /// Whether the source has delivered all events up to `goal`, so that all further events are new.
     fn is_current(&self) -> bool {
         self.is_created && self.done >= self.goal
     }
@@ -98,22 +97,22 @@ impl Source {
 #[derive(Default)]
 struct Client {
     is_full: bool,
-    /// The newest known revision when the client asked for the progress of its watches. `None` if
-    /// no such question is open.
+    /// The newest known revision when the client sent its progress request. `None` if no such
+    /// request is open.
     asked: Option<i64>,
     next_id: i64,
     /// The watches that a member has ended. As at a member, they keep their ids until they are cancelled.
     ended: BTreeSet<i64>,
 }
 
-/// The watches of all clients, and their sources.
+/// The watches of all clients, and their sources (the proxy's watches at members).
 #[derive(Default)]
 pub struct Watches {
     clients: BTreeMap<StreamId, Client>,
     watches: BTreeMap<WatchId, Watch>,
     sources: BTreeMap<SourceId, Source>,
-    /// The sources of each kind. The first one that is current takes over the watches of the
-    /// others.
+    /// The sources of each kind. The first source that has caught up takes over the watches of the
+    /// other sources.
     kinds: BTreeMap<Rc<Kind>, Vec<SourceId>>,
     next_source: u64,
     /// The number of answers with events that members did not have to send, because the client
@@ -141,12 +140,11 @@ impl Watches {
         self.saved
     }
 
-    /// The header of the newest answer.
     pub fn header(&self) -> pb::ResponseHeader {
         self.header
     }
 
-    /// The calls whose watches share a source.
+    /// The calls that have a watch on this source.
     pub fn streams(&self, id: SourceId) -> BTreeSet<StreamId> {
         let watches = self.sources.get(&id).map(|source| &source.watches);
         watches.into_iter().flatten().map(|(stream, _)| *stream).collect()
@@ -160,8 +158,8 @@ impl Watches {
         }
     }
 
-    /// Records the header of a linearizable answer. `known` is the newest revision from before its request.
-    /// A lower revision shows that the cluster was restored from a backup.
+    /// Records the header of a linearizable answer. `known` is the newest revision that was known before
+    /// the request. A lower revision in the header shows that the cluster was restored from a backup.
     pub fn note_linearizable(&mut self, header: &pb::ResponseHeader, known: i64) {
         if header.revision < known {
             self.seen = 0;
@@ -210,7 +208,7 @@ impl Watches {
         }
     }
 
-    /// As at a member, a call without watches gets no answer.
+    /// Handles a client's progress request. As at a member, a call without watches gets no answer.
     pub fn ask_progress(&mut self, stream: StreamId) {
         if self.ids_of(stream).is_empty() {
             return;
@@ -221,13 +219,12 @@ impl Watches {
         self.answer_progress(stream);
     }
 
-    /// Whether a client has asked for progress, and was not answered yet.
     pub fn awaits_progress(&self, stream: StreamId) -> bool {
         self.clients.get(&stream).is_some_and(|client| client.asked.is_some())
     }
 
-    /// Asks the members again, for a client that waits for progress. They may have been behind the
-    /// last time, or the question was lost.
+    /// Repeats a client's progress request to the members. They may have been behind the last time,
+    /// or the request was lost.
     pub fn ask_again(&mut self, stream: StreamId) {
         if !self.awaits_progress(stream) {
             return;
@@ -237,7 +234,6 @@ impl Watches {
         self.steps.extend(sources.into_iter().map(Step::AskProgress));
     }
 
-    /// Removes a client that has gone, with its watches.
     pub fn leave(&mut self, stream: StreamId) {
         for id in self.ids_of(stream) {
             self.part(id);
@@ -246,7 +242,7 @@ impl Watches {
         self.clients.remove(&stream);
     }
 
-    /// Takes the watches of a slow client off their sources (law 3).
+    /// Detaches the watches of a slow client from their sources, so that no events pile up (law 3).
     pub fn fill(&mut self, stream: StreamId) {
         if let Some(client) = self.clients.get_mut(&stream) {
             client.is_full = true;
@@ -254,7 +250,7 @@ impl Watches {
         }
     }
 
-    /// Lets the watches of a slow client continue, because it has read.
+    /// Resumes the watches of a slow client that has read its messages.
     pub fn drain(&mut self, stream: StreamId) {
         let Some(client) = self.clients.get_mut(&stream) else { return };
         if std::mem::take(&mut client.is_full) {
@@ -262,8 +258,8 @@ impl Watches {
         }
     }
 
-    /// Lets a source begin with the first revision that one of its watches lacks, at its start and after
-    /// each break of its connection. Returns its token and its request.
+    /// Returns the token and the request for a source, at its start and after each reconnect. The
+    /// source begins at the first revision that one of its watches lacks.
     pub fn restart(&mut self, id: SourceId) -> Option<(Option<String>, pb::WatchCreateRequest)> {
         let source = self.sources.get_mut(&id)?;
         let watches = source.watches.iter().filter_map(|id| self.watches.get(id));
@@ -276,13 +272,13 @@ impl Watches {
         Some((source.kind.token.clone(), request))
     }
 
-    /// Whether a source only lets some watches catch up with the main source. The caller then asks
-    /// regularly for its progress.
+    /// Whether a source exists only until its watches have caught up with the main source. The
+    /// caller regularly sends progress requests for such a source.
     pub fn is_second(&self, id: SourceId) -> bool {
         self.sources.get(&id).is_some_and(|source| self.main(&source.kind) != Some(id))
     }
 
-    /// The main source of a kind, which takes over the watches of the others.
+    /// The main source of a kind, which takes over the watches of the other sources.
     fn main(&self, kind: &Rc<Kind>) -> Option<SourceId> {
         let is_current = |id: &SourceId| self.sources.get(id).is_some_and(Source::is_current);
         self.kinds.get(kind)?.iter().copied().find(is_current)
@@ -320,7 +316,7 @@ impl Watches {
         range.map(|(id, _)| *id).collect()
     }
 
-    /// Whether a watch may share a source (law 2).
+    /// Whether a source will still deliver all events that a watch lacks, and is not behind it (law 2).
     fn fits(watch: &Watch, source: &Source) -> bool {
         let is_behind = !source.is_current() && source.done + 1 < watch.next;
         source.from <= watch.next && source.last < watch.next && !is_behind
@@ -386,8 +382,8 @@ impl Watches {
         self.steps.push_back(Step::Close(id));
     }
 
-    /// Handles the message that a member has created a source's watch. It comes again after each
-    /// break of the connection.
+    /// Handles a member's confirmation that it has created a source's watch. Each reconnect brings
+    /// a new one.
     fn begin(&mut self, id: SourceId, revision: i64) {
         let Some(source) = self.sources.get_mut(&id) else { return };
         (source.is_created, source.goal) = (true, revision);
@@ -450,7 +446,7 @@ impl Watches {
         streams.into_iter().for_each(|stream| self.answer_progress(stream));
     }
 
-    /// Answers a client's question for progress, once all its watches are far enough.
+    /// Answers a client's progress request, once all its watches have caught up.
     fn answer_progress(&mut self, stream: StreamId) {
         let asked = self.clients.get(&stream).and_then(|client| client.asked);
         let Some(asked) = asked else { return };
@@ -492,8 +488,8 @@ impl Watches {
         }
     }
 
-    /// Ends the watches of a source that a member has refused or ended, except those that a
-    /// compaction does not affect (law 5), and those whose clients can continue (law 6).
+    /// Handles a source that a member has refused or cancelled. Its watches end, unless the compaction
+    /// does not affect them (law 5), or their clients can log in again and continue (law 6).
     fn end(&mut self, id: SourceId, why: &pb::WatchResponse) {
         let watches = self.sources.get(&id).map(|source| source.watches.clone());
         let watches = watches.unwrap_or_default();

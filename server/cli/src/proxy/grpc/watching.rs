@@ -2,8 +2,8 @@
 //! other.
 //!
 //! Laws:
-//!  1. If the connection of a source breaks, the source continues at another member, after the last
-//!     revision that it has delivered.
+//!  1. If the connection of a source (the proxy's watch at a member) breaks, the source continues
+//!     at another member, after the last revision that it has delivered.
 //!  2. If there is no leader for longer than an election takes, the watch calls of clients that
 //!     require a leader end. Other clients wait.
 //!  3. If the call of a source ends with a permanent error, the calls of its watches end with it.
@@ -40,21 +40,21 @@ use super::watches::{SourceId, Step, Watches};
 /// leader end.
 pub(super) const ELECTION_MAX: Duration = Duration::from_secs(5);
 
-/// The pause between two attempts to continue a source.
+/// The pause before a broken watch at a member is retried.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a source is asked for its progress, if its watches are to move to the main source, or
-/// if a client waits for the answer.
+/// The interval of progress requests to a member, while watches are catching up to share another
+/// watch, or while a client waits for the answer.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The most requests to a member that can wait to be sent.
 const ASKS_MAX: usize = 16;
 
-/// The message of a call that ends by law 4.
+/// The message of a call that ends because its token has become invalid (law 4).
 const LOGGED_OUT: &str =
     "the members no longer accept the token of this call: log in again, and continue the watches";
 
-/// The watches of clients, and the running sources.
+/// The watches of clients, and the proxy's running watches at members.
 #[derive(Default)]
 pub struct Watching {
     watches: RefCell<Watches>,
@@ -68,7 +68,6 @@ struct Source {
 }
 
 impl Watching {
-    /// The header of the newest answer.
     pub fn header(&self) -> pb::ResponseHeader {
         self.watches.borrow().header()
     }
@@ -81,7 +80,7 @@ impl Watching {
         self.watches.borrow_mut().note_linearizable(header, known);
     }
 
-    /// The number of clients' watches, and the number of sources.
+    /// The number of clients' watches, and the number of the proxy's watches at members.
     pub fn counts(&self) -> (usize, usize) {
         self.watches.borrow().counts()
     }
@@ -112,7 +111,6 @@ impl Drop for Leaves {
 }
 
 impl Proxy {
-    /// Serves a client's watch call.
     pub(super) async fn watch(
         self: &Rc<Proxy>,
         call: &Call,
@@ -159,17 +157,17 @@ impl Proxy {
         Ok(())
     }
 
-    /// Writes may have gone past the proxy. An empty transaction shows a member's revision, and needs no login.
+    /// Learns a member's revision, because writes may have bypassed the proxy. An empty transaction
+    /// needs no login.
     async fn ask_for_revision(&self) {
         let asked =
             self.upstream.ask_within(ASK_EVERY, Method::Txn, Default::default(), Bytes::new());
-        // Without an answer, the client gets an older revision, which is still true.
+        // Without an answer, the client gets an older revision, which is still correct.
         if let Ok(header) = asked.await.and_then(|answer| header_of(&answer)) {
             self.watching.note(&header);
         }
     }
 
-    /// Carries out the steps of [`Watches`].
     fn carry_out_steps(self: &Rc<Proxy>) {
         loop {
             let step = self.watching.watches.borrow_mut().step();
@@ -202,7 +200,7 @@ impl Proxy {
         }
     }
 
-    /// Runs a source until it is closed.
+    /// Runs one of the proxy's watches at a member until it is closed.
     async fn follow(self: Rc<Proxy>, id: SourceId) {
         let mut lost = Some(Instant::now());
         loop {
@@ -212,8 +210,8 @@ impl Proxy {
                 streams.into_iter().for_each(|stream| self.end(stream, Err(status.clone())));
                 return self.carry_out_steps();
             }
-            // The time counts from here, not from the last answer: a member may have been silent
-            // for hours before its connection broke.
+            // The time counts from the break, not from the last answer: a member may have had
+            // nothing to send for hours before its connection broke.
             if lost.get_or_insert_with(Instant::now).elapsed() > ELECTION_MAX {
                 let streams = self.watching.watches.borrow().streams(id);
                 for stream in self.that_require_leader(streams) {

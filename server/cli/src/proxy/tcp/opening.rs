@@ -1,4 +1,4 @@
-//! Begins a forwarded connection, and passes over a member that takes the connection but stays silent.
+//! Begins a forwarded connection, and skips a member that accepts the connection but stays silent.
 //!
 //! A member that serves no clients keeps its port open (`server/member/src/reception.rs`). A client that knows only
 //! the gateway would wait there for its whole timeout.
@@ -66,7 +66,8 @@ impl Gateway {
         Ok(member)
     }
 
-    /// Law 2. Returns the connection to the first other member that answers, and the bytes of its answer.
+    /// Sends the client's first bytes to all other members (law 2). Returns the connection to the
+    /// first member that answers, and the bytes of its answer.
     async fn ask_others(&self, chosen: &Member, opening: &[u8]) -> Option<(Socket, Vec<u8>)> {
         let is_other = |member: &&Member| !member.is_down.get() && !std::ptr::eq(*member, chosen);
         let ask = async |other: &Member| {
@@ -87,7 +88,8 @@ impl Gateway {
     }
 }
 
-/// The length of the opening, which is 0 for other protocols. `None` while bytes are missing.
+/// The length of the HTTP/2 preface or of the first TLS record; 0 for other protocols. `None` while
+/// bytes are missing.
 fn opening_length(said: &[u8]) -> Option<usize> {
     match sniff(said) {
         Sniffed::More => None,
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn an_opening_ends_before_any_request() {
+    fn the_opening_bytes_of_a_connection_contain_no_request() {
         assert_eq!(opening_length(&[&PREFACE[..], b"a call"].concat()), Some(PREFACE.len()));
         assert_eq!(opening_length(b"\x16\x03\x01\x00\x02hi and more"), Some(7));
         assert_eq!(opening_length(b"\x16\x03\x01\x00\x02h"), None);
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn later_bytes_do_not_change_an_opening() {
+    fn later_bytes_do_not_change_the_length_of_an_opening() {
         let rng = &mut Rng::new(1);
         for start in [&PREFACE[..], b"\x16\x03\x01\x00", b"GET", b""].repeat(200) {
             let mut said = start[..rng.below(start.len() as u64 + 1) as usize].to_vec();

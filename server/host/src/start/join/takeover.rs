@@ -1,12 +1,12 @@
-//! Finds out whether the cluster that a new member joins is one of etcd, or a mixed one.
+//! Finds out whether a new member joins a cluster of etcd, or a mixed one (being taken over from etcd).
 //!
 //! Laws:
 //!  1. A peer is asked with Holdfast's protocol first. A cluster that names its founders is not mixed.
 //!  2. A member that was added as a voter joins with a warning. It counts for the majority already, so the
 //!     cluster may have none until it runs.
 //!
-//! Worked example: e1 does not answer Holdfast's question. It serves `/downgrade/enabled`, which Holdfast
-//! does only in a mixed cluster. Its page `/members` has a learner with this member's URL.
+//! Worked example: e1 does not answer Holdfast's protocol. It serves `/downgrade/enabled`, which Holdfast
+//! does only in a mixed cluster. Its HTTP endpoint `/members` lists a learner with this member's URL.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// What a peer has shown of its cluster.
 enum Found {
     Holdfast,
-    /// The members, and the page `/version`.
+    /// The members, and the HTTP response from `/version`.
     Mixed(MemberList, Value),
 }
 
@@ -128,7 +128,8 @@ async fn examine(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Op
     if Release::parse(versions["etcdserver"].as_str()?)? >= Release::OLDEST {
         let members = listed(url, network).await?.members;
         let awaits_voter = members.iter().any(|it| !it.is_learner && it.client_urls.is_empty());
-        // The peer reads linearizably for this page. So its list then has every member that was added.
+        // This HTTP request makes the peer read linearizably. Afterwards its list has every member
+        // that was added.
         let patience = if awaits_voter { OPTIONAL_PATIENCE * 2 } else { PATIENCE };
         match get(url, "/downgrade/enabled", network, patience).await.map(|page| page.status()) {
             Some(status) if status.is_success() => {}

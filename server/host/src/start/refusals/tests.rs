@@ -1,4 +1,4 @@
-//! The table of causes and decisions: what a lone member meets at its start, and what follows from that.
+//! Tests a table of the causes for which a lone member's start is refused, and the decisions that follow.
 
 use std::io;
 use std::sync::Arc;
@@ -28,12 +28,11 @@ const NEW_ID: Decisions = Decisions { takes_new_id: true, ..NOTHING };
 const BOTH: Decisions = Decisions { asks_archive: true, takes_new_id: true };
 
 enum Cause {
-    /// The files whose names contain the text get a later format. Each has its checksum at the first
-    /// offset, its format at the second, and the checksum covers the range.
+    /// Gives a later format to the files whose names contain the text. The other fields are the
+    /// offset of the checksum, the offset of the format, and the range that the checksum covers.
     Newer(&'static str, usize, usize, std::ops::Range<usize>),
     Zeroed(&'static [&'static str]),
     OtherMember,
-    /// Each write fails with this number.
     Errno(i32),
 }
 

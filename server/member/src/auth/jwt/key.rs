@@ -10,7 +10,6 @@ use holdfast_tls::pem::Blocks;
 
 use super::Method;
 
-/// A key for one signing method.
 pub(super) enum Key {
     Shared(Box<hmac::Key>),
     Pair { scheme: Scheme, public: PublicKey, private: Option<PrivateKey> },

@@ -46,7 +46,7 @@ fn signer(method: &str) -> Signer {
 const NOW: u64 = 1_800_000_000;
 
 #[test]
-fn etcds_tokens_are_believed() {
+fn tokens_signed_by_etcd_are_accepted() {
     let mut seen = 0;
     for line in TOKENS.lines() {
         let (method, token) = line.split_once(' ').expect("a method and its token");
@@ -71,7 +71,7 @@ fn a_salt_may_have_any_length() {
 }
 
 #[test]
-fn every_method_signs_what_it_verifies_and_nothing_else() {
+fn every_method_verifies_its_own_tokens_and_no_others() {
     for (method, _) in Method::NAMES {
         let signer = signer(method);
         let claims = signer.claims("bob", 7, NOW);
@@ -106,7 +106,7 @@ fn a_public_key_alone_verifies() {
 }
 
 #[test]
-fn keys_come_in_several_wrappings() {
+fn keys_are_read_from_pkcs1_pkcs8_and_certificates() {
     for (method, public, private) in [
         ("RS256", &b""[..], &file!("rsa.pkcs1.pem")[..]),
         ("RS256", file!("rsa.crt.pem"), file!("rsa.pem")),
@@ -143,7 +143,7 @@ fn the_white_space_of_a_key_does_not_matter() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn missing_or_unfit_keys_and_unknown_methods_are_refused() {
     let refusal = |method: &str, public: &[u8], private: &[u8]| {
         Signer::new(&options(method), public, private).map(|_| ()).expect_err(method)
     };
@@ -168,7 +168,7 @@ fn what_does_not_fit_is_refused() {
 }
 
 #[test]
-fn claims_of_others_are_read_carefully() {
+fn unusual_claims_from_other_signers_are_validated() {
     let sign = |body: &str| {
         let head = BASE64.encode(r#"{"alg":"HS256","typ":"JWT"}"#);
         let signed = format!("{head}.{}", BASE64.encode(body));
@@ -196,7 +196,7 @@ fn claims_of_others_are_read_carefully() {
 }
 
 #[test]
-fn hostile_pem_is_no_key() {
+fn truncated_pem_is_refused_and_damaged_pem_causes_no_panic() {
     let mut cut = file!("rsa.pem").to_vec();
     // The last byte is a line break that may be missing.
     for len in 0..cut.len() - 1 {

@@ -1,8 +1,9 @@
-//! The order in which the vault's thread does its work, so that a flood of logins delays few others.
+//! The order in which the password thread does its jobs, so that a flood of logins barely delays
+//! other users.
 //!
 //! Laws:
-//!  1. Users take turns. A user's logins are those with the same stored hash. New passwords and
-//!     signatures each count as one more user.
+//!  1. Users are served round-robin. Logins with the same stored hash belong to one user. All new
+//!     passwords count as one more user, and so do all signatures.
 //!  2. Logins with the same user and password that wait at the same time share one comparison. No
 //!     result is kept for later logins, and each different password costs a whole comparison.
 //!
@@ -22,8 +23,8 @@ use super::{Done, Work};
 const SIGNATURE_COST: u64 = 1;
 const HASH_COST: u64 = 50;
 
-/// Identifies the work whose result several numbers can share. A login's key is a digest, so that the
-/// time of a search says nothing about other passwords.
+/// Identifies a job whose result several requests can share. A login's key is a digest, so that the
+/// time of a lookup reveals nothing about other passwords.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Own(u64),
@@ -37,16 +38,15 @@ enum User {
     WithHash(Bytes),
 }
 
-/// The work that has arrived and is not done.
 #[derive(Default)]
 pub(super) struct Backlog {
     queue: FairQueue<User, (), (Key, Work)>,
-    /// The numbers that wait for each piece of work.
+    /// The numbers of the requests that wait for each job.
     numbers: BTreeMap<Key, Vec<u64>>,
 }
 
 impl Backlog {
-    /// Does the next piece of work that is still wanted, and returns its results. `None` if there is none.
+    /// Does the next job that is still wanted, and returns its results. `None` if there is none.
     pub fn work(
         &mut self,
         orders: &Receiver<(u64, Work)>,
@@ -101,7 +101,7 @@ mod tests {
         Work::Verify { password: password.into(), hash: hash(&"right".into(), 4, [user; 16]) }
     }
 
-    /// The numbers that each piece of work answers, with the verdict.
+    /// For each job, the numbers of the requests that it answers, with the verdict.
     fn rounds(logins: Vec<Work>, is_wanted: fn(&u64) -> bool) -> Vec<Vec<(u64, bool)>> {
         let (sender, orders) = channel();
         (0..).zip(logins).for_each(|order| sender.send(order).expect("the receiver is there"));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_does_not_wait_for_the_guesses_at_another() {
+    fn password_guesses_for_one_user_do_not_delay_another_user() {
         let mut logins: Vec<Work> = (0..10).map(|guess| login(1, &guess.to_string())).collect();
         logins.push(login(2, "right"));
         assert_eq!(rounds(logins, |_| true)[1], [(10, true)]);

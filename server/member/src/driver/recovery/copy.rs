@@ -5,11 +5,11 @@
 //! Laws:
 //!  1. Without evidence of a copy nothing happens here, and a loss is repaired or refused
 //!     ([`damaged`](super::damaged)). The operator's `--accept-copy` counts as evidence.
-//!  2. The member keeps the highest term and vote of any file. The latest entry that any file names becomes
-//!     its virtual tail.
-//!  3. Only the only voter gives that tail up here. In a cluster, all voters must report a copy first
+//!  2. The member keeps the highest term and vote of any file. The latest entry that any file names
+//!     becomes its *virtual tail*: the last entry that it may have acknowledged and lost.
+//!  3. Only a sole voter gives that tail up here. In a cluster, all voters must report a copy first
 //!     (`core/src/node/repair/log.rs`).
-//!  4. If the files name entries that the new log lacks, they are kept aside before any of them is removed.
+//!  4. If the files name entries that the new log lacks, the files are kept aside before any is removed.
 //!
 //! Worked example: the backup ends with 25@2, and a leftover segment has 60@3 to 70@3. A lone member keeps
 //! the files in `leftover.<id>`, and starts in term 3 with a log that ends at 25@2.
@@ -25,23 +25,22 @@ use super::damaged::{Opening, changes_of_members};
 
 const STARTING: &str = "cannot start from this copy";
 
-/// What the flags say about a copy.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CopyFlags {
     /// `--accept-copy`.
     pub token: Option<u32>,
-    /// An archive may have the values that the copy lacks.
+    /// Whether the member has an archive, which may have the values that the copy lacks.
     pub archives: bool,
 }
 
-/// What the files are known to be.
+/// The kind of copy that the files are known to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evidence {
-    /// A backup among later files. Its log must reach the batch that its witness names.
+    /// A backup that was unpacked over later files. Its log must reach the batch that its `wal/end` names.
     PutBack,
-    /// The copy of a running member, which may lack that batch.
+    /// The copy of a running member. Its log may lack the batch that its `wal/end` names.
     Running,
-    /// Whatever `--accept-copy` has named.
+    /// A copy that the operator has confirmed with `--accept-copy`.
     Accepted,
 }
 
@@ -94,7 +93,8 @@ impl Opening<'_> {
         Ok(note(last, tail, aside))
     }
 
-    /// Law 1. Each start asks, so the states are read only if something speaks for a copy.
+    /// Looks for evidence of a copy (law 1). This runs at each start, so the states are read only
+    /// if a copy is plausible.
     fn evidence(
         &self,
         log: &CopiedLog<'_>,
@@ -134,7 +134,7 @@ impl Opening<'_> {
         Ok(Some(RecoveryNote::Copy { last, tail: left.tail, aside: Some("leftover.*".into()) }))
     }
 
-    /// Goes back to a state that has all its files. Without one, only a peer or an archive can help.
+    /// Falls back to a state that has all its files. Without one, only a peer or an archive can help.
     fn complete_state(
         &mut self,
         states: &mut CopiedStates,
@@ -154,7 +154,8 @@ impl Opening<'_> {
         Err(Fault::of(FaultKind::IncompleteCopy, STARTING, file.to_string(), cause))
     }
 
-    /// Law 3. Entries that the original has lost before it was copied stay a loss.
+    /// Drops the record of lost entries for a sole voter or a forced start (law 3). Entries that
+    /// the original had lost before it was copied still count as lost.
     fn with_tail(&self, mut left: Salvage, states: &CopiedStates) -> Result<Salvage, Fault> {
         let earlier = self.earlier_loss(states.checkpoint().at, left.hard_state.term)?;
         left.is_copy = earlier.as_ref().is_none_or(|earlier| earlier.is_copy);
@@ -167,7 +168,7 @@ impl Opening<'_> {
         Ok(left)
     }
 
-    /// `data/peers` may be of a later time than the log, and then shows members that were added since.
+    /// `data/peers` may be newer than the log, and then shows members that were added since.
     fn is_only_voter(&self, left: &Salvage, states: &CopiedStates) -> bool {
         let checkpoint = states.checkpoint();
         let (mut voters, mut learners) = (checkpoint.voters.clone(), checkpoint.learners.clone());
@@ -184,7 +185,7 @@ impl Opening<'_> {
         voters == [self.log.0.member] && known.births.keys().all(|id| learners.contains(id))
     }
 
-    /// Adds the way out for a copy to the refusal of a log (law 1).
+    /// Adds the advice to use `--accept-copy` to the refusal of a log (law 1).
     pub(super) fn offer_to_accept(&self, mut fault: Fault) -> Fault {
         if let Some(log) = CopiedLog::find(&**self.disk, self.log.0) {
             fault.cause += &format!(
@@ -198,7 +199,8 @@ impl Opening<'_> {
     }
 }
 
-/// Law 4. A repeated start finds the same name for the folder, and a later rollback another one.
+/// Keeps the leftover files in a folder (law 4). A repeated start derives the same name for the
+/// folder, and a later rollback another name.
 fn keep_aside(
     opening: &Opening<'_>,
     log: &CopiedLog<'_>,

@@ -26,7 +26,7 @@ use holdfast_storage::wal::{
     RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions, salvage,
 };
 
-/// Ends the refusal of a member that has lost both copies of its term and vote.
+/// The last sentence of the error for a member that has lost both copies of its term and vote.
 const VOTE_IS_LOST: &str = "No file shows the member's last term and vote for certain";
 
 /// The start of a member that has data.
@@ -120,8 +120,8 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// The virtual tail that a leader has named to an earlier run, if the log still ends before it.
-    /// A forced start gives it up.
+    /// The virtual tail (last lost entry) that a leader has named to an earlier run, if the log
+    /// still ends before it. A forced start gives it up.
     fn named_tail(&self, last: Position, term: Term) -> Result<Option<Position>, Fault> {
         let Some(file) = self.find(Salvage::named_tail_file()) else { return Ok(None) };
         let saved = Salvage::load(&**self.disk, file, Position::default())?;
@@ -136,8 +136,8 @@ impl Opening<'_> {
         Ok(tail)
     }
 
-    /// Makes a new log of what is left. `fault` is the refusal of the old log; without one, the
-    /// entries that an earlier start has lost are given up (law 3).
+    /// Makes a new log from the remains of the old one. `fault` says why the old log was refused. Without
+    /// a fault, the entries that an earlier start has reported as lost are given up (law 3).
     fn replace_log(
         &mut self,
         fault: Option<Fault>,
@@ -151,7 +151,7 @@ impl Opening<'_> {
             let cause = format!("{}. {VOTE_IS_LOST}", fault.cause);
             return Err(self.offer_to_accept(Fault { kind: FaultKind::LostVote, cause, ..fault }));
         }
-        // The first checkpoint of a member that has joined etcd lists nobody.
+        // The first checkpoint of a member that has joined a cluster of etcd lists no voters.
         let has_joined = checkpoint.voters.is_empty();
         let can_refill = || !self.is_forced && (has_joined || self.has_peers(checkpoint, birth));
         let Some(mut left) = left.filter(|left| left.tail.is_none() || can_refill()) else {
@@ -192,7 +192,7 @@ impl Opening<'_> {
 
     fn rebuild(&mut self, left: &Salvage, after: Position) -> Result<(), Fault> {
         let failed = |error| Fault::disk("cannot replace the damaged log", "data", error);
-        // `left` includes all that this file has.
+        // The file can be removed, because `left` includes all its content.
         self.disk.perform(DiskOp::Remove { file: Salvage::file() }).map_err(failed)?;
         left.rebuild(&**self.disk, self.log, after)?;
         self.list_files()
@@ -203,7 +203,7 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// The virtual tail and the fragments that a rebuild of the log has left.
+    /// The last lost entry and the fragments that an earlier rebuild of the log has saved.
     pub(super) fn earlier_loss(
         &self,
         after: Position,
@@ -242,7 +242,7 @@ impl Opening<'_> {
         self.files.iter().find(|(file, _)| *file == name)
     }
 
-    /// Law 2: whether each file can be opened, or fails as a damaged one does.
+    /// Whether each file can be opened, or fails with an error that indicates damage (law 2).
     pub(super) fn may_be_damage(&self) -> bool {
         let opens = |(file, _): &(FileName, u64)| {
             !file.is_own()
@@ -283,7 +283,8 @@ mod tests {
     fn a_log_with_losses_continues_a_state_only_with_a_known_end_and_the_next_entry() {
         let at = |index| Position::new(index, 5);
         let entry = |index| Entry { at: at(index), kind: EntryKind::Normal, data: "a".into() };
-        // The log's term, its lost end, its entry, and its fragment with the term before that.
+        // The columns: the log's term, its last lost entry, its intact entry, a fragment (index and
+        // previous term), and the expected result.
         for case @ (term, tail, whole, loose, is_continued) in [
             (5, None, None, None, true),
             (6, None, None, None, true),

@@ -1,9 +1,9 @@
-//! The mark of a data directory that is an old copy of the only voter's.
+//! The file that marks a data directory as an outdated copy of a sole voter's directory.
 //!
 //! Without the mark, the member would serve clients after each start until a peer contacts it.
 //!
-//! Law: the name of the file is the mark, so that a full disk does not prevent it. The text in the
-//! file only repeats the reason.
+//! Law: the existence of the file is the mark, so that a full disk does not prevent it. The text in
+//! the file only repeats the reason.
 //!
 //! Worked example: n1 halts because n2 has a later list of members, and writes `data/old-copy`.
 //! Each further start ends with the same message, until one has `--force-new-cluster`.

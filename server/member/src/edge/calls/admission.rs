@@ -9,8 +9,8 @@
 //!  1. A write goes at once if the window has room and no write waits.
 //!  2. Otherwise it still goes at once if no write of its [`Flow`] waits, and it fits into the
 //!     *reserve*. A flow and a connection may each use only a part of the reserve.
-//!  3. Waiting writes go when the window has room. Connections get equal shares of the cost, and the
-//!     flows of a connection equal parts of its share.
+//!  3. Waiting writes go when the window has room. Connections get equal shares of the cost, and
+//!     the flows of a connection get equal parts of its share.
 //!  4. The window is closed while a checkpoint is being written and half of the memory for unsaved
 //!     records is used. So a flood stops before the node must hold back every write
 //!     (`core/src/node/checkpoints/unsaved.rs`). The window opens again after a quarter of the request
@@ -19,10 +19,10 @@
 //!     which to wait. A refused write was never proposed.
 //!  6. A write that has no answer after an election timeout no longer counts as in flight. It may be
 //!     lost, and must not block the window until its request times out.
-//!  7. The window has a quarter of its size while a flood waits and another flow has lately used the
-//!     reserve. The flood loses some of its rate, and the other flow waits less.
-//!  8. No write goes while the node has half of the requests that it may have. The other half stays free
-//!     for renewals.
+//!  7. The window shrinks to a quarter while a flood of writes waits and another flow has recently
+//!     used the reserve. The flood loses some throughput, and the other flow waits less.
+//!  8. No write goes while the node has half of its maximum of pending requests. The other half
+//!     stays free for lease renewals.
 //!
 //! Lease renewals, reads, alarms and the calls of operators never wait here. Neither does the write
 //! that cleans up after a cancelled or failed Lock or Campaign call.
@@ -53,16 +53,18 @@ pub(super) use flow::cost;
 pub use memory::WriteMemory;
 use memory::{Holdings, WaitingMemory};
 
-/// The least size of the window: some 800 small puts, or two of the largest.
+/// The smallest limit on the cost of the writes in flight: some 800 small puts, or two of the largest.
 const WINDOW: u64 = 1 << 20;
-/// The window grows by [`WINDOW`] for each such time that a single write takes, up to the factor.
+/// The window grows by [`WINDOW`] for each `ROUND_TRIP` that a single write takes, up to
+/// `WINDOW_FACTOR_MAX` times.
 const ROUND_TRIP: Duration = Duration::from_millis(5);
 const WINDOW_FACTOR_MAX: u64 = 4;
-/// The memory of waiting writes from which on they are a flood, and how long a write that has used the
-/// reserve keeps the window small (law 7).
+/// Waiting writes count as a flood from this many bytes on. `NARROW_TIME` is how long the window
+/// stays small after a write has used the reserve (law 7).
 const FLOOD_BYTES: u64 = 2 << 20;
 const NARROW_TIME: Duration = Duration::from_secs(2);
-/// The reserve, and the parts of it that one connection and one flow may use.
+/// The capacity beyond the window for flows without waiting writes, and the shares of one
+/// connection and one flow.
 const RESERVE: u64 = 1 << 20;
 const CONNECTION_RESERVE: u64 = RESERVE / 4;
 const FLOW_RESERVE: u64 = RESERVE / 16;
@@ -93,7 +95,7 @@ pub(super) enum Decision {
     Refuse,
 }
 
-/// What a write in flight uses.
+/// The capacity that a write in flight occupies.
 #[derive(Debug)]
 pub(super) struct Charge {
     cost: u64,
@@ -108,7 +110,6 @@ struct Waiting {
     write: Write,
 }
 
-/// The writes of an edge that wait or are in flight.
 pub(super) struct Admission {
     waiting: FairQueue<ConnectionId, Flow, Waiting>,
     tickets: BTreeMap<StreamId, Ticket>,
@@ -120,12 +121,12 @@ pub(super) struct Admission {
     reserve: Holdings,
     /// Whether the write in flight is small, and has been the only one since it was sent.
     is_alone: bool,
-    /// The time that such writes take, if one was measured.
+    /// The latency of a small write that is alone in flight, if one was measured.
     round_trip: Option<Duration>,
     /// Since when a checkpoint is late, and whether the window is closed for it (law 4).
     late_since: Option<Instant>,
     is_closed: bool,
-    /// Until when the window is small beside a flood (law 7).
+    /// Until when a flood gets a smaller window, because another flow is active (law 7).
     narrow_until: Option<Instant>,
     /// Whether the node has too many requests (law 8).
     is_node_full: bool,
@@ -159,7 +160,7 @@ impl Admission {
         }
     }
 
-    /// Takes a new write (laws 1, 2 and 5).
+    /// Decides whether a new write is sent, waits or is refused (laws 1, 2 and 5).
     pub fn decide(&mut self, now: Instant, write: Write) -> Decision {
         let cost = write.cost;
         if self.has_room() && self.waiting.is_empty() {
@@ -195,7 +196,7 @@ impl Admission {
         Some((write, charge))
     }
 
-    /// A write has become the request with this number.
+    /// Notes that a write was sent as the request with this number.
     pub fn sent(&mut self, number: u64, charge: Charge) {
         self.is_alone = self.in_flight.is_empty() && charge.cost <= FLOW_RESERVE;
         if charge.reserved_by.is_none() {
@@ -204,7 +205,7 @@ impl Admission {
         self.in_flight.push(number, charge);
     }
 
-    /// A request has its answer, or was given up. It need not be a write.
+    /// Notes that a request was answered or given up. The request need not be a write.
     pub fn ended(&mut self, now: Instant, number: u64, has_succeeded: bool) {
         let Some(Charge { cost, since, reserved_by }) = self.in_flight.remove(number) else {
             return;
@@ -240,7 +241,6 @@ impl Admission {
         Some(self.left(waiting).call)
     }
 
-    /// Drops the waiting writes of cancelled calls.
     pub fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
         for call in cancelled {
             let ticket = self.tickets.get(call);
@@ -250,7 +250,7 @@ impl Admission {
         }
     }
 
-    /// When a waiting write can go, or must be refused, without an answer of the driver.
+    /// The next time at which a waiting write can go, or must be refused, if the driver answers nothing.
     pub fn deadline(&self) -> Instant {
         match self.waiting.oldest() {
             None => Instant::NEVER,
@@ -318,5 +318,5 @@ impl Admission {
     }
 }
 
-/// Each measurement can raise the round trip by an eighth and this time.
+/// Each measurement can raise the estimated round trip by at most an eighth, plus this time.
 const STEP: Duration = Duration::from_micros(100);

@@ -34,7 +34,6 @@ impl Answers {
         self.0.len()
     }
 
-    /// Drops the answers of cancelled calls.
     pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
         self.0.retain(|(call, _)| !cancelled.contains(call));
     }

@@ -1,5 +1,4 @@
-//! Continues the calls that wait: after a reply of the driver, a new state, a job of the vault, or
-//! a deadline.
+//! Continues the calls that wait: after a reply of the driver, a new state, a password job, or a deadline.
 //!
 //! Law: this handler never sees a cancelled call. Its constructor removes them, and the rest of the
 //! edge has no other way to take a call out of its state.
@@ -29,13 +28,12 @@ use crate::edge::reads::{PendingRead, Read, Source};
 use crate::edge::watches::Watches;
 use crate::edge::work::Lease;
 
-/// The handler of waiting calls.
 pub(in crate::edge) struct Continuation<'a> {
     /// Puts a call into its next state.
     intake: Intake<'a>,
     /// Takes the watch requests that have waited for their tokens.
     watches: &'a mut Watches,
-    /// These two take the replies to their own requests.
+    /// The compactor and the inspection take the replies to their own requests.
     compactor: &'a mut AutoCompactor,
     inspection: &'a mut Inspection,
 }
@@ -52,8 +50,8 @@ impl<'a> Continuation<'a> {
         Continuation { intake, watches, compactor, inspection }
     }
 
-    /// Sends the deferred requests and the writes whose turn has come, continues the calls whose jobs
-    /// the vault has done, and asks one read index for all gathered reads.
+    /// Sends the deferred requests and the admitted writes, continues the calls whose password jobs
+    /// are done, and asks one read index for all gathered reads.
     pub fn flush(&mut self, inbox: &mut Vec<DriverInput>) {
         let intake = &mut self.intake;
         intake.calls.requests.send_deferred(inbox);
@@ -189,7 +187,8 @@ impl<'a> Continuation<'a> {
         }
     }
 
-    /// Begins a call whose token is assigned, or was not assigned in time.
+    /// Begins a call that has waited for the log entry of its token, whether the entry came or the
+    /// wait timed out.
     fn dispatch(&mut self, unidentified: Unidentified) {
         let intake = &mut self.intake;
         match unidentified {

@@ -1,4 +1,4 @@
-//! Puts a new call into its first state: a request to the driver, a read, a job for the vault, or a
+//! Puts a new call into its first state: a request to the driver, a read, a password job, or a
 //! wait. A call that needs none of these is answered at once.
 //!
 //! This handler enforces the bounds on the number of calls (law 4 of the edge).
@@ -31,13 +31,12 @@ use crate::edge::reads::{PendingRead, Read};
 use crate::edge::state::MemberState;
 use crate::edge::{Arrival, CallQuery, EdgeConfig, maintenance};
 
-/// The handler of new calls.
 pub(in crate::edge) struct Intake<'a> {
     pub config: &'a EdgeConfig,
     pub state: &'a MemberState,
     pub access: &'a mut Access,
     pub calls: &'a mut Calls,
-    /// A call that has waited before has the default connection.
+    /// How the query has arrived. A call that has waited before has the default connection.
     pub arrival: Arrival,
 }
 
@@ -152,12 +151,14 @@ impl Intake<'_> {
     fn is_always_served(&mut self, query: &Query, by: &Credential) -> bool {
         let offers_rescue = self.state.status().offers_rescue;
         match query {
-            // The liveness probe reads, too. Its failure would end the process.
+            // The liveness probe reads with this credential. If the probe failed, the process would
+            // be ended.
             _ if *by == Credential::System => true,
             Query::Status => true,
-            // This query checks the permission for a snapshot.
+            // The Snapshot call uses this query to check its permission.
             Query::Defragment => offers_rescue,
-            // Other users must try another member, because this one may not know their passwords.
+            // Only admins may log in. Other users must try another member, because their passwords
+            // may be outdated here.
             Query::Auth(AuthQuery::Authenticate { name, .. }) => {
                 offers_rescue && self.access.is_admin(self.state.snapshot(), name)
             }
@@ -165,7 +166,6 @@ impl Intake<'_> {
         }
     }
 
-    /// Takes a call of the Auth service.
     fn dispatch_auth(&mut self, caller: Caller, query: AuthQuery, inbox: &mut Vec<DriverInput>) {
         match query {
             AuthQuery::Op(op) => self.write(caller, Op::Auth(op), inbox),
@@ -186,8 +186,8 @@ impl Intake<'_> {
         }
     }
 
-    /// Passes a write to the driver, now or in its turn. The caller's permission is checked when the
-    /// write is applied.
+    /// Passes a write to the driver, now or when it is admitted. The caller's permission is checked
+    /// when the write is applied.
     pub(super) fn write(&mut self, caller: Caller, op: Op, inbox: &mut Vec<DriverInput>) {
         let Caller { call, by } = caller;
         let Some(cost) = admission::cost(&op, self.state.snapshot()) else {
@@ -230,7 +230,8 @@ impl Intake<'_> {
         ask: Ask,
         inbox: &mut Vec<DriverInput>,
     ) {
-        // A renewal adds no read, and a flood of reads must not end a lease.
+        // A renewal is exempt from the bound on reads, because a flood of reads must not let a
+        // lease expire.
         let may_read = !matches!(ask, Ask::LeaseKeepAlive { .. });
         match self.identify_if_room(by, may_read, inbox) {
             Ok(identity) => self.calls.requests.send(identity, ask, purpose, inbox),
@@ -238,7 +239,7 @@ impl Intake<'_> {
         }
     }
 
-    /// Identifies the caller of a new request to the driver, unless there are too many.
+    /// Identifies the caller of a new request to the driver. Refuses the call if too many are open.
     fn identify_if_room(
         &mut self,
         by: &Credential,
@@ -304,7 +305,8 @@ impl Intake<'_> {
         }
     }
 
-    /// Takes a Downgrade call. In a mixed cluster, one target stands for the switch.
+    /// Takes a Downgrade call. During a takeover from etcd, a special target orders the switch to
+    /// Holdfast's own log.
     fn downgrade(&mut self, caller: Caller, asked: Downgrade, inbox: &mut Vec<DriverInput>) {
         let (Caller { call, by }, view) = (caller, self.state.snapshot());
         match (asked, Rules::of(view)) {
@@ -315,7 +317,7 @@ impl Intake<'_> {
                     self.pass_to_driver(&by, RequestPurpose::Write(call), switch, inbox);
                 }
             }
-            // Only a member of etcd can cancel the downgrade that it has begun.
+            // A downgrade that etcd has begun can be cancelled only at a member of etcd.
             (Downgrade::Cancel, Rules::Etcd(Mixed { downgrade: Some(_), .. })) => {
                 self.calls.answers.refuse(call, Rejection::DowngradeUnsupported);
             }
@@ -340,7 +342,6 @@ impl Intake<'_> {
         permitted.map_err(|rejection| self.calls.answers.refuse(call, rejection)).is_ok()
     }
 
-    /// The deadline of a call that begins now.
     fn deadline(&self) -> Instant {
         self.state.now() + self.config.limits.request_timeout
     }

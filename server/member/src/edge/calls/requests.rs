@@ -35,11 +35,10 @@ pub(in crate::edge) enum RequestPurpose {
     Write(StreamId),
     /// The read index of all these reads.
     Reads(Vec<PendingRead>),
-    /// A renewal of this lease. The answer shows this revision, the newest one when the request
-    /// arrived. A later one may already include the end of the lease. etcd reads the revision
-    /// before the renewal, too.
+    /// A renewal of this lease. The answer shows this revision, which was the newest when the
+    /// request arrived. A later revision may already include the end of the lease. etcd reads the
+    /// revision before the renewal, too.
     KeepAlive(StreamId, LeaseId, Revision),
-    /// The remaining time of a lease.
     TimeToLive(TimeToLiveCall),
     /// The leases in the order of their remaining time, for this caller.
     Leases(StreamId, Credential),
@@ -71,7 +70,6 @@ impl RequestPurpose {
         }
     }
 
-    /// Number of reads that share the request.
     fn reads(&self) -> usize {
         if let RequestPurpose::Reads(reads) = self { reads.len() } else { 0 }
     }
@@ -85,7 +83,6 @@ pub(in crate::edge) struct TimeToLiveCall {
     pub keys: Option<Credential>,
 }
 
-/// A request that the driver has not answered.
 #[derive(Debug)]
 pub(super) struct OpenRequest {
     /// The time until which the driver may work on it.
@@ -93,7 +90,7 @@ pub(super) struct OpenRequest {
     pub purpose: RequestPurpose,
 }
 
-/// The requests that the driver has not answered, and the reads that wait for the next one.
+/// The requests that the driver has not answered, and the reads that wait for the next read index.
 pub(in crate::edge) struct Requests {
     last: RequestId,
     /// The requests by their numbers. Their deadlines ascend, too, because the clock of a member
@@ -107,8 +104,8 @@ pub(in crate::edge) struct Requests {
     /// Number of reads whose read index is requested.
     indexing: usize,
     indexes: IndexCounts,
-    /// A direct-mapped cache of the times of the last replies. Two open calls rarely share a slot.
-    /// Then the earlier call has no phases if it turns out slow.
+    /// A direct-mapped cache of the times of the last replies. If two open calls share a slot,
+    /// which is rare, the earlier call lacks these times in the report of slow calls.
     times: Vec<Option<(StreamId, ConsensusTimes)>>,
     lease_ids: Rng,
     timeout: Duration,
@@ -165,7 +162,7 @@ impl Requests {
         self.deferred.push(input);
     }
 
-    /// Lends the deferred inputs as an inbox. [`Requests::return_deferred`] must follow.
+    /// Hands out the deferred inputs for use as an inbox. [`Requests::return_deferred`] must follow.
     pub fn lend_deferred(&mut self) -> Vec<DriverInput> {
         std::mem::take(&mut self.deferred)
     }
@@ -192,7 +189,8 @@ impl Requests {
         }
     }
 
-    /// Makes the operation of a write. Lease ids and raised TTLs are chosen here, before the log.
+    /// Makes the operation of a write. Lease ids are chosen and short TTLs are raised here, before
+    /// the proposal.
     pub(super) fn op(&mut self, write: Write, config: &EdgeConfig) -> Op {
         match write {
             Write::Put(put) => Op::Put(put),
@@ -216,7 +214,6 @@ impl Requests {
         }
     }
 
-    /// Takes out a request that the driver has answered.
     pub(super) fn take(&mut self, number: u64) -> Option<OpenRequest> {
         let request = self.open.remove(number)?;
         self.indexing -= request.purpose.reads();
@@ -285,7 +282,6 @@ impl Requests {
         self.open.len()
     }
 
-    /// Number of reads that wait for a read index.
     pub fn reads(&self) -> usize {
         self.gathered.len() + self.indexing
     }
@@ -295,7 +291,6 @@ impl Requests {
         !self.gathered.is_empty() || !self.deferred.is_empty()
     }
 
-    /// The call that waits for the reply to a request.
     pub fn call_of(&self, id: RequestId) -> Option<StreamId> {
         self.open.get(id.sequence)?.purpose.call()
     }
@@ -312,13 +307,11 @@ impl Requests {
 /// Counters of read indexes. All reads that arrive together share one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCounts {
-    /// Number of confirmed ones.
+    /// Number of confirmed read indexes.
     pub good: u64,
-    /// The sum of their durations.
     pub took: Duration,
-    /// Number of confirmed ones that took longer than [`SLOW_INDEX`].
+    /// Number of confirmed read indexes that took longer than [`SLOW_INDEX`].
     pub slow: u64,
-    /// Number of failed ones.
     pub failed: u64,
 }
 

@@ -48,8 +48,7 @@ pub(super) enum Until {
         to: MemberId,
         call: StreamId,
     },
-    /// This member has applied this entry. The call that waited for it was cancelled, and only its
-    /// place is left.
+    /// The placeholder of a cancelled call. It stays until this member has applied this entry.
     Cancelled(Index),
 }
 
@@ -61,7 +60,6 @@ pub(super) enum Unidentified {
 }
 
 impl Until {
-    /// Whether the call can continue.
     pub fn is_met(&self, state: &MemberState) -> bool {
         match self {
             Until::TokenAssigned(entry, _)
@@ -82,7 +80,7 @@ impl Until {
         }
     }
 
-    /// The call. A request for a watch is none.
+    /// The waiting call. `None` for a request of a watch stream.
     fn call(&self) -> Option<StreamId> {
         match self {
             Until::TokenAssigned(_, Unidentified::Ask(asked, _)) => Some(asked.call),
@@ -145,29 +143,26 @@ impl Waits {
         })
     }
 
-    /// Whether a call waits until an entry is applied.
     pub fn awaits_entry(&self) -> bool {
         self.waits.iter().any(|wait| wait.until.entry().is_some())
     }
 
-    /// Takes out the calls that can continue.
     pub fn take_ready(&mut self, state: &MemberState) -> Vec<Until> {
         let ready = self.waits.extract_if(.., |wait| wait.until.is_met(state));
         ready.map(|wait| wait.until).collect()
     }
 
-    /// Takes out the calls that have waited too long.
     pub fn take_late(&mut self, now: Instant) -> Vec<Until> {
         let late = self.waits.extract_if(.., |wait| wait.deadline <= now);
         late.map(|wait| wait.until).collect()
     }
 
-    /// When the next call has waited too long.
+    /// The time at which the next call times out.
     pub fn deadline(&self) -> Instant {
         self.waits.iter().map(|wait| wait.deadline).min().unwrap_or(Instant::NEVER)
     }
 
-    /// Removes cancelled calls. A call that waits for an entry leaves an empty place.
+    /// Removes cancelled calls. A call that waits for an entry leaves a placeholder.
     pub fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
         self.waits.retain_mut(|Wait { until, .. }| {
             let is_cancelled = until.call().is_some_and(|call| cancelled.contains(&call));

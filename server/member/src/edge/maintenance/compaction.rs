@@ -12,7 +12,7 @@ use crate::driver::DriverInput;
 use crate::edge::calls::{RequestPurpose, Requests};
 use crate::edge::state::MemberState;
 
-/// The automatic compaction of an edge. It does nothing without a rule.
+/// The automatic compaction of an edge. It does nothing unless a rule is configured.
 pub(in crate::edge) struct AutoCompactor {
     rule: Option<AutoCompaction>,
     /// Exists from the first turn on if there is a rule.
@@ -24,7 +24,6 @@ impl AutoCompactor {
         AutoCompactor { rule, compactor: None }
     }
 
-    /// Proposes a compaction if one is due.
     pub fn run(
         &mut self,
         state: &MemberState,
@@ -40,8 +39,8 @@ impl AutoCompactor {
         }
     }
 
-    /// Takes the result of an automatic compaction. If another one has already compacted the
-    /// revision, that is a success.
+    /// Takes the result of an automatic compaction. A revision that is compacted already counts as
+    /// a success.
     pub fn replied(&mut self, now: Instant, result: &Result<Response, Rejection>) {
         if let Some(compactor) = &mut self.compactor {
             compactor.done(now, matches!(result, Ok(_) | Err(Rejection::Compacted)));

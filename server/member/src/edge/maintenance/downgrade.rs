@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checks_are_etcd_s() {
+    fn a_downgrade_is_validated_as_in_etcd() {
         let own = Some(Version { major: 3, minor: 7 });
         let validate = |target: &str, cluster| answer(&Downgrade::Validate(target.into()), cluster);
         for good in ["3.6", "3.6.0", "3.6.12", "3.6.0-rc.1"] {

@@ -1,17 +1,18 @@
 //! Computes the hash of each compaction in the background. HashKV returns that hash at the revision
-//! of the compaction, and members compare it with the gate CompactHashCheck.
+//! of the compaction. Members compare it if the feature gate CompactHashCheck is on.
 //!
 //! Laws:
 //!  1. A hash is computed from the state that published the compaction, before any record was
 //!     removed, and with the previous compacted revision. So all members compute the same hash,
 //!     however far they have carried out the compaction.
-//!  2. The edge's thread reads nothing for it. The readers get one slice at a time, oldest
-//!     compaction first. A pause follows each slice, so the hashes take a quarter of the time.
+//!  2. The edge's thread reads nothing for these hashes. The readers get one slice (a few pieces of
+//!     the work) at a time, oldest compaction first. A pause follows each slice, so the hashes take
+//!     a quarter of the time.
 //!  3. A call does not wait for these slices. It computes an unfinished hash itself, from the same
 //!     state.
-//!  4. A state keeps its files and its index in use. So at most [`CompactionHashes::MAX`] hashes
-//!     are unfinished. A hash is given up [`GRACE`] after a later compaction, an installed
-//!     snapshot or the alarm NOSPACE, unless the members compare these hashes.
+//!  4. A kept state pins its files and its index. So at most [`CompactionHashes::MAX`] hashes are
+//!     unfinished. A hash is given up [`GRACE`] after a later compaction, an installed snapshot or
+//!     the alarm NOSPACE, unless the members compare these hashes.
 //!
 //! Price: each compaction is followed by a read of all records up to its revision, and the disk
 //! gets the compacted files back only after that.
@@ -39,16 +40,16 @@ pub(in crate::edge) struct CompactionHasher {
     are_compared: bool,
     /// Oldest first.
     jobs: VecDeque<Job>,
-    /// When the readers got the slice that they have.
+    /// When the readers got their current part of a hash.
     submitted: Option<Instant>,
-    /// The end of the pause after the last slice.
+    /// The end of the pause after the last part of a hash.
     resume_at: Instant,
 }
 
 #[derive(Debug)]
 struct Job {
     revision: Revision,
-    /// `None` while the readers have it.
+    /// `None` while the readers work on the hash.
     hash: Option<UnfinishedHash>,
     give_up_at: Instant,
 }
@@ -85,7 +86,7 @@ impl CompactionHasher {
         }
     }
 
-    /// The next slice for the readers, if one is due.
+    /// The next part of a hash for the readers, if one is due.
     pub fn next_slice(&mut self, now: Instant, newest: &Snapshot) -> Option<Box<HashSlice>> {
         if now < self.deadline() {
             return None;
@@ -99,7 +100,7 @@ impl CompactionHasher {
         Some(Box::new(HashSlice { hash, pieces_left: SLICE_PIECES, outcome: Ok(false) }))
     }
 
-    /// Takes a slice back from the readers.
+    /// Takes back the part of a hash that the readers have computed.
     pub fn returned(&mut self, now: Instant, slice: HashSlice) {
         let took = self.submitted.take().map_or(Duration::ZERO, |submitted| now.since(submitted));
         self.resume_at = now + (took * PAUSE_FACTOR).min(PAUSE_MAX);
@@ -113,7 +114,7 @@ impl CompactionHasher {
         self.jobs.pop_front();
     }
 
-    /// Limits the time of all unfinished hashes (law 4).
+    /// Gives all unfinished hashes a deadline, unless the members compare these hashes (law 4).
     pub fn limit(&mut self, now: Instant) {
         if !self.are_compared {
             self.jobs.iter_mut().for_each(|job| job.give_up_at = job.give_up_at.min(now + GRACE));
@@ -130,12 +131,12 @@ impl HashSlice {
     }
 }
 
-/// The pieces of a slice. RangeStreams wait for a slice, and each slice wakes the edge.
+/// The pieces that the readers do in a row. RangeStreams wait meanwhile, and each such run wakes the edge.
 const SLICE_PIECES: usize = 16;
 
-/// The pause after a slice: as a multiple of the slice's time, and at most.
+/// The pause after a part of a hash, as a multiple of the time that the part took, and the longest pause.
 const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// The time that is left for a hash whose state must go (law 4).
+/// The time that an unfinished hash still gets once its snapshot should be released (law 4).
 const GRACE: Duration = Duration::from_secs(2);

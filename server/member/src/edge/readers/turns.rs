@@ -4,28 +4,29 @@
 //!  1. A round begins with the first pieces of all new reads, so a short read waits for no long one.
 //!  2. Loads for watchers have a queue of their own. Otherwise each load would wait for all lists, and a
 //!     watcher that has fallen behind would never catch up beside them.
-//!  3. Each queue gets a piece for every new read, up to four a round, so that new reads starve neither.
+//!  3. In each round, each queue gets one piece for every new read, up to four. So new reads starve
+//!     neither queue.
 //!
 //! Worked example: 500 lists are under way, and a load of five pieces arrives. It ends in its third round.
 
 use std::collections::VecDeque;
 
-/// The pieces for which a read is new. A read of a few values on the disk asks for them with the
-/// first, and takes them with the second.
+/// A read counts as new for this many pieces. A read of a few values on the disk requests them in
+/// its first piece, and takes them in the second.
 const NEW_PIECES: usize = 2;
 
 /// The most pieces that a queue gets in a round. The next new reads wait for them.
 const ROUND_PIECES_MAX: usize = 4;
 
-/// The pieces that an old read gets before the next one has its turn. So pages of lists end one
-/// after the other. With one piece each, all of them would hold their memory until the last ends.
+/// The pieces that an old read gets in a row. So the pages of lists complete one after the other.
+/// With one piece each, all reads would hold their memory until the last one ends.
 const PIECES_IN_A_ROW: usize = 32;
 
 /// Does a piece of a read. Returns the read if it goes on.
 type Step<'a, T> = dyn FnMut(T) -> Option<T> + 'a;
 
 pub(super) struct Turns<T> {
-    /// Each with the number of its queue.
+    /// The new reads, each with the number of its queue.
     new: Vec<(usize, T)>,
     /// The old reads of calls and those for watchers, each with the pieces that it has had in a row.
     queues: [VecDeque<(usize, T)>; 2],
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_read_and_a_load_for_watchers_pass_long_lists() {
+    fn a_short_read_and_a_load_for_watchers_overtake_long_lists() {
         let (mut turns, mut ended) = (Turns::default(), Vec::new());
         turns.push(false, ("huge list", 100_000));
         (0..500).for_each(|_| turns.push(false, ("page", 12)));

@@ -59,7 +59,7 @@ impl Rig {
 }
 
 #[test]
-fn quiet_flows_and_deletes_pass_a_flood() {
+fn quiet_flows_and_deletes_overtake_a_flood_of_writes() {
     let mut rig = Rig::new(0, 64);
     let requests = rig.flood();
     rig.put_over(2, 20, "/registry/events/b", 100);
@@ -146,7 +146,7 @@ fn without_memory_the_flow_that_holds_the_most_is_refused() {
 }
 
 #[test]
-fn a_short_write_in_a_long_message_counts_as_long() {
+fn a_short_write_is_charged_for_the_length_of_its_whole_message() {
     let flood = |rig: &mut Rig, message_bytes| {
         let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
         for call in 0..200 {
@@ -168,7 +168,7 @@ fn a_short_write_in_a_long_message_counts_as_long() {
 }
 
 #[test]
-fn a_flood_with_a_flow_for_each_write_is_bounded_and_its_memory_returns() {
+fn a_flood_with_a_flow_for_each_write_is_bounded_and_its_memory_is_released() {
     let mut rig = crowded_rig();
     for _ in 0..2 {
         assert_eq!(rig.admitted(1, |call| format!("/tenants/{call:03}/a")), 125);
@@ -178,7 +178,7 @@ fn a_flood_with_a_flow_for_each_write_is_bounded_and_its_memory_returns() {
 }
 
 #[test]
-fn a_renewal_passes_writes_that_fill_the_memory_and_the_node() {
+fn a_renewal_overtakes_waiting_writes_when_the_memory_and_the_node_are_full() {
     let mut rig = crowded_rig();
     assert_eq!(rig.admitted(1, |_| "a".into()), 100);
     rig.ask(1, Query::LeaseKeepAlive { id: LeaseId(1) });
@@ -188,7 +188,7 @@ fn a_renewal_passes_writes_that_fill_the_memory_and_the_node() {
 }
 
 #[test]
-fn writes_that_seem_lost_leave_the_window() {
+fn writes_that_seem_lost_stop_counting_as_in_flight() {
     let mut rig = Rig::new(0, 64);
     let lost = rig.flood();
     rig.now = rig.edge.deadline();
@@ -199,7 +199,7 @@ fn writes_that_seem_lost_leave_the_window() {
 }
 
 #[test]
-fn a_late_checkpoint_stops_a_flood_for_a_while_and_no_quiet_client() {
+fn a_late_checkpoint_pauses_a_flood_but_not_a_quiet_client() {
     let mut rig = Rig::new(0, 64);
     let requests = rig.flood();
     let limits = Limits::default();
@@ -258,7 +258,7 @@ fn the_deletions_of_cancelled_lock_calls_do_not_wait_for_a_flood() {
 }
 
 #[test]
-fn each_part_of_the_reserve_is_bounded_and_returns() {
+fn each_share_of_the_reserve_is_bounded_and_is_released_after_its_writes() {
     // Each write costs a 64th of the reserve.
     for (connections, flows, fitting) in [(1, 1, 4), (1, 100, 16), (100, 1, 64)] {
         let mut rig = Rig::new(0, 64);

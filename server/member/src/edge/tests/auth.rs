@@ -49,7 +49,6 @@ pub(super) struct Rig {
     verified: Rc<Cell<usize>>,
 }
 
-/// Counts the password comparisons.
 struct Counting(InlineVault, Rc<Cell<usize>>);
 
 impl Vault for Counting {
@@ -283,7 +282,7 @@ fn hmac(ttl: Duration) -> AuthOptions {
 const DENIED: Rejection = Rejection::PermissionDenied;
 
 #[test]
-fn a_token_is_its_users_rights() {
+fn a_token_grants_the_permissions_of_its_user() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     assert!(rig.ask(&bob, get(point("b"))).is_ok());
@@ -323,7 +322,7 @@ fn a_certificate_names_its_user() {
 }
 
 #[test]
-fn a_wrong_password_is_no_login() {
+fn a_login_with_a_wrong_password_fails() {
     let mut rig = Rig::populated(AuthOptions::default());
     let name = "ann".to_owned();
     let password = Secret::default();
@@ -350,7 +349,7 @@ fn a_wrong_password_is_no_login() {
 }
 
 #[test]
-fn what_ends_a_password_ends_its_tokens() {
+fn a_change_of_the_password_revokes_the_tokens_of_the_user() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     let root = rig.log_in("root", "r").expect("the right password");
@@ -434,7 +433,7 @@ fn parts(credential: &Credential) -> (&str, u64) {
 }
 
 #[test]
-fn a_token_of_a_later_entry_waits_for_it() {
+fn a_call_waits_until_the_entry_that_assigns_its_token_is_applied() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     let (prefix, index) = parts(&bob);
@@ -468,10 +467,10 @@ fn a_token_of_a_later_entry_waits_for_it() {
     assert!(out[0].created && !out[0].canceled, "{out:?}");
 }
 
-/// While requests of a stream wait for a token, the member must not store without bound what the
-/// stream sends.
+/// While requests of a stream wait for a token, the member must buffer only a bounded number of
+/// further requests.
 #[test]
-fn who_would_wait_behind_too_many_is_told() {
+fn a_watch_request_is_refused_if_too_many_wait_for_a_token() {
     let mut rig = Rig::populated(AuthOptions { waiting_max: 2, ..AuthOptions::default() });
     let bob = rig.log_in("bob", "b").expect("the right password");
     let (prefix, index) = parts(&bob);
@@ -512,7 +511,7 @@ fn requests_are_handed_over_in_the_order_of_their_numbers() {
 }
 
 #[test]
-fn what_is_given_up_before_its_caller_is_judged_goes_nowhere() {
+fn a_call_that_is_cancelled_while_it_waits_for_its_token_is_never_proposed() {
     let mut rig = Rig::populated(AuthOptions::default());
     let never = Credential::token("abc.18446744073709551615".to_owned());
     let call = rig.begin(&never, put("a", 0));
@@ -527,7 +526,7 @@ fn what_is_given_up_before_its_caller_is_judged_goes_nowhere() {
 }
 
 #[test]
-fn a_token_of_an_entry_that_never_comes_is_judged_in_the_end() {
+fn a_token_whose_entry_never_comes_is_refused_after_the_request_timeout() {
     let mut rig = Rig::populated(AuthOptions::default());
     let never = Credential::token("abc.18446744073709551615".to_owned());
     let call = rig.begin(&never, get(point("a")));
@@ -554,7 +553,7 @@ fn watch_of(key: &'static str, start: i64) -> WatchCreate {
 }
 
 #[test]
-fn a_watcher_needs_the_right_when_it_is_created() {
+fn a_watcher_needs_read_permission_when_it_is_created() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     rig.edge.watches().0.open(WatchStreamId(1), rig.now);
@@ -586,7 +585,7 @@ fn a_watcher_needs_the_right_when_it_is_created() {
 }
 
 #[test]
-fn lists_of_leases_are_looked_through_key_by_key() {
+fn permissions_for_lists_of_leases_are_checked_key_by_key() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     let grant = |id| Query::Write(Write::LeaseGrant { id: LeaseId(id), ttl: 60 });
@@ -644,7 +643,7 @@ fn a_signed_token_ends_with_the_next_change_of_users() {
 }
 
 #[test]
-fn who_cannot_issue_tokens_says_so() {
+fn a_login_fails_at_a_member_that_cannot_issue_tokens() {
     let nothing = AuthOptions { tokens: TokenOptions::Nothing, ..AuthOptions::default() };
     let mut rig = Rig::populated(nothing);
     assert_eq!(rig.log_in("bob", "b"), Err(Rejection::AuthFailed));
@@ -662,7 +661,7 @@ fn who_cannot_issue_tokens_says_so() {
 }
 
 #[test]
-fn hashing_is_bounded() {
+fn the_number_of_concurrent_password_hashes_is_bounded() {
     let mut rig = Rig::with(AuthOptions { hashes_max: 2, ..AuthOptions::default() });
     for n in 0..3 {
         let (name, password) = (format!("u{n}"), Secret::from("x"));
@@ -675,7 +674,7 @@ fn hashing_is_bounded() {
 }
 
 #[test]
-fn reading_everything_takes_the_right_to_everything() {
+fn reading_all_keys_needs_permission_for_all_keys() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     let all = KeyRange { start: "\0".into(), end: RangeEnd::Open };
@@ -684,9 +683,8 @@ fn reading_everything_takes_the_right_to_everything() {
     assert!(rig.ask(&root, get(all)).is_ok());
 }
 
-/// Calls of operators that name no keys.
 #[test]
-fn a_login_that_is_given_up_is_forgotten_by_the_vault() {
+fn a_cancelled_login_drops_its_password_comparison() {
     let mut rig = Rig::populated(AuthOptions::default());
     let call = rig.begin(&Credential::None, login("bob", "b"));
     while rig.verified.get() == 0 {

@@ -85,7 +85,7 @@ fn local(keys: KeyRange) -> Query {
 }
 
 #[test]
-fn a_page_of_500_values_takes_five_growing_rounds_of_reads() {
+fn a_list_of_500_values_takes_five_growing_rounds_of_reads() {
     let (mut rig, disk) = cold();
     rig.ask(1, local(all()));
     assert_eq!(disk.take(), "", "the edge does not wait for the disk");
@@ -118,7 +118,7 @@ fn a_watcher_gets_a_previous_pair_after_the_readers_have_loaded_it() {
 }
 
 #[test]
-fn a_watcher_gets_history_after_the_readers_have_loaded_it() {
+fn a_watcher_gets_past_events_after_the_readers_have_loaded_them() {
     let (mut rig, disk) = cold();
     (0..3).for_each(|number| drop(rig.apply(put(number))));
     rig.publish();

@@ -73,7 +73,8 @@ impl Rig {
         self.edge.watches().0.tick(self.now);
     }
 
-    /// Whether the hub has a timer for a kept state. That for progress is minutes away.
+    /// Whether a snapshot is kept for watchers, judging by a timer within a second. The progress
+    /// timer is minutes away.
     fn keeps_a_state(&mut self) -> bool {
         self.edge.watches().0.deadline() < self.now + Duration::from_secs(1)
     }
@@ -103,7 +104,7 @@ fn a_watcher_gets_a_large_entry_whenever_the_compaction_comes() {
 }
 
 #[test]
-fn events_that_were_queued_before_a_large_entry_are_not_lost_either() {
+fn a_compaction_loses_no_events_that_were_queued_before_a_large_entry() {
     let (mut rig, disk) = scene();
     rig.watch(1, 0, false);
     rig.apply(put(1));
@@ -116,7 +117,7 @@ fn events_that_were_queued_before_a_large_entry_are_not_lost_either() {
 }
 
 #[test]
-fn a_kept_state_serves_a_slow_reader_but_no_new_watcher() {
+fn a_snapshot_kept_after_a_compaction_serves_a_slow_watcher_but_no_new_one() {
     let (mut rig, disk) = scene();
     rig.watch(1, 0, false);
     rig.delete_all();
@@ -129,7 +130,7 @@ fn a_kept_state_serves_a_slow_reader_but_no_new_watcher() {
 }
 
 #[test]
-fn a_watcher_that_does_not_read_keeps_no_state_for_long() {
+fn a_watcher_that_does_not_read_pins_no_snapshot_for_long() {
     let (mut rig, disk) = scene();
     rig.watch(1, 0, false);
     rig.delete_all();
@@ -165,7 +166,7 @@ fn a_physical_compaction_of_a_compacted_revision_waits_for_the_running_one() {
 }
 
 #[test]
-fn it_also_waits_after_a_restart_and_ends_with_a_snapshot_that_is_compacted() {
+fn a_physical_compaction_waits_after_a_restart_until_a_compacted_snapshot_arrives() {
     let (mut rig, _) = scene();
     rig.delete_all();
     let revision = rig.put_and_compact();

@@ -15,7 +15,7 @@ const REMEMBERED: HashChecks = HashChecks { every: None, compactions_every: Some
 /// Members 1 to 3. Member 1 is the leader.
 struct Cluster {
     members: Vec<Rig>,
-    /// The place of a member that cannot be reached.
+    /// The index in `members` of a member that cannot be reached.
     away: Option<usize>,
 }
 
@@ -42,7 +42,7 @@ impl Cluster {
         (0..3).for_each(|member| self.apply(member, op()));
     }
 
-    /// A compaction that all members have applied and published.
+    /// Makes all members apply and publish a compaction.
     fn compact(&mut self, before: i64, revision: i64) {
         let (before, revision) = (Revision(before), Revision(revision));
         self.apply_all(|| Op::Compact { revision });
@@ -119,7 +119,7 @@ impl Rig {
         self.turn(true, &[Fact::Compacted { revision, before }]);
     }
 
-    /// Runs turns until no hash of a compaction is unfinished.
+    /// Runs turns until the hashes of all compactions are computed.
     fn finish_hashes(&mut self) {
         for _ in 0..1000 {
             self.now = self.now + Duration::from_millis(1);
@@ -151,7 +151,7 @@ fn filled(checks: HashChecks) -> Cluster {
 }
 
 #[test]
-fn the_periodic_check_names_who_differs_and_is_silent_otherwise() {
+fn the_periodic_check_raises_an_alarm_only_for_a_member_that_differs() {
     let mut cluster = filled(COMPARED);
     assert_eq!(cluster.pass(Duration::ZERO), [0; 0]);
     for _ in 0..3 {
@@ -167,7 +167,7 @@ fn the_periodic_check_names_who_differs_and_is_silent_otherwise() {
 }
 
 #[test]
-fn a_peer_that_is_away_or_behind_is_not_named_and_holds_nobody_up_for_ever() {
+fn an_unreachable_or_lagging_peer_gets_no_alarm_and_only_delays_the_check() {
     let mut cluster = filled(COMPARED);
     cluster.pass(Duration::ZERO);
     cluster.apply(0, put(1));
@@ -186,7 +186,7 @@ fn a_peer_that_is_away_or_behind_is_not_named_and_holds_nobody_up_for_ever() {
 }
 
 #[test]
-fn compactions_are_remembered_compared_and_answered() {
+fn hashes_of_compactions_are_remembered_compared_and_served() {
     let mut cluster = filled(REMEMBERED);
     cluster.pass(Duration::ZERO);
     let before = cluster.members[0].hash_kv(30).expect("it can be read");
@@ -270,7 +270,7 @@ fn few_states_are_kept_for_hashes_and_none_while_space_is_short() {
 }
 
 #[test]
-fn the_revision_0_is_the_newest_after_a_compaction_to_0() {
+fn a_hash_at_revision_0_covers_the_newest_revision_after_a_compaction_to_0() {
     let mut rig = rewritten();
     rig.compact(-1, 0);
     rig.finish_hashes();
@@ -278,7 +278,7 @@ fn the_revision_0_is_the_newest_after_a_compaction_to_0() {
 }
 
 #[test]
-fn a_starting_member_learns_that_it_differs() {
+fn a_starting_member_learns_that_its_hash_differs_from_its_peers() {
     for (number, differs) in [(1, false), (2, true)] {
         let mut cluster = filled(HashChecks::default());
         cluster.apply(0, put(1));
@@ -299,7 +299,7 @@ fn a_starting_member_learns_that_it_differs() {
 }
 
 #[test]
-fn many_questions_of_one_peer_keep_one_hash() {
+fn many_hash_requests_of_one_peer_leave_only_one_pending_job() {
     let mut cluster = filled(COMPARED);
     let rig = &mut cluster.members[1];
     for number in 0..100 {

@@ -5,7 +5,7 @@ use super::*;
 /// Enough memory for one list of all keys, which takes half a megabyte, but not for two.
 pub(super) const ONE_LIST: usize = 17 << 16;
 
-/// The same for the previous pairs in a removal's answer.
+/// Enough memory for the previous pairs in the answer to one removal, but not to two.
 const ONE_REMOVAL: usize = 2 << 20;
 
 pub(super) fn rig(answer_bytes_max: usize) -> Rig {
@@ -13,7 +13,7 @@ pub(super) fn rig(answer_bytes_max: usize) -> Rig {
 }
 
 impl Rig {
-    /// Runs turns, without letting time pass, until the edge waits for it. Returns the answers.
+    /// Runs turns with the clock stopped, until the edge waits for a later time. Returns the answers.
     fn run_until_idle(&mut self) -> BTreeMap<u64, Answered> {
         let mut found = BTreeMap::new();
         for _ in 0..500 {
@@ -84,7 +84,7 @@ fn a_list_waits_until_another_has_been_sent_and_small_calls_pass() {
 /// The previous pairs in a removal's answer wait for memory like a list. If that takes too long,
 /// the answer must not say that the removal was undone.
 #[test]
-fn the_pairs_before_a_removal_wait_for_memory() {
+fn the_previous_pairs_in_the_answer_to_a_removal_wait_for_memory() {
     for client_takes in [true, false] {
         let mut rig = rig(ONE_REMOVAL);
         rig.ask(1, list());
@@ -132,7 +132,7 @@ fn the_keys_of_a_lease_hold_memory_until_they_are_sent() {
 }
 
 #[test]
-fn who_waits_too_long_is_refused_and_gives_back_what_it_holds() {
+fn a_call_that_waits_too_long_for_memory_is_refused_and_frees_its_memory() {
     let mut rig = rig(ONE_LIST);
     let first = rig.answer_first();
     let held: usize = kvs(&first).kvs.chunks().iter().map(Bytes::len).sum();
@@ -173,7 +173,7 @@ fn rig_with_values(groups: &[(usize, usize)]) -> Rig {
     rig
 }
 
-/// The memory that a list of all keys takes when it first needs some.
+/// The size of the first memory reservation that a list of all keys makes.
 fn first_taken_by_list(mut rig: Rig) -> usize {
     rig.publish();
     rig.ask(1, list());

@@ -147,7 +147,7 @@ fn long_requests_are_bounded_by_their_bytes_until_their_calls_end() {
     }
 }
 
-/// The first requests are samples for the metrics, which look up the caller before the edge does.
+/// The metrics sample the first requests, and look up the caller's token before the edge does.
 #[test]
 fn a_token_expires_while_its_edge_is_idle() {
     for (idle_seconds, user) in [(290, "bob"), (301, "")] {

@@ -6,7 +6,7 @@ use holdfast_core::api::response::PutDone;
 
 use super::*;
 
-/// The call that is tested. The others only bring it into its state.
+/// The call under test. Other calls only bring it into the wanted state.
 const CALL: StreamId = StreamId(2);
 
 /// A state of [`CALL`], as a row of the table.
@@ -23,7 +23,8 @@ struct State {
 }
 
 enum End {
-    /// The event is the next turn, or the end of some work, and always happens.
+    /// The call needs no timeout: it waits for the next turn or for the end of some work, which
+    /// always comes.
     Event,
     /// The call is refused after this time.
     After(Duration, Rejection),
@@ -42,7 +43,6 @@ impl From<Rig> for Scene {
 }
 
 impl Scene {
-    /// Answers all requests of the edge.
     fn reply(&mut self, body: &Body) {
         let rig = &mut self.rig;
         for event in std::mem::take(&mut rig.inbox) {
@@ -79,7 +79,7 @@ impl Scene {
     }
 }
 
-/// A small edge that was asked this.
+/// A small edge that has received `query`.
 fn asked(query: Query) -> Scene {
     let mut rig = Rig::new(300, 64);
     rig.ask(CALL.0, query);
@@ -104,7 +104,8 @@ fn waits_for_its_token() -> Scene {
     rig.into()
 }
 
-/// The password of root is known to the edge only through its own vault, so the edge adds the user.
+/// The edge itself handles the call that adds root, because only its own vault (password hasher)
+/// can check that password.
 fn waits_for_its_login() -> Scene {
     let (root, password) = (|| "root".to_owned(), || Secret::from("x"));
     let add = AuthQuery::UserAdd { name: root(), password: password() };

@@ -50,7 +50,7 @@ fn each_connection_of_a_member_that_ends_makes_room_for_one_more() {
 }
 
 #[test]
-fn a_queue_takes_its_bytes_again_after_a_write_and_after_a_loss() {
+fn a_queue_has_its_full_capacity_again_after_a_write_and_after_a_lost_connection() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
         let (mut first, mut second) = (lay_pipe(&pipes), lay_pipe(&pipes));
@@ -103,7 +103,7 @@ fn an_unlisted_peer_needs_a_url_and_room_and_a_known_one_needs_neither() {
 }
 
 #[test]
-fn each_turn_gets_the_first_sixteen_claims_for_this_cluster() {
+fn a_turn_gets_only_the_first_sixteen_replacement_claims_for_this_cluster() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
         for (cluster, sent, kept) in [(8, 1, 0), (9, 17, 16), (9, 16, 16)] {
@@ -119,7 +119,7 @@ fn each_turn_gets_the_first_sixteen_claims_for_this_cluster() {
 
 #[test]
 fn a_message_that_takes_a_minute_keeps_its_connection() {
-    // The sender's system takes little of the message, or all of it at once.
+    // The sender's socket buffer takes a small part of the message, or all of it at once.
     for buffer_bytes in [1 << 12, 1 << 21] {
         on_pipes(async |pipes| {
             let (one, two) = (peers(1, &Rc::default()), peers(2, &Rc::default()));

@@ -163,7 +163,7 @@ fn a_caller_that_must_get_no_messages_is_logged_with_the_reason() {
 }
 
 #[test]
-fn a_caller_with_another_url_gets_messages_only_after_an_update() {
+fn a_caller_with_an_unlisted_url_gets_messages_only_after_a_member_update() {
     on_pipes(async |pipes| {
         let (complaints, urls) = (Rc::default(), vec!["http://nowhere:1".to_owned()]);
         let one = one_with(&pipes, UNDIALLABLE[0], &complaints);
@@ -215,7 +215,7 @@ fn a_clone_that_calls_first_gives_way_to_an_original_that_answers_a_dial_late() 
 }
 
 #[test]
-fn a_caller_has_ended_only_if_it_closes_its_connection_and_does_not_return() {
+fn a_caller_counts_as_ended_only_if_it_closes_its_connection_and_does_not_redial() {
     for url in UNDIALLABLE {
         on_pipes(async |pipes| {
             let one = one_with(&pipes, url, &Rc::default());
@@ -264,7 +264,7 @@ fn a_removed_peer_loses_the_connection_that_carries_both_directions() {
 }
 
 #[test]
-fn a_process_that_falls_into_doubt_takes_no_further_message_and_says_so() {
+fn a_process_that_may_be_a_clone_takes_no_further_message_and_tells_its_peer() {
     on_pipes(async |pipes| {
         let (url, complaints) = (UNDIALLABLE[0], Rc::default());
         let one = one_with(&pipes, url, &complaints);

@@ -5,9 +5,11 @@
 //!     with its state, which is then *old*.
 //!  2. A call with an old state ends when its client takes nothing for [`STALL_MAX`], and at the latest
 //!     after [`OLD_MAX`].
-//!  3. Old states keep the values that were unsaved at their time. If these exceed a limit, the calls of
-//!     one state after the other end. The state whose clients have read last is kept.
-//!  4. While the process is far above its budget, that limit is an eighth, and holds for this state, too.
+//!  3. Old states hold in memory the values that no checkpoint had saved at their time. While these
+//!     exceed a limit, the calls of one old state after the other are ended. The state whose
+//!     clients have read most recently is exempt.
+//!  4. While the process is far above its memory budget, the limit of law 3 shrinks to an eighth,
+//!     and no state is exempt.
 //!
 //! Worked example: a client stops reading a list at r8. The list keeps no old file until the store is
 //! compacted at r9. A minute later the call ends with a timeout.
@@ -30,7 +32,7 @@ use super::{CallContext, Item, State};
 pub(in crate::services) const STALL_MAX: Duration = Duration::from_secs(60);
 const OLD_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// A state also keeps files and pages of the index. So their number is limited, too.
+/// Maximum number of old states, because each also holds files and pages of the key index.
 const STATES_MAX: usize = 16;
 
 /// The old states between two checkpoints. They share their unsaved values.
@@ -89,7 +91,7 @@ impl CallContext {
     }
 }
 
-/// The streams that must end by laws 3 and 4.
+/// The streams that must end, because their old states exceed the limits (laws 3 and 4).
 fn beyond(mut states: Vec<OldState>, bytes_max: u64, is_over_budget: bool) -> Vec<StreamId> {
     let (bytes_max, states_min) = if is_over_budget { (bytes_max / 8, 0) } else { (bytes_max, 1) };
     states.sort_by_key(|state| Reverse(state.moved_at));
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_states_whose_clients_read_are_kept_within_the_limits() {
+    fn the_most_recently_read_old_states_are_kept_within_the_limits() {
         let ended = |count: u64, bytes: u64, is_over_budget| {
             let state =
                 |nth| OldState { bytes, moved_at: Instant(nth), streams: vec![StreamId(nth)] };

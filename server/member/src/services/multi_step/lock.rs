@@ -90,7 +90,8 @@ impl Lock {
                 Some(own) if own.create_revision.0 == self.wait.revision => {
                     self.held(origin, answer)
                 }
-                // Another call with this lease has written the key anew, at the end of the queue.
+                // Another call with this lease has created the key again, so the key is now last in
+                // the lock's queue.
                 Some(own) => {
                     (self.wait.revision, self.stage) = (own.create_revision.0, Stage::Look);
                     self.wait.look()

@@ -73,7 +73,6 @@ impl Observe {
         Step::Tell(messages, Box::new(Step::Wait))
     }
 
-    /// The next step after a message was sent.
     pub(super) fn next(&mut self) -> Step {
         match self.leader.take() {
             Some((key, from)) => {
@@ -122,13 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_read_ends_it_without_an_error() {
+    fn a_refused_read_ends_observe_without_an_error() {
         let step = observed().answered(Err(Rejection::PermissionDenied));
         assert!(ends_well(&step), "{step:?}");
     }
 
     #[test]
-    fn a_watch_that_a_compaction_has_overtaken_ends_it_without_an_error() {
+    fn a_watch_cancelled_by_a_compaction_ends_observe_without_an_error() {
         let mut call = observed();
         let body = AnswerBody::Range(RangeAnswer::default());
         let step = call.answered(Ok(Answer { header: Header::default(), body }));

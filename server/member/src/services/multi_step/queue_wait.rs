@@ -20,7 +20,6 @@ pub(super) struct QueueWait {
     pub(super) revision: i64,
 }
 
-/// The meaning of a watch response.
 pub(super) enum Seen {
     Nothing,
     Deleted,

@@ -14,7 +14,8 @@
 //!
 //! Refused, as in etcd: a sort order other than ascending keys, and filters by revision.
 //!
-//! Worked example: a=3, b=1, c=2 by value, without an order, are one read and one piece: b, c, a.
+//! Worked example: the keys a=3, b=1, c=2 are requested with the sort target `value` and no sort
+//! order. They are read at once, and sent as one piece: b, c, a.
 
 use bytes::Bytes;
 use holdfast_core::api::kv::KeyValue;
@@ -29,7 +30,6 @@ use super::Step;
 
 #[derive(Debug)]
 pub(super) struct RangeStream {
-    /// The request for the next piece.
     range: Range,
     /// The wanted size of a piece, in bytes.
     target: usize,
@@ -101,7 +101,7 @@ impl RangeStream {
         if self.range.revision <= 0 {
             self.range.revision = header.revision.0;
         }
-        // This member has the revision of the next pieces.
+        // The next pieces need no read index, because this member already has their revision.
         self.range.serializable = true;
         self.resize(bytes);
         Step::Send(message)
@@ -110,7 +110,7 @@ impl RangeStream {
     /// The next piece, once there is room for it.
     pub(super) fn next(&mut self, origin: Origin) -> Step {
         let Some(mut rest) = self.sorted.take() else {
-            // The piece that reaches the client's limit must count the keys behind it.
+            // The piece that reaches the client's limit must also count the keys after it.
             let may_be_cut = self.left == Some(self.range.limit);
             let query = if may_be_cut { Query::Range } else { Query::RangePiece };
             return Step::Ask(query(self.range.clone()));

@@ -1,4 +1,4 @@
-//! Lists users and roles, a page at a time.
+//! Lists users and roles, with pagination.
 //!
 //! Law: no hash of a password leaves the member.
 //!

@@ -15,7 +15,6 @@ use super::background::Background;
 const AGE_MIN: Duration = Duration::from_secs(30);
 const STRETCHES_MAX: usize = 100;
 
-/// The last listing of an archive.
 pub struct ArchiveTimes(Background);
 
 impl ArchiveTimes {
@@ -26,7 +25,7 @@ impl ArchiveTimes {
         }))
     }
 
-    /// The listing is null until the first one has ended.
+    /// Returns the listing, or null until the first listing has finished.
     pub(super) async fn get(&self) -> Value {
         json!({ "listing": self.0.get().await })
     }

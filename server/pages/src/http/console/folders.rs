@@ -2,10 +2,10 @@
 //! first slash after the prefix. Only the key index is read, and no value.
 //!
 //! Laws:
-//!  1. No name, count, size or position of a page comes from a key outside the readable spans.
+//!  1. No name, count, size or pagination cursor comes from a key outside the readable spans.
 //!  2. A scan visits a bounded number of rows. Beyond that, sizes are estimated and marked, and
 //!     counts stay exact.
-//!  3. The pages of a prefix have each of its entries once, in the order of the keys.
+//!  3. The pages of a prefix's list have each of its entries once, in the order of the keys.
 //!
 //! Worked example: the keys `/a/x`, `/a/y/z` and `/b` give two entries for the prefix `/`: the
 //! folder `/a/` with two keys, and the key `/b`.
@@ -20,13 +20,13 @@ use crate::metrics::{after, between};
 use crate::monitor::key_text::text;
 
 pub(super) const PAGE_ENTRIES: usize = 25;
-/// A page also ends after this many bytes of names.
+/// A page of a list also ends after this many bytes of names.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
-/// The rows that a scan visits exactly.
+/// The most rows that a scan visits before it begins to estimate.
 pub(super) const ROWS_MAX: u64 = 4_000_000;
-/// After those rows, a folder is estimated from this many of its own.
+/// After `ROWS_MAX` rows, a folder's size is estimated from this many of its rows.
 pub(super) const SAMPLE_ROWS: u64 = 1000;
-/// No folder with a longer name is skipped, or gets a tile of a treemap.
+/// The longest folder name that is opened automatically as a common prefix, or gets a tile in a treemap.
 pub(super) const NAME_BYTES_MAX: usize = 4 << 10;
 
 /// The keys from `start` on, and before `end` if there is one.
@@ -90,7 +90,7 @@ impl Entry {
         })
     }
 
-    /// Extends the entry to this many keys, at the mean size of those that it has.
+    /// Scales the entry up to `keys` keys, at the mean size of the keys counted so far.
     pub fn extrapolate(&mut self, keys: u64) {
         self.bytes =
             (u128::from(self.bytes) * u128::from(keys) / u128::from(self.keys.max(1))) as u64;
@@ -189,7 +189,8 @@ impl<V: View> Readable<V> {
     }
 }
 
-/// The entries of a prefix from a key on. Folders that have nothing but one subfolder are skipped.
+/// One page of the list of a prefix's entries, starting at `from`. Folders that have only one
+/// subfolder are skipped.
 pub(super) fn page(keys: &Readable<impl View>, prefix: &[u8], from: &[u8]) -> Value {
     let (folder, mut rows, mut bytes) = (keys.common_folder(prefix), Vec::new(), 0);
     let next = keys.entries(&folder, from, ROWS_MAX, |entry| {

@@ -2,7 +2,7 @@
 //!
 //! Law: only a linearizable read confirms the state. A member may name a leader that is long gone.
 //!
-//! Worked example: a member is cut off at 10:00. Its read gets no answer at 10:05, so the page
+//! Worked example: a member is cut off at 10:00. Its read gets no answer at 10:05, so the web page
 //! says that changes since 10:00 may be missing.
 
 use std::cell::{Cell, RefCell};

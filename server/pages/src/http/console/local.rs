@@ -3,10 +3,11 @@
 //! Leaves out the listener and the calls to the members (`server/cli/src/ctl/console.rs`).
 //!
 //! Laws:
-//!  1. Each path begins with the token, so other users of the machine get nothing. The token is in
-//!     no cookie, because browsers send a cookie to all ports of a host. Pages send no `Referer`.
-//!  2. The host of a request is a name of loopback (DNS rebinding). Its port may be a forwarded one.
-//!  3. Only the console's own pages may ask questions, even if another page knows the token.
+//!  1. Each path begins with the token, so other users of the machine get nothing. The token is in no
+//!     cookie, because browsers send a cookie to all ports of a host. The web pages send no `Referer`.
+//!  2. The host of a request must be a loopback name, against DNS rebinding. Its port may be a
+//!     forwarded one.
+//!  3. Only the console's own web pages may send API requests, even if another site knows the token.
 //!
 //! Worked example: `POST /5f…c1/api/folder` becomes the question `folder`. `GET /ui/` gets the
 //! status 404.
@@ -24,17 +25,17 @@ use crate::http::{Body, Reply, Transport, access, error, path};
 
 const HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "::1"];
 
-/// A question of a page, to be sent to a member.
+/// An API request of a web page, to be sent to a member.
 pub struct Question {
     /// The last part of its path.
     pub name: String,
-    /// The token of a user who has logged in on the page.
+    /// The token of a user who has logged in to the console.
     pub login: Option<HeaderValue>,
     /// Its fields, which only the member reads.
     pub body: Bytes,
 }
 
-/// Answers a request of a browser. `ask` gets a member's answer to a question.
+/// Answers a request of a browser. `ask` gets a member's answer to an API request.
 pub async fn answer(
     token: &str,
     request: Request<Incoming>,
@@ -58,7 +59,7 @@ pub async fn answer(
     response
 }
 
-/// The question in a request, or the reply that needs no member.
+/// The API request to relay, or else a reply that needs no member.
 async fn question(token: &str, request: Request<Incoming>) -> Result<Question, Box<Reply>> {
     let place = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     if !HOSTS.contains(&access::name_of(place.unwrap_or_default())) {
@@ -66,7 +67,7 @@ async fn question(token: &str, request: Request<Incoming>) -> Result<Question, B
         return Err(error(StatusCode::MISDIRECTED_REQUEST, text).into());
     }
     let mut parts = request.uri().path().splitn(3, '/').skip(1);
-    // The time that a comparison of hashes takes tells nothing about the token.
+    // Compare hashes, so that the timing tells nothing about the token.
     if Sha256::digest(parts.next().unwrap_or_default()) != Sha256::digest(token) {
         let text =
             "Open the whole address that `ctl console` has printed. Each start has a new one.";

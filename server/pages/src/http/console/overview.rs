@@ -41,10 +41,11 @@ use crate::monitor::key_text::text;
 
 pub(crate) const SUMMARY_PATH: &str = "/holdfast/summary";
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long the answers of the peers, and the free space of the disk, are used again.
+/// How long the answers of the peers, and the free space of the disk, are cached.
 const MEMBERS_AGE: Duration = Duration::from_secs(1);
 const DISK_AGE: Duration = Duration::from_secs(5);
-/// An older release logs a warning for each request of a summary, so it is asked only this often.
+/// The pause between two requests to a peer of an older release, which logs a warning for each
+/// request of a summary.
 const OLDER_PAUSE: Duration = Duration::from_secs(60);
 
 pub struct Overview {
@@ -106,7 +107,7 @@ impl Overview {
         })
     }
 
-    /// Everything on the page of the cluster, except for the charts and the archive.
+    /// Everything on the cluster's web page, except for the charts and the archive.
     pub(super) async fn cluster(&self) -> Value {
         let members = {
             let mut last = self.members.lock().await;

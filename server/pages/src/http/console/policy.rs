@@ -1,12 +1,14 @@
-//! Decides whether a member serves the console to browsers, and keeps pages of other origins away from it.
+//! Decides whether a member serves the console to browsers, and keeps web pages of other origins
+//! away from it.
 //!
 //! Laws:
-//!  1. Without `--enable-console`, only a member whose client URLs are all on loopback has one.
+//!  1. Without `--enable-console`, a member serves the console only if all its client URLs are on
+//!     loopback.
 //!  2. Without TLS, the host of a request is an IP address, `localhost`, an advertised name, or on
-//!     `--host-whitelist`. Any other name may belong to a foreign page (DNS rebinding).
-//!  3. A question has the header `x-holdfast-console`. A browser sends that to another origin only
-//!     if the server allows it, and the console never does.
-//!  4. A page runs only the member's scripts, and no script can turn text into markup.
+//!     `--host-whitelist`. Any other name may belong to a foreign web page (DNS rebinding).
+//!  3. An API request has the header `x-holdfast-console`. A browser sends that to another origin
+//!     only if the server allows it, and the console never does.
+//!  4. A web page runs only the member's scripts, and no script can turn text into markup.
 //!
 //! Worked example: `evil.example` resolves to 127.0.0.1. Its request for `/ui/` gets the status 421.
 
@@ -34,7 +36,6 @@ const FIELDS: [(&str, &str); 7] = [
     ("cache-control", "no-store"),
 ];
 
-/// Where a console is served.
 pub(super) struct Policy {
     /// The URLs for the log.
     pub addresses: BTreeSet<String>,
@@ -89,23 +90,24 @@ fn address(url: &MemberUrl, config: &Config) -> String {
     format!("{}://{host}:{}{ROOT}", if url.is_secure() { "https" } else { "http" }, url.port())
 }
 
-/// The header of law 3.
+/// The header that each API request must have (law 3).
 pub const MARK: &str = "x-holdfast-console";
 
-/// Checks law 3. Most browsers also say where a request comes from.
+/// Whether a request comes from the console's own web page (law 3). Most browsers also say where a
+/// request comes from.
 pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST
         && request.headers().contains_key(MARK)
         && request.headers().get("sec-fetch-site").is_none_or(|site| site == "same-origin")
 }
 
-/// Whether a question is from no browser. Browsers name an origin in each POST, also after DNS
-/// rebinding.
+/// Whether an API request comes from a program other than a browser. Browsers name an origin in
+/// each POST, also after DNS rebinding.
 pub(super) fn is_from_program<B>(request: &Request<B>) -> bool {
     is_from_own_page(request) && !request.headers().contains_key(header::ORIGIN)
 }
 
-/// Adds the headers that each answer has (law 4).
+/// Adds the security headers that each answer has (law 4).
 pub(super) fn protect(fields: &mut HeaderMap) {
     for (name, value) in FIELDS {
         fields.insert(name, HeaderValue::from_static(value));

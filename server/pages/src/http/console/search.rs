@@ -1,6 +1,7 @@
 //! Finds the readable keys whose names contain a text. The case of ASCII letters does not matter.
 //!
-//! Law: the work for a page is bounded. So a page can be empty although a next one follows.
+//! Law: the work for one page of the result list is bounded. So a page can be empty although a next
+//! one follows.
 //!
 //! Worked example: `DNS` finds `/registry/pods/kube-system/coredns-1`.
 
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 use super::folders::{Entry, PAGE_BYTES, PAGE_ENTRIES, Readable, Span};
 use crate::monitor::key_text::text;
 
-/// The bytes of keys that a page examines. Each key counts with [`ROW_BYTES`] more.
+/// The bytes of keys that are examined for one page of the list. Each key counts with [`ROW_BYTES`] more.
 const EXAMINED_BYTES_MAX: usize = 512 << 20;
 const ROW_BYTES: usize = 64;
 

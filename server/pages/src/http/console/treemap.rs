@@ -1,6 +1,7 @@
-//! Finds what fills a prefix: its largest entries, and theirs. Bytes count as they do for the quota.
+//! Finds what fills a prefix: its largest entries, and the largest entries inside those. Bytes
+//! count as they do for the quota.
 //!
-//! Law: old versions count for their keys, also if those are deleted.
+//! Law: old versions count towards the size of their key, even if the key is deleted.
 //!
 //! Worked example: `/config/` has 100 kB. `/state/x` has 10 kB, and was put 800 times since the last
 //! compaction. The first tile is `/state/`, with 8 MB.

@@ -65,7 +65,7 @@ pub(super) async fn versions(viewer: &Viewer, key: Bytes, from: i64) -> Result<V
     Ok(json!({ "rows": rows, "next": next, "is_compacted": false }))
 }
 
-/// A value in the form that the page shows. Null if the key does not exist.
+/// A value in the form that the web page shows. Null if the key does not exist.
 pub(super) fn shown(answer: &RangeAnswer, reveals: bool) -> Value {
     let Some(kv) = pair(answer) else { return Value::Null };
     let object = holdfast_kubernetes::decode(

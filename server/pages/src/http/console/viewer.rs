@@ -119,7 +119,7 @@ fn span(grant: &Permission) -> Span {
     Span { start: grant.key.to_vec(), end }
 }
 
-/// A missing or outdated login gets the code Unauthenticated, so that the page asks for a password.
+/// A missing or outdated login gets the code Unauthenticated, so that the web page asks for a password.
 fn refusal(rejection: Rejection) -> Status {
     let code = match rejection {
         Rejection::UserEmpty | Rejection::AuthOldRevision => Code::Unauthenticated,

@@ -1,13 +1,14 @@
-//! The live watch of the console: a call Watch of the viewer, whose events become lines of JSON.
+//! The live watch of the console: a Watch call with the viewer's permissions, whose events become
+//! lines of JSON.
 //!
 //! Laws:
 //!  1. A line has the keys and sizes of its events, and no values.
-//!  2. The watch ends when more changes arrive than a person can follow. The page says so, and
+//!  2. The watch ends when more changes arrive than a person can follow. The web page says so, and
 //!     watches again after a pause. So a busy prefix costs the member little.
 //!  3. The watch ends before its next event if the viewer's permissions or login have ended.
 //!
-//! Worked example: a prefix gets 50,000 puts a second. The page gets the first 200 events, and then
-//! the line `{"events":[…],"is_overrun":true}`.
+//! Worked example: a prefix gets 50,000 puts a second. The web page gets the first 200 events, and
+//! then the line `{"events":[…],"is_overrun":true}`.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,7 @@ use crate::monitor::key_text::text;
 /// The most events and bytes in one second (law 2).
 const EVENTS_MAX: usize = 200;
 const BYTES_MAX: usize = 1 << 20;
-/// Longer keys are cut, because the driver's thread makes their text.
+/// Longer keys are truncated, because they are converted to text on the driver's thread.
 const KEY_BYTES_MAX: usize = 1 << 10;
 /// A quiet watch uses its token this often, so that the token does not expire.
 const RENEWAL: Duration = Duration::from_secs(20);
@@ -67,7 +68,7 @@ pub(super) async fn answer(
     let watch = Watch { viewer, prefix, spans, room: gateway.room.clone(), lines };
     let run = async move {
         if let Err(status) = watch.run(call, line).await {
-            // The page may have gone.
+            // Sending fails if the browser has gone.
             drop(watch.lines.send(Err(status)).await);
         }
     };

@@ -26,10 +26,11 @@ use tonic::{Code, Status};
 
 use super::memory_budget::MemoryBudget;
 
-/// The most bytes between the two ends of a connection.
+/// The buffer size of the in-memory connection.
 const PIPE_BYTES: usize = 64 << 10;
 
-/// The most bytes that the services may send before they are read. No ceiling counts them.
+/// The HTTP/2 window: the most bytes that the services may send before they are read. No memory
+/// limit counts these bytes.
 const WINDOW_BYTES: u32 = 64 << 10;
 
 /// A longer answer is converted and sent in pieces.
@@ -38,7 +39,6 @@ pub const WHOLE_BYTES_MAX: usize = 4 << 20;
 /// The bytes before each message: one tells whether it is compressed, and four hold its length.
 const PREFIX_BYTES: usize = 5;
 
-/// Access to a member's own services.
 #[derive(Clone)]
 pub struct MemberServices {
     pub services: Rc<RefCell<dyn Services>>,
@@ -53,7 +53,6 @@ impl MemberServices {
     }
 }
 
-/// A call that has not begun.
 pub struct Call {
     inside: MemberServices,
     path: &'static str,
@@ -65,7 +64,6 @@ pub struct Open {
     pub answers: Answers,
 }
 
-/// A message that was received, and its memory in the gateway's budget.
 pub struct Answer {
     pub message: Bytes,
     /// The memory for the message and its JSON; `None` if the message is small.
@@ -73,7 +71,7 @@ pub struct Answer {
 }
 
 impl Call {
-    /// The same call for a client at this address, and with this user of a certificate.
+    /// Sets the client's address, and the user that its certificate names.
     pub(in crate::http) fn by(
         mut self,
         remote: Option<SocketAddr>,
@@ -94,7 +92,8 @@ impl Call {
         let (mut client, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
-            // A client that reads slowly leaves many small messages unread. The window limits them.
+            // A slow client leaves many small frames unread. The window already limits them, so no
+            // frame budget is needed.
             .data_frame_budget(usize::MAX)
             .enable_push(false)
             .handshake(near)
@@ -109,7 +108,7 @@ impl Call {
         let (response, stream) =
             client.send_request(request, false).map_err(|error| broken(&error))?;
         let mut _transport = JoinSet::new();
-        // The call notices by itself how either end has ended.
+        // The results are ignored, because the call itself notices when either end has failed.
         _transport.spawn_local(async move { drop(tokio::join!(served, connection)) });
         let (response, buffer) = (Some(response), BytesMut::new());
         let answers = Answers { _transport, response, body: None, buffer };
@@ -145,9 +144,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Tells the services that no more requests follow.
     pub fn finish(&mut self) {
-        // If the call is over, nobody waits for this.
+        // An error means that the call is already over.
         drop(self.0.send_data(Bytes::new(), true));
     }
 }
@@ -209,7 +207,6 @@ impl Answers {
         Ok(self.buffer.split_to(length).freeze())
     }
 
-    /// The length of the next message, if there is one.
     async fn length(&mut self) -> Result<Option<usize>, Status> {
         while self.buffer.len() < PREFIX_BYTES {
             if !self.read().await? {
@@ -245,7 +242,8 @@ fn ended(fields: &HeaderMap) -> Result<Option<usize>, Status> {
     }
 }
 
-/// The services end a connection only when the member stops. They reset a call that ends within an answer.
+/// The status for a broken HTTP/2 stream. The services close a connection only when the member
+/// stops. They reset the stream of a call that ends in the middle of an answer.
 fn broken(error: &h2::Error) -> Status {
     match error.is_reset() {
         true => Status::unavailable(

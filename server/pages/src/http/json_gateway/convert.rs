@@ -14,7 +14,6 @@ use super::memory_budget::{MemoryBudget, SMALL_BYTES};
 /// The bytes of a long answer that are converted at a time.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Converts the JSON of a request to a message.
 pub async fn read(route: &'static Route, json: Bytes) -> Result<Bytes, Status> {
     let size = json.len();
     let message = aside(size, move || to_message(&route.request, &json)).await;
@@ -55,7 +54,7 @@ pub async fn write_in_pieces(
     room: &MemoryBudget,
     out: &Sender<Result<Bytes, Status>>,
 ) -> Result<(), Status> {
-    // The largest value, and its JSON.
+    // Reserves memory for the largest value and its JSON.
     let _room = room.take(WHOLE_BYTES_MAX).await?;
     let (before, after) = around(route);
     let mut json = before.as_bytes().to_vec();

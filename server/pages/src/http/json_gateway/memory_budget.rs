@@ -33,7 +33,6 @@ impl MemoryBudget {
         MemoryBudget { units: Arc::new(Semaphore::new(all as usize)), all, sleep }
     }
 
-    /// Whether a message of this size fits into the budget.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         bytes / UNIT_BYTES <= self.all as usize
     }

@@ -21,11 +21,10 @@ use tonic::Status;
 use super::memory_budget::{MemoryBudget, SMALL_BYTES};
 use crate::http::RequestBody;
 
-/// The most bytes that are still read of a refused request, so that its client gets to read the
-/// answer.
+/// The most bytes that are read and discarded from a refused request, so that its client can read
+/// the answer.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
-/// The time limit for an object.
 #[derive(Clone, Copy)]
 pub struct Patience {
     pub sleep: fn(Duration) -> Sleep,
@@ -35,7 +34,6 @@ pub struct Patience {
 
 pub enum Source {
     Body(RequestBody),
-    /// Messages of a WebSocket.
     Messages(Receiver<Bytes>),
 }
 
@@ -53,12 +51,11 @@ impl Source {
 
 pub struct Object {
     pub json: Bytes,
-    /// Its memory in the gateway's budget, to be held as long as the text is needed; `None` if it
-    /// is small.
+    /// The object's share of the gateway's memory budget, to be held as long as the text is needed.
+    /// `None` for a small object.
     pub room: Option<OwnedSemaphorePermit>,
 }
 
-/// The JSON objects of one request.
 pub struct Objects {
     source: Source,
     buffer: BytesMut,
@@ -108,7 +105,7 @@ impl Objects {
                 return Ok(Some(self.split_off(end)));
             }
             if self.scanner.depth == 0 {
-                // There is only space between objects.
+                // The buffer has only the white space between two objects.
                 self.buffer.clear();
                 self.scanner = Scanner::default();
             } else if timer.is_none() {
@@ -145,7 +142,7 @@ impl Objects {
         self.taken_bytes = SMALL_BYTES;
         let json = self.buffer.split_to(end).freeze();
         if end > SMALL_BYTES {
-            // This copies the rest, which would otherwise hold the memory of both.
+            // Copy the rest, which would otherwise keep the object's allocation alive.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         Object { json, room: self.taken.take() }
@@ -235,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_ends_at_its_last_brace_in_whatever_pieces_it_comes() {
+    fn an_object_ends_at_its_last_brace_however_its_bytes_are_split() {
         for (text, end) in
             [(r#"{} x"#, 2), (r#"  {"a":{"b":"}\"}"},"c":[{}]}{"#, 29), (r#"{"a\\":"\\"}"#, 12)]
         {
@@ -250,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_refused_at_its_first_byte() {
+    fn text_that_is_not_a_json_object_is_refused_at_its_first_byte() {
         for text in ["[]", "5", " \"x\"", "null", "}", "a=b", "\u{e9}"] {
             Scanner::default().scan(text.as_bytes()).expect_err(text);
         }

@@ -3,15 +3,14 @@
 //! Each message of the client is a piece of the request's body, and each line of the answer is a
 //! text message. The connection is closed after the last line.
 //!
-//! `net/http/src/access.rs` checks which pages may connect.
+//! `net/http/src/access.rs` checks which web pages may connect.
 //!
 //! Laws: (1) a message has at most as many bytes as the JSON of a request; (2) only one message of
 //! the client waits, and answers are made no faster than the client reads them; (3) the call ends
 //! with the connection.
 //!
-//! Worked example: a page sends `{"create_request":{"key":"Zm9v"}}` to
-//! `ws://127.0.0.1:2379/v3/watch`. It receives `{"result":{…,"created":true}}`, and then a message
-//! for each batch of events.
+//! Worked example: a web page sends `{"create_request":{"key":"Zm9v"}}` to `ws://127.0.0.1:2379/v3/watch`.
+//! It receives `{"result":{…,"created":true}}`, and then a message for each batch of events.
 
 use std::rc::Rc;
 
@@ -41,7 +40,6 @@ pub struct Socket {
     head: request::Parts,
 }
 
-/// Whether a request asks for a WebSocket.
 pub fn is_wanted(fields: &HeaderMap) -> bool {
     has_word(fields, &CONNECTION, "upgrade") && has_word(fields, &UPGRADE, "websocket")
 }
@@ -147,7 +145,7 @@ fn closing(code: CloseCode, reason: &str) -> Option<Message> {
     Some(Message::Close(Some(CloseFrame { code, reason: reason.into() })))
 }
 
-/// The token of a page, which cannot set the field `Authorization`. It names the token as a
+/// The token of a web page, which cannot set the header `Authorization`. It sends the token as a WebSocket
 /// protocol, `Bearer, TOKEN`, or in a cookie with the name `token`. The cookie takes precedence.
 fn token(fields: &HeaderMap) -> Option<HeaderValue> {
     let cookies = fields.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
@@ -189,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn both_fields_ask_for_a_websocket() {
+    fn a_websocket_request_needs_both_the_connection_and_the_upgrade_header() {
         let upgrade = ("upgrade", "WebSocket");
         assert!(is_wanted(&fields(&[("connection", "keep-alive, Upgrade"), upgrade])));
         assert!(!is_wanted(&fields(&[("connection", "keep-alive"), upgrade])));

@@ -2,9 +2,9 @@
 //!
 //! Watch and LeaseKeepAlive also have many requests. The call makes progress only while the
 //! response's body is polled, so it ends with the response. Law: at most one line waits to be sent,
-//! and until then no further answer is read. A long answer is sent in pieces. If it breaks off, its
-//! line ends with incomplete JSON, and the line with the error follows. The transfer of a single answer
-//! is then aborted, because its status 200 is already sent.
+//! and no further answer is read meanwhile. A long answer is sent in pieces. If it breaks off, its
+//! line ends with incomplete JSON, and a line with the error follows. For a unary call, the HTTP
+//! response is then aborted, because its status 200 is already sent.
 //!
 //! Worked example: a watch is answered with `{"result":{"header":{…},"created":true}}`, and then
 //! with a line for each batch of events. If the member stops, the last line is
@@ -31,7 +31,6 @@ use crate::http::{Body, HangUp};
 /// A line, or the status of the failed call.
 type Line = Result<Bytes, Status>;
 
-/// A running call with many answers.
 pub struct StreamingCall {
     run: Option<Pin<Box<dyn Future<Output = ()>>>>,
     lines: Receiver<Line>,
@@ -72,7 +71,6 @@ impl StreamingCall {
         self.lines.poll_recv(cx)
     }
 
-    /// The next line of the body.
     pub fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let line = match self.first.take() {
             Some(first) => Some(Ok(first)),

@@ -113,7 +113,6 @@ struct Function {
     filename: i64,
 }
 
-/// The bytes of a profile of the CPU.
 pub fn encode(report: Report) -> Vec<u8> {
     let period = 1_000_000_000 / i64::from(report.timing.frequency.max(1));
     let mut writer = Writer::default();
@@ -220,7 +219,7 @@ mod tests {
 
     /// Two threads have stacks with an inlined function and a common part.
     #[test]
-    fn what_is_known_has_one_number() {
+    fn a_function_or_location_in_several_stacks_is_stored_once() {
         let stack = |inner: &str, thread: &str| Frames {
             frames: vec![vec![symbol(inner, 1), symbol("middle", 2)], vec![symbol("outer", 3)]],
             thread_name: thread.to_owned(),

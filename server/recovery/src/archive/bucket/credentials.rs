@@ -38,7 +38,8 @@ impl CredentialProvider for Checked {
             }
         }
         let given = self.source.get_credential().await.map_err(|error| {
-            // Only the errors of requests and of files are shown. Parsers quote their input.
+            // Only errors of requests and of files are shown, because parser errors quote their
+            // input, which may be secret.
             let text = super::cause(&error);
             let is_safe =
                 text.starts_with("Error performing") || text.starts_with("Failed to read");
@@ -57,7 +58,7 @@ impl CredentialProvider for Checked {
     }
 }
 
-/// A URL may have 64 KiB, and needs up to three bytes for one.
+/// A URL may have 64 KiB, and percent-encoding can triple the token's length.
 const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
 #[cfg(test)]
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn damaged_credentials_are_mended_or_refused_and_never_shown() {
+    async fn malformed_credentials_are_trimmed_or_refused_and_never_shown() {
         assert_eq!(token(Source(Ok("hunter2\n")), None).await, Ok("hunter2".to_owned()));
         for source in [Ok("hunter2\nx"), Err("invalid type: string \"hunter2\"")] {
             let why = token(Source(source), None).await.expect_err("it is refused");

@@ -1,6 +1,6 @@
 //! Reads an object of a bucket, and continues where a connection has broken.
 //!
-//! The S3 client continues only three times for an object, however large it is.
+//! The S3 client itself resumes a download only three times, however large the object is.
 //!
 //! Laws:
 //!  1. A download fails only when no byte has arrived for its `patience`, or when the object is
@@ -26,7 +26,6 @@ use tokio::time::{sleep, timeout};
 use super::{cause, failure};
 use crate::archive::s3_transport;
 
-/// Begins to read an object.
 pub async fn begin(
     store: &AmazonS3,
     path: &Path,

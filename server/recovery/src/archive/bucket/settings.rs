@@ -20,7 +20,6 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use tracing::warn;
 use url::Url;
 
-/// The variables that are set.
 pub struct Settings(BTreeMap<String, OsString>);
 
 impl Settings {
@@ -33,7 +32,7 @@ impl Settings {
     }
 
     pub fn text(&self, name: &str) -> Option<&str> {
-        // No variable may hold the replacement character, so the caller refuses it.
+        // A value that is not UTF-8 becomes U+FFFD, which the caller refuses in every variable.
         self.0.get(name).map(|value| value.to_str().unwrap_or("\u{fffd}"))
     }
 
@@ -57,7 +56,7 @@ impl Settings {
     }
 }
 
-/// The value for the S3 client, or the rest of a sentence about the variable.
+/// The value for the S3 client. The error is the rest of a sentence that begins with the variable's name.
 fn checked(key: Key, name: &str, value: &str) -> Result<String, &'static str> {
     if value.contains(|letter: char| letter.is_control() || letter == '\u{fffd}') {
         return Err("has a line end or another control character in it, or is not UTF-8");
@@ -123,7 +122,7 @@ fn check_hosts(builder: &AmazonS3Builder, bucket: &str) -> Result<(), String> {
     }
 }
 
-/// Whether a switch is on, by the rule of the S3 client.
+/// Whether a boolean setting is true, as the S3 client parses it.
 pub fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
     let value = builder.get_config_value(&key).unwrap_or_default().to_lowercase();
     matches!(&*value, "1" | "true" | "on" | "yes" | "y")
@@ -144,7 +143,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The S3 client appends a path, and unwraps the results of both parsers.
+        /// The S3 client appends a path to the endpoint, parses the URL with two libraries, and
+        /// unwraps both results.
         #[test]
         fn an_endpoint_that_is_accepted_gives_valid_urls(
             value in "(https?://|HTTP:/|//)?(xn--|\\[::1\\]|:443|[ -~é]|[a-c.:/0-9]){0,8}",
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn bucket_and_region_must_fit_into_a_host_of_aws() {
+    fn bucket_and_region_must_be_valid_in_an_aws_host_name() {
         let check = |region: &str, bucket| {
             check_hosts(&AmazonS3Builder::new().with_region(region), bucket).err()
         };

@@ -162,7 +162,7 @@ async fn wrong_answers_are_errors() {
 }
 
 #[tokio::test]
-async fn a_listing_has_all_pages_and_no_foreign_keys() {
+async fn a_listing_has_all_its_pages_and_no_foreign_keys() {
     let address = serve(|head, stream| {
         let body = match head.contains("continuation-token=next") {
             true => page(&["c/../d", "e"], ""),

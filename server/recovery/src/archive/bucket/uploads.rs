@@ -4,9 +4,11 @@
 //! it. Their messages differ, so only the status of an answer counts.
 //!
 //! Laws:
-//!  1. Uploads have no checksum until the store refuses one.
-//!  2. A refused request is sent once more in the other way. If that succeeds, this way is kept.
-//!  3. A part cannot change its way, so a refused part changes that of the next upload.
+//!  1. Uploads have no checksum until the store refuses such an upload.
+//!  2. A refused request is retried once with the opposite checksum setting. If that succeeds, the
+//!     setting is kept.
+//!  3. A multipart upload cannot change its setting, so a refused part changes the setting of the
+//!     next upload.
 //!
 //! Worked example: the first write gets the status 400, and succeeds with a checksum. All later
 //! writes have one.
@@ -23,7 +25,7 @@ use object_store::{
     Result, UploadPart,
 };
 
-/// Two clients for one bucket.
+/// Two clients for one bucket: one sends checksums, the other does not.
 pub struct Uploads {
     plain: AmazonS3,
     summing: AmazonS3,
@@ -50,7 +52,8 @@ impl Uploads {
         Ok(Box::new(Upload { parts, way: Way { has_checksum, next: self.has_checksum.clone() } }))
     }
 
-    /// Also returns whether the request had a checksum. If both ways fail, the first error counts.
+    /// Sends a request, and retries a refused one with the opposite checksum setting. Also returns
+    /// whether it had a checksum. If both attempts fail, returns the first error.
     async fn either_way<'s, T, F: Future<Output = Result<T>>>(
         &'s self,
         request: impl Fn(&'s AmazonS3) -> F,

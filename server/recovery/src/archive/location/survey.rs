@@ -1,7 +1,7 @@
 //! Lists the part of an archive that a member needs to continue it.
 //!
-//! Law: the number of requests does not depend on the pieces of the log before the wanted entry,
-//! of which there may be hundreds of thousands.
+//! Law: the number of requests does not depend on the log objects before the wanted entry, of which
+//! there may be hundreds of thousands.
 //!
 //! Worked example: an archive has one timeline. One request shows that there is no other. Four more
 //! list its owners, its snapshots, its completion records, and the log after the newest snapshot.
@@ -48,10 +48,11 @@ impl Folder {
             let timeline = Timeline(folder.parse().ok()?);
             (timeline.folder() == format!("{folder}/")).then_some(timeline)
         };
-        // Some stores list in no order, so only a listing of folders finds all without all objects.
-        // The price: a store may walk all keys to find the folders, and the next write waits for its
-        // answer. Only a search pays that: when a member takes the archive over or has lost its place,
-        // and once in each `Pace::clean`. Writes and looks name their timeline, and never come here.
+        // Some stores list keys in no order, so only a listing of folders finds all timelines
+        // without listing all objects. The price: a store may scan all keys to find the folders,
+        // and the next write waits for its answer. This happens only when a member takes the
+        // archive over or has lost its position in it, and once in each `Pace::clean`. Writes and
+        // all other listings name their timeline, and never come here.
         let listed = store.list_with_delimiter(Some(&self.path)).await;
         let folders = listed.map_err(|error| self.place.failed(&error))?.common_prefixes;
         Ok(folders.iter().filter_map(|path| timeline(path.filename()?)).collect())
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_survey_is_a_part_of_the_whole_listing() {
+    async fn a_survey_returns_a_subset_of_the_full_listing() {
         for url in ["s3://bucket", "/directory"] {
             let store = Arc::new(InMemory::new());
             let folder = ArchiveLocation { store, folder: "a".into(), url: url.into() };

@@ -4,11 +4,11 @@
 //!
 //! | answer | what the client would do |
 //! |---|---|
-//! | a page token or upload id too long for a URL | panic |
+//! | a pagination token or upload id too long for a URL | panic |
 //! | a failed delete of a key that it has not asked for | panic |
 //! | a token or role name with a line end | panic |
 //! | a listing with a foreign key such as `a//b` | fail every listing |
-//! | a web page, or a cut listing without a page token | take it for a whole listing |
+//! | a web page, or a truncated listing without a pagination token | take it for a whole listing |
 //! | an error | repeat its text, in which S3 quotes the session token |
 //!
 //! Worked example: of an error of S3, only `ExpiredToken: The provided token has expired.` remains.
@@ -40,7 +40,7 @@ enum Kind {
     BeginUpload,
     /// Credentials for S3 Express.
     Session,
-    /// A token or a role name of the service for instance metadata.
+    /// A token or a role name from the instance metadata service.
     Word,
     Other,
 }
@@ -174,7 +174,6 @@ fn word(body: &[u8]) -> Result<Bytes, String> {
     }
 }
 
-/// An element of an XML document.
 struct Element {
     name: String,
     /// 0 for the root.
@@ -184,7 +183,7 @@ struct Element {
     span: Range<usize>,
 }
 
-/// The elements in the order of their ends, so each follows its children. `None` for malformed XML.
+/// The elements in the order of their end tags, so each follows its children. `None` for malformed XML.
 fn elements(body: &[u8]) -> Option<Vec<Element>> {
     // The reader's positions do not count a byte order mark.
     let document = str::from_utf8(body).ok()?.trim_start_matches('\u{feff}');
@@ -216,7 +215,7 @@ fn elements(body: &[u8]) -> Option<Vec<Element>> {
                 let reference = format!("&{};", name.decode().ok()?);
                 unescape(&reference).map_or_else(|_| "\0".to_owned(), Into::into)
             }
-            // A document type can define further references.
+            // A DOCTYPE is refused, because it can define further entities.
             Event::Eof | Event::DocType(_) => return None,
             _ => continue,
         };
@@ -236,7 +235,8 @@ fn text_of<'a>(elements: &'a [Element], name: &str) -> Option<&'a str> {
     elements.iter().find(|element| element.name == name).map(|element| element.text.as_str())
 }
 
-/// The longest value of an answer. A URL may have 64 KiB, and needs up to three bytes for one.
+/// The longest value of an answer. A URL may have 64 KiB, and percent-encoding can triple a value's
+/// length.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// A page of a listing has about 10,000 elements.
@@ -244,7 +244,7 @@ const ELEMENTS_MAX: usize = 200_000;
 
 const REASON_CHARS_MAX: usize = 300;
 
-/// A message that has this many bytes in common with a credential quotes it.
+/// A message counts as quoting a credential if the two have this many bytes in common.
 const QUOTE_BYTES_MIN: usize = 12;
 
 #[cfg(test)]
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_becomes_a_header_has_no_line_end() {
+    fn a_value_that_becomes_a_header_has_no_line_end() {
         assert_eq!(checked(Kind::Word, "role-1\r\n"), Ok("role-1".into()));
         assert!(checked(Kind::Word, "one\ntwo").is_err());
         let session = |token| format!("<R><C><SessionToken>{token}</SessionToken></C></R>");
@@ -269,7 +269,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn foreign_keys_leave_a_listing_and_nothing_else_does(
+        fn only_keys_that_the_client_cannot_represent_are_removed_from_a_listing(
             keys in prop::collection::vec("(a|é|/|\\.|&amp;|&#1;){1,4}", 0..6),
             head in "(\u{feff})?(<\\?xml version=\"1.0\"\\?>\n)?",
         ) {

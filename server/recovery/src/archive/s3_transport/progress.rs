@@ -1,4 +1,4 @@
-//! Time limits that count only the time in which a connection moves no byte.
+//! Timeouts that count only the time in which a connection transfers no byte.
 //!
 //! Law: time counts only while somebody waits. A reader that pauses for an hour causes no timeout.
 //!
@@ -18,7 +18,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Counts the bytes of one connection.
 #[derive(Clone)]
 pub struct Meter {
     limit: Duration,
@@ -40,9 +39,9 @@ impl Meter {
         self.wait(work, 0).await
     }
 
-    /// Waits for the answer to a request. Bytes that have left this machine may still wait in a
-    /// proxy or in the server's kernel, where their progress is not visible. So each MiB that was
-    /// sent adds the limit once more, up to [`BUFFERED_MIB_MAX`].
+    /// Waits for the answer to a request. Bytes that have left this machine may still be buffered
+    /// in a proxy or in the server's kernel, where their progress is not visible. So the timeout is
+    /// extended by its own length for each MiB sent, up to [`BUFFERED_MIB_MAX`].
     pub async fn while_sending<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         self.wait(work, BUFFERED_MIB_MAX << 20).await
     }
@@ -65,7 +64,6 @@ impl Meter {
     }
 }
 
-/// A connection whose bytes are counted.
 pub struct Metered {
     stream: TcpStream,
     meter: Meter,

@@ -2,10 +2,11 @@
 //! `NO_PROXY`. A variable in lower case wins over its upper case.
 //!
 //! Laws:
-//!  1. A malformed variable fails the requests that need it, and they do not bypass the proxy. Only
-//!     `ALL_PROXY` is ignored if it has another scheme, because it often names one for SOCKS.
+//!  1. A malformed variable fails the requests that need it, so that they do not bypass the proxy.
+//!     Only `ALL_PROXY` is ignored if it has another scheme, because it often names a SOCKS proxy.
 //!  2. No error contains a variable's value, which can hold a password.
-//!  3. A request to a loopback address skips a proxy on another machine, which would reach itself.
+//!  3. A request to a loopback address skips a proxy on another machine, because that proxy would
+//!     connect to its own loopback.
 //!
 //! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, a request to
 //! `https://s3.amazonaws.com` goes through the proxy, and one to `https://minio.internal` does not.
@@ -49,7 +50,6 @@ impl Proxies {
         Proxies { secure: proxy("https_proxy"), plain: proxy("http_proxy"), exceptions }
     }
 
-    /// The proxy for a request, if it has one.
     pub fn of(&self, uri: &Uri) -> Result<Option<&Proxy>, String> {
         let host = uri.host().unwrap_or_default().to_lowercase();
         let mut exceptions = self.exceptions.split([',', ' ']).filter(|one| !one.is_empty());
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scheme_chooses_the_variable() {
+    fn the_scheme_of_a_request_chooses_the_proxy_variable() {
         let variables =
             [("HTTPS_PROXY", "a:1"), ("https_proxy", "b:2"), ("ALL_PROXY", "https://c")];
         assert_eq!(chosen(&variables, "https://s3"), Ok(Some("b:2".to_owned())));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_of_another_kind_for_all_schemes_is_ignored() {
+    fn a_socks_url_in_all_proxy_is_ignored() {
         for name in ["ALL_PROXY", "all_proxy"] {
             assert_eq!(chosen(&[(name, "socks5://a:1")], "https://s3"), Ok(None));
             let mistyped = chosen(&[(name, "http://user:pa#ss@proxy:3128")], "https://s3");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn exceptions_are_domains_addresses_and_networks() {
+    fn no_proxy_matches_domains_addresses_and_networks() {
         for (exceptions, url, is_direct) in [
             ("*", "http://s3", true),
             ("x, Example.org", "http://s3.example.org", true),

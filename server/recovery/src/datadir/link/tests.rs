@@ -104,7 +104,7 @@ fn a_copy_uses_the_log_of_its_original_only_if_the_flag_names_it() {
 }
 
 #[test]
-fn a_copy_that_was_taken_while_files_moved_aside_moves_no_file_of_the_original() {
+fn a_copy_taken_while_files_were_moved_aside_moves_no_file_of_the_original() {
     let site = Site::with_member("d", Some("d/wal"));
     site.sh("cp -a d b; mkdir b/member/lost.new");
     site.serves("b", Some("b/wal"), "");
@@ -113,7 +113,7 @@ fn a_copy_that_was_taken_while_files_moved_aside_moves_no_file_of_the_original()
 }
 
 #[test]
-fn copies_of_both_folders_start_beside_their_originals() {
+fn copies_of_the_data_and_log_directories_start_beside_their_originals() {
     with_both_releases("old/d", "old/wal", |site| {
         site.sh("cp -a old new; printf live >old/wal/1.seg");
         assert_eq!(site.read("new/d/member"), None);
@@ -124,7 +124,7 @@ fn copies_of_both_folders_start_beside_their_originals() {
 }
 
 #[test]
-fn a_link_in_the_flags_may_be_pointed_at_a_copy_and_back() {
+fn a_symlink_named_in_the_flags_may_be_pointed_at_a_copy_and_back() {
     let site = Site(Scratch::in_memory("links"));
     site.sh("mkdir old; ln -s old etcd");
     site.add_member("etcd/d", Some("etcd/wal"));
@@ -158,7 +158,7 @@ fn relative_flags_make_a_link_that_survives_a_rename_of_the_parent() {
 }
 
 #[test]
-fn a_parent_may_be_renamed() {
+fn a_parent_directory_may_be_renamed() {
     with_both_releases("old/d", "old/wal", |site| {
         site.sh("mv old new");
         assert_eq!(site.read("new/d/member").as_deref(), Some("saved"));
@@ -179,7 +179,7 @@ fn a_copy_of_the_log_alone_is_used_unless_it_is_outdated() {
 }
 
 #[test]
-fn a_link_of_the_operator_needs_no_flag_and_stays() {
+fn a_wal_link_made_by_the_operator_needs_no_flag_and_is_kept() {
     for target in ["../../fast", "$PWD/fast"] {
         for wal_dir in [None, Some("first")] {
             let site = Site::with_member("d", wal_dir);

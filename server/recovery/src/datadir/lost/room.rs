@@ -17,7 +17,7 @@ use holdfast_storage::wal::LogInspection;
 /// A small cache is enough, because the values are read once and in order.
 const CACHE_BYTES: usize = 8 << 20;
 
-/// Removes files from a disk that is given up. Returns their bytes.
+/// Removes unneeded log files from a disk whose data is given up. Returns the freed bytes.
 pub(in crate::datadir) fn make_room(disk: &Arc<dyn Disk>) -> Result<u64, Fault> {
     let failed =
         |error| Fault::disk("cannot make room for a new copy of the data", "member", error);

@@ -1,4 +1,4 @@
-//! Collects the entries after a stopped member's checkpoint that can be read.
+//! Collects the readable log entries after a stopped member's checkpoint.
 //!
 //! A log that a start accepts is complete, unless it has replaced a damaged one. The files
 //! `data/new-log`, `data/lost-entries` and `data/lost-tail` then say where the old log ended.
@@ -31,7 +31,7 @@ pub(super) struct ReadableLog {
     pub unverified: BTreeMap<Index, Bytes>,
     /// The last entry that the log is known to have had.
     pub last: Index,
-    /// Whether the log has certainly had no later entry.
+    /// Whether `last` is certainly the end of the log.
     pub has_end: bool,
 }
 
@@ -113,8 +113,8 @@ impl ReadableLog {
     }
 }
 
-/// The fragments that certainly belong to the log that ends at `tail`. One leader has made all entries
-/// of a term, so an entry is in that log if a later one of its term is.
+/// The entries among `fragments` that certainly belong to the log that ends at `tail`. One leader
+/// has made all entries of a term, so an entry is in that log if a later entry of the same term is.
 fn entries_before(tail: Position, fragments: &Fragments) -> Vec<Entry> {
     let all: Vec<_> = fragments.from(Index(0)).collect();
     let (mut entries, mut last) = (Vec::new(), tail);
@@ -127,7 +127,8 @@ fn entries_before(tail: Position, fragments: &Fragments) -> Vec<Entry> {
     entries
 }
 
-/// Verifies the log for the checkpoint at `after`. The log of other data counts as lost.
+/// Verifies the log that follows the checkpoint at `after`. A log that belongs to other data counts
+/// as lost.
 pub(in crate::restore) fn inspect_log(
     files: &MemberFiles,
     owner: Option<EngineIdentity>,
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_behind_a_gap_count_unless_they_may_have_been_replaced() {
+    fn entries_before_a_gap_are_used_unless_a_leader_may_have_replaced_them() {
         let mut fragments = Fragments::default();
         // 3@1 lies before a gap at which the term changes, and a leader has replaced 6@2.
         for (index, term, prev_term) in [(3, 1, 1), (5, 2, 2), (6, 2, 2), (6, 3, 2), (8, 3, 3)] {

@@ -1,13 +1,14 @@
 //! Applies the readable entries of a damaged member's log to the readable part of its checkpoint.
 //!
-//! The replay is *exact* as long as each command meets the state that it met in the member. That ends
-//! at a lost entry, at a lost value that a command needs, and at a doubtful key that a command names.
+//! The replay is *exact* as long as each command sees the same state as it did in the member. It
+//! stops being exact at a lost entry, at a lost value that a command needs, or at a command that
+//! names a *doubtful* key, whose value may be outdated.
 //!
 //! Laws:
-//!  1. After that, a command changes keys only if its outcome does not depend on the state. Those are
-//!     puts without a lease, deletes, and transactions of these without conditions.
-//!  2. Each key that any other command may have changed becomes doubtful, until a later command of the
-//!     first kind changes it.
+//!  1. Once the replay is not exact, a command changes keys only if its outcome does not depend on the
+//!     state. Those are puts without a lease, deletes, and transactions of these without conditions.
+//!  2. Each key that any other command may have changed becomes doubtful, until a command that law
+//!     1 allows changes it.
 //!
 //! Worked example: entry 91 is lost. Entry 92 puts `a`, and entry 93 puts `b` if `c` has version 4.
 //! `a` gets its new value, and `b` is doubtful.
@@ -32,7 +33,7 @@ use crate::restore::stopped::commands_of;
 /// Why the last readable value of a key may not be its newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Doubt {
-    /// Its row is lost, and so may be a later record.
+    /// The key's row in the index is lost, and a later record may be lost, too.
     Index,
     /// This entry names the key, and cannot be applied.
     Entry(Index),
@@ -82,15 +83,15 @@ pub(super) fn replay(state: &mut Inspection, mut log: ReadableLog) -> Result<Rep
 struct Replay<'a> {
     state: &'a mut Inspection,
     machine: Machine,
-    /// The last revision of the exact replay, once that has ended.
+    /// The last revision that was replayed exactly. `None` while the replay is still exact.
     exact_upto: Option<Revision>,
-    /// The leases that have ended since then, each with its entry.
+    /// The leases that have ended after `exact_upto`, each with the entry that ended it.
     ended: BTreeMap<LeaseId, Index>,
     out: Replayed,
 }
 
 impl Replay<'_> {
-    /// Passes entries that are lost.
+    /// Skips entries that are lost.
     fn skip(&mut self, lost: std::ops::Range<Index>, log: &ReadableLog) {
         if lost.is_empty() {
             return;
@@ -164,7 +165,7 @@ impl Replay<'_> {
         who.user.is_empty() || self.state.has_tables && is_current
     }
 
-    /// Marks each key that the entry may have changed as doubtful (law 2).
+    /// Marks each key that the entry may have changed as possibly outdated (law 2).
     fn doubt(&mut self, entry: Index, access: &Access) {
         self.ended.extend(access.ended.map(|lease| (lease, entry)));
         let doubts = &mut self.out.doubts;
@@ -182,7 +183,7 @@ impl Replay<'_> {
         }
     }
 
-    /// The written keys have their newest values again.
+    /// Clears the doubt about the written keys, which have their newest values again.
     fn mark_current(&mut self, access: &Access) {
         let settled = access.written.iter().flat_map(|keys| self.doubted(keys)).cloned();
         for key in settled.collect::<Vec<_>>() {
@@ -219,7 +220,7 @@ struct Access {
     written: Vec<KeyRange>,
     compared: Vec<KeyRange>,
     ended: Option<LeaseId>,
-    /// Whether the state decides what it writes.
+    /// Whether the command's writes depend on the state.
     is_conditional: bool,
 }
 

@@ -44,7 +44,7 @@ impl Overlay {
         Overlay { root: root.to_path_buf(), log: link::place(root), known: Mutex::default() }
     }
 
-    /// The known files, among them all of this folder.
+    /// Returns the table of known files, after adding all files of `folder` to it.
     fn known(&self, folder: &str) -> io::Result<MutexGuard<'_, Known>> {
         let mut known = self.known.lock().expect("no holder panics");
         if known.folders.contains(folder) {
@@ -162,7 +162,7 @@ mod tests {
     use crate::scratch::Scratch;
 
     #[test]
-    fn it_acts_as_a_disk_and_changes_no_file() {
+    fn the_overlay_acts_as_a_disk_and_changes_no_real_file() {
         let scratch = Scratch::new("overlay");
         scratch.write("data/a", &"x".repeat(2 * BLOCK));
         let disk = Overlay::new(scratch.path());

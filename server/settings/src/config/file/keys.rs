@@ -12,7 +12,7 @@ use crate::config::flags::{FLAGS, Flag, Support, removed};
 #[derive(Clone, Copy, Debug)]
 pub enum Key {
     Flag(&'static Flag),
-    /// It sets this flag, which had this name in etcd 3.6.
+    /// The key is the name that this flag had in etcd 3.6.
     Renamed(&'static Flag),
     /// The common names that clients' certificates may have. There is no flag for them.
     ClientCommonNames,
@@ -20,13 +20,13 @@ pub enum Key {
     DiscoveryAuthToken,
     /// A name for the discovery service's certificate. In etcd 3.7 it only switches TLS on.
     DiscoveryServerName,
-    /// It has no effect, because its flag has this other key.
+    /// The key has no effect, because its flag is set by this other key.
     Elsewhere(&'static str),
-    /// It has no effect here, for this reason.
+    /// The key has no effect here, for this reason.
     Unserved(&'static str),
-    /// It has no effect, neither here nor in etcd 3.7.
+    /// The key has no effect, neither here nor in etcd 3.7.
     Dead,
-    /// etcd does not know it.
+    /// etcd does not know the key.
     Unknown,
 }
 
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_are_told_apart() {
+    fn misplaced_dead_renamed_and_unknown_keys_are_told_apart() {
         assert!(matches!(find("cert-file"), Key::Elsewhere("client-transport-security.cert-file")));
         for key in ["proxy", "discovery", "version", "vv", "experimental-enable-lease-checkpoint"] {
             assert!(matches!(find(key), Key::Dead), "{key}");

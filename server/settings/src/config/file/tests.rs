@@ -51,7 +51,7 @@ fn by_flags(args: &[&str]) -> Config {
 }
 
 #[test]
-fn a_file_says_what_flags_say() {
+fn a_file_gives_the_same_configuration_as_the_equivalent_flags() {
     let yaml = "
 name: m1
 data-dir: /var/lib/etcd
@@ -143,7 +143,7 @@ fn an_item_of_a_list_is_never_split() {
 }
 
 #[test]
-fn an_empty_name_allows_nobody() {
+fn an_allow_list_with_only_an_empty_name_allows_nobody() {
     let has_anybody = |allowed: &Allowed| {
         let (common_name, hosts) = ("a".to_owned(), vec!["a".to_owned(), String::new()]);
         allowed.has(&Names { common_name, hosts, ..Names::default() })
@@ -183,7 +183,7 @@ fn an_empty_name_allows_nobody() {
 
 /// The keys of etcd's structures below `discovery-config`.
 #[test]
-fn a_file_names_the_service_that_members_register_with() {
+fn a_file_can_configure_the_discovery_service() {
     let yaml = "
 name: m1
 initial-advertise-peer-urls: http://10.0.0.1:2380
@@ -233,7 +233,7 @@ discovery-config:
 }
 
 #[test]
-fn json_is_read_too() {
+fn a_configuration_file_may_be_json() {
     let json = "{\n\t\"name\": \"m1\",\n\t\"heartbeat-interval\": 50,\n\t\"cors\": null\n}";
     assert_eq!(config(json), by_flags(&["--name=m1", "--heartbeat-interval=50"]));
 }
@@ -252,7 +252,7 @@ fn a_file_can_set_every_flag_to_its_default() {
             continue;
         }
         yaml += &format!(" '{}'\n", flag.default);
-        // Two flags cause a warning of etcd whatever their value is.
+        // Warnings are ignored here, because etcd warns of two flags whatever their value is.
         let config = Config { warnings: Vec::new(), ..config(&yaml) };
         assert_eq!(config, defaults, "{yaml}");
     }
@@ -285,7 +285,7 @@ fn a_file_replaces_flags_and_variables() {
 
 /// Connections with clients and with members often use the same files.
 #[test]
-fn a_value_can_be_used_again() {
+fn a_value_can_be_reused_through_a_yaml_alias() {
     let yaml = "files: &files\n  cert-file: a\n  key-file: b\n  client-cert-auth: true\n\
                 client-transport-security:\n  <<: *files\n  client-cert-auth: false\n\
                 peer-transport-security: *files\n";
@@ -294,7 +294,7 @@ fn a_value_can_be_used_again() {
     assert_eq!((tls.clients.cert_auth, tls.peers.cert_auth), (false, true));
 }
 
-/// etcd 3.7 does not read keys of etcd 3.6. They count here if the new keys are missing.
+/// etcd 3.7 does not read keys of etcd 3.6. Holdfast uses them if the new keys are missing.
 #[test]
 fn an_old_key_gives_way_to_the_new_one() {
     let yaml = "experimental-corrupt-check-time: 1h\ncorrupt-check-time: 2h\n";
@@ -368,7 +368,7 @@ tls-max-version: 'TLS1.3'
 ";
 
 #[test]
-fn etcd_s_example_is_taken() {
+fn the_example_file_of_etcd_is_accepted() {
     let config = config(SAMPLE);
     assert!(!config.limits.strict_reconfig_check && config.auto_compaction.is_some());
     let warning = "these keys have no effect, as in etcd 3.7: discovery-fallback (line 17), proxy (line 25), \
@@ -406,7 +406,7 @@ const WARNINGS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn keys_without_effect_are_told_of() {
+fn keys_without_effect_cause_warnings() {
     let defaults = by_flags(&[]);
     for (text, warning) in WARNINGS {
         let warnings = vec![(*warning).to_owned()];
@@ -452,7 +452,7 @@ const REFUSALS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn what_is_refused_has_a_file_a_line_and_a_key() {
+fn the_error_for_a_refused_value_names_file_line_and_key() {
     for (text, message) in REFUSALS {
         assert_eq!(refused(text.as_bytes()), *message, "{text}");
     }
@@ -466,7 +466,7 @@ fn what_is_refused_has_a_file_a_line_and_a_key() {
 
 /// Every file gives a configuration or an error, but never a panic.
 #[test]
-fn no_file_panics() {
+fn no_file_causes_a_panic() {
     const VALUES: [&str; 16] = [
         "",
         " 1",

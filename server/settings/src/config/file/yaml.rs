@@ -23,13 +23,12 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 pub struct Document {
     /// Its values, in their order.
     pub settings: Vec<Setting>,
-    /// Keys that occur more than once.
     pub repeated: Vec<Repeated>,
     /// The line where a second document begins, which is not read.
     pub second: Option<usize>,
 }
 
-/// A value with its place.
+/// A value with its key and its line.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The keys that lead to it, joined by dots.
@@ -49,7 +48,6 @@ pub enum Value {
     List(Vec<String>),
 }
 
-/// A key that occurs more than once.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Repeated {
     pub key: String,
@@ -70,7 +68,7 @@ pub struct Flaw {
 /// Reads a text.
 ///
 /// # Errors
-/// The first part of the text that is no setting.
+/// The error describes the first part of the text that is not a valid setting.
 pub fn parse(text: &str) -> Result<Document, Flaw> {
     parse_strictly(text).or_else(|flaw| parse_strictly(&margins::added(text).ok_or(flaw)?))
 }
@@ -118,7 +116,6 @@ struct Reader<'a> {
     found: Document,
 }
 
-/// An event and its line.
 type Placed<'a> = (Event<'a>, usize);
 
 impl<'a> Reader<'a> {
@@ -284,7 +281,8 @@ impl<'a> Reader<'a> {
         };
         if let Some((at, text)) = lines().find(|(_, text)| lacks_space(text)) {
             let word = text.trim().split(':').next().unwrap_or_default();
-            // A line that begins with another word can be the rest of a password.
+            // Only a word that looks like a key is shown, because any other word can be the rest of
+            // a password.
             let is_key = |letter: char| letter.is_ascii_lowercase() || letter == '-';
             let word = if word.chars().all(is_key) { word } else { holdfast_tls::secrets::HIDDEN };
             return Flaw { line: at + 1, what: format!("write a space after \"{word}:\"") };
@@ -400,7 +398,7 @@ mod tests {
     ];
 
     #[test]
-    fn what_cannot_be_read_has_a_line_and_a_reason() {
+    fn a_syntax_error_has_a_line_and_a_reason() {
         for (text, expected) in FLAWS {
             assert_eq!(shown(text), *expected, "{text:?}");
         }
@@ -432,9 +430,10 @@ mod tests {
         assert!(changed > 100, "{changed}");
     }
 
-    /// Tests law 1 with texts made of all characters and words that have a meaning in YAML.
+    /// Every text gives a document or an error (law 1). The texts consist of all characters and
+    /// words that have a meaning in YAML.
     #[test]
-    fn no_text_panics() {
+    fn no_text_causes_a_panic() {
         const PIECES: [&str; 32] = [
             "a",
             "b: ",

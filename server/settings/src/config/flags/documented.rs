@@ -1,7 +1,7 @@
 //! Tests that `docs/CONFIGURATION.md` has a row for every flag in the program's table.
 //!
 //! `UPDATE=1 cargo test -p holdfast-settings --lib documented` writes the rows again. It puts a new
-//! flag at the end of the page; move its row to the right section.
+//! flag at the end of the document; move its row to the right section.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +27,7 @@ fn row(flag: &Flag) -> String {
 }
 
 #[test]
-fn the_page_has_every_flag() {
+fn the_documentation_lists_every_flag() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/CONFIGURATION.md");
     let page = fs::read_to_string(&path).expect("the page is there");
     let mut missing: Vec<&Flag> =

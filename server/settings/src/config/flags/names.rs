@@ -37,7 +37,6 @@ pub fn of_variable(variable: &str) -> Option<String> {
     is_one.then(|| name.to_ascii_lowercase().replace('_', "-"))
 }
 
-/// The flag with the most similar name, if any is similar.
 pub fn nearest_flag(name: &str) -> Option<&'static str> {
     let names = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
     nearest(name, names)

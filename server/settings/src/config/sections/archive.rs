@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_keeps_thirty_days() {
+    fn an_archive_keeps_thirty_days_by_default() {
         assert_eq!(parse(&[]), Ok((None, Vec::new())));
         let (flags, _) = parse(&["--archive-url=/var/archive"]).expect("is valid");
         let age = Some(30 * 24 * 60 * 60 * 1000);

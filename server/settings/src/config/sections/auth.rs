@@ -58,10 +58,10 @@ pub(in crate::config) fn read(
     Ok(AuthFlags { token, token_ttl, bcrypt_cost })
 }
 
-/// The costs that bcrypt supports.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
-/// No error quotes the text, which can contain a key in place of its file.
+/// Parses `--auth-token`. No error quotes the text, because it may contain a secret key in place of
+/// a file name.
 fn token(text: &str, warnings: &mut Vec<String>) -> Result<TokenFlag, String> {
     let refused = |why: String| format!("auth: invalid auth options: --auth-token: {why}");
     let mut parts = text.split(',');
@@ -98,7 +98,8 @@ fn jwt(options: &[(&str, &str)], warnings: &mut Vec<String>) -> Result<JwtOption
                 jwt.ttl = Some(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)));
             }
             name => {
-                // The end of a key in base64 looks like an option without a value.
+                // Hide the name of an option without a value, because it may be the end of a key in
+                // base64.
                 let name = if value.is_empty() { HIDDEN } else { name };
                 warnings.push(format!("unknown JWT options: {name}"));
             }

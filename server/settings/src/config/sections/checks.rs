@@ -2,11 +2,10 @@
 //! and those of etcd 3.6, which manifests still use.
 //!
 //! Laws: (1) a flag and its old name must not have different values; (2)
-//! `--compact-hash-check-time` must not be 0, even if the gate is off, as in etcd.
+//! `--compact-hash-check-time` must not be 0, even if the feature gate is off, as in etcd.
 //!
-//! Worked example:
-//! `--experimental-compact-hash-check-enabled --experimental-compact-hash-check-time=30s` switches
-//! on the gate CompactHashCheck with a period of 30 s.
+//! Worked example: `--experimental-compact-hash-check-enabled --experimental-compact-hash-check-time=30s`
+//! switches on the feature gate CompactHashCheck with a period of 30 s.
 
 use std::time::Duration;
 

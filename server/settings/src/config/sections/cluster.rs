@@ -33,7 +33,6 @@ pub fn is_state(text: &str) -> bool {
     matches!(text, "new" | "existing")
 }
 
-/// Reads `--accept-copy`.
 pub fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
     let refused = |_| {
         ConfigError::unfit(format!(
@@ -47,7 +46,7 @@ pub fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
 /// Reads the list. The members are in name order.
 pub fn parse(parts: &[&str]) -> Result<Vec<InitialMember>, String> {
     let mut members: BTreeMap<&str, Vec<MemberUrl>> = BTreeMap::new();
-    // A long list is often broken into lines, which a file joins with spaces.
+    // Trim each part, because a long list is often broken into lines, which YAML joins with spaces.
     for part in parts.iter().map(|part| part.trim()).filter(|part| !part.is_empty()) {
         let (name, url) = part.split_once('=').unwrap_or((part, ""));
         if name.is_empty() {

@@ -33,7 +33,7 @@ pub enum Discovery {
     Service(Box<DiscoveryService>),
 }
 
-/// The other cluster, and how to connect to it.
+/// The cluster that serves as the discovery service, and how to connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiscoveryService {
     /// `--discovery-endpoints`; at least one.
@@ -72,7 +72,7 @@ pub(in crate::config) fn read(values: &Values) -> Result<Option<Discovery>, Conf
     let (domain, token) = (text("discovery-srv"), text("discovery-token"));
     let endpoints = values.list("discovery-endpoints");
     let by_service = !matches!(endpoints[..], [] | [""]);
-    // Law 1. An empty list counts as not given.
+    // Only one way to find the members may be given (law 1). An empty list counts as not given.
     let is_listed =
         values.is_given("initial-cluster") && !values.list("initial-cluster").is_empty();
     let ways = [is_listed, !domain.is_empty(), by_service];
@@ -135,7 +135,7 @@ mod tests {
     use crate::config::sections::parse;
 
     #[test]
-    fn a_member_that_is_told_where_to_ask_needs_no_list() {
+    fn discovery_flags_need_no_initial_cluster() {
         let config = parse(&["--name=m1", "--discovery-srv=a.test", "--discovery-srv-name=prod"]);
         let records = Discovery::Records { domain: "a.test".into(), name: "prod".into() };
         assert_eq!(config.expect("is valid").discovery, Some(records));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn ways_that_contradict_each_other_are_refused() {
+    fn conflicting_discovery_flags_are_refused() {
         let (srv, endpoints) = ("--discovery-srv=a.test", "--discovery-endpoints=a:1");
         let token = "--discovery-token=t";
         for (args, why) in [

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn one_file_can_rotate() {
+    fn rotation_is_configured_for_one_log_file_and_only_if_enabled() {
         let file = "--log-outputs=/a/etcd.log,stderr";
         let log =
             parse(&[file, "--enable-log-rotation", "--log-format=console", "--log-level=WARN"]);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn invalid_or_conflicting_log_flags_are_refused() {
         let rotate = "--enable-log-rotation";
         for (args, error) in [
             (

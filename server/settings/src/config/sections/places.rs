@@ -15,7 +15,6 @@ use super::discovery::Discovery;
 use crate::config::scan::Values;
 use crate::config::{Config, ConfigError, Machine, MemberUrl};
 
-/// The URLs of a member.
 pub(in crate::config) struct Places {
     pub listen_client: Vec<MemberUrl>,
     pub advertise_client: Vec<MemberUrl>,
@@ -101,8 +100,8 @@ impl Places {
 }
 
 impl Config {
-    /// The address from which this member dials its peers. With the gate SetMemberLocalAddr it is
-    /// the first IP address of the advertised peer URLs that other machines can reach.
+    /// The address from which this member dials its peers. With the feature gate SetMemberLocalAddr
+    /// it is the first IP address of the advertised peer URLs that other machines can reach.
     pub fn local_address(&self) -> Option<IpAddr> {
         let hosts = self.initial_advertise_peer.iter().filter_map(|url| url.host().parse().ok());
         let mut addresses = hosts.map(|ip: IpAddr| ip.to_canonical());
@@ -111,7 +110,7 @@ impl Config {
     }
 }
 
-/// Refuses URLs at which a member cannot listen (law 1).
+/// Refuses URLs to listen on that have a host name other than `localhost` (law 1).
 pub(in crate::config) fn bindable(urls: Vec<MemberUrl>) -> Result<Vec<MemberUrl>, ConfigError> {
     match urls.iter().find(|url| !url.is_bindable()) {
         None => Ok(urls),
@@ -135,7 +134,7 @@ mod tests {
     use crate::config::sections::parse;
 
     #[test]
-    fn the_local_address_is_the_first_that_others_can_reach() {
+    fn the_local_address_is_the_first_that_other_machines_can_reach() {
         for (urls, is_on, expected) in [
             (
                 "http://a:1,http://127.0.0.1:1,http://192.0.2.2:1,http://192.0.2.1:1",

@@ -2,12 +2,11 @@
 //!
 //! The files are read when the member starts, and again when they change.
 //!
-//! Laws: (1) a URL with `https` needs a certificate, which is given or made; (2) a URL that does
-//! not use the given certificate causes a warning, as in etcd.
+//! Laws: (1) a URL with `https` needs a certificate, which is given or generated; (2) a URL that
+//! does not use the given certificate causes a warning, as in etcd.
 //!
 //! Worked example: with `--cert-file=a --key-file=b --trusted-ca-file=c`, clients must present
-//! certificates, but their common names are not used as user names. They are with
-//! `--client-cert-auth`.
+//! certificates. Their common names become user names only with `--client-cert-auth`.
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +31,7 @@ pub(in crate::config) fn read(
     let protocol = Protocol::of(oldest, newest, &values.list("cipher-suites"), warnings);
     let protocol = protocol.map_err(ConfigError::unfit)?;
     let validity_years = values.count("self-signed-cert-validity");
-    // As in etcd, the flag only matters if a certificate is made.
+    // As in etcd, the validity is checked only if a certificate is generated.
     if validity_years == 0 && (values.switch("auto-tls") || values.switch("peer-auto-tls")) {
         return Err(ConfigError::unfit(
             "selfSignedCertValidity is invalid,it should be greater than 0: --self-signed-cert-validity is 0",
@@ -110,8 +109,8 @@ fn allowed(values: &Values, warnings: &mut Vec<String>) -> Result<[Allowed; 2], 
     Ok([both(0)?, both(2)?])
 }
 
-/// The files for clients, for peers that dial this member, and for dialling peers. Half a pair only
-/// causes a warning where etcd does not read it.
+/// The key pairs for clients, for peers that dial this member, and for dialling peers. A certificate
+/// without its key, or the reverse, is only a warning where etcd does not read the pair.
 fn all_key_files(
     values: &Values,
     warnings: &mut Vec<String>,
@@ -144,7 +143,7 @@ fn key_files(values: &Values, cert: &str, key: &str) -> Result<Option<KeyFiles>,
     }
 }
 
-/// Checks laws 1 and 2.
+/// Refuses an `https` URL without a certificate (law 1), and warns of unused TLS flags (law 2).
 fn check(
     options: &TlsOptions,
     urls: &[MemberUrl],
@@ -219,7 +218,7 @@ mod tests {
     use crate::config::tests::systems::KUBEADM;
 
     #[test]
-    fn kubeadm_s_files_are_where_they_belong() {
+    fn kubeadm_s_tls_flags_configure_clients_and_peers() {
         let TlsFlags { clients, peers } = parse(KUBEADM).expect("is valid").tls;
         let files = |certificate: &str, key: &str| {
             Some(KeyFiles { certificate: certificate.into(), key: key.into() })
@@ -232,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_do_not_fit_are_refused() {
+    fn invalid_or_incomplete_tls_flags_are_refused() {
         let client = "--advertise-client-urls=https://a:1";
         for (args, why) in [
             (
@@ -279,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_no_url_needs_are_told_of() {
+    fn unused_tls_flags_cause_a_warning() {
         let warnings = |args: &[&str]| parse(args).expect("is valid").warnings;
         let both = ["--cert-file=c", "--key-file=k"];
         let said = warnings(&both);
@@ -297,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_keeps_nobody_out_causes_a_warning() {
+    fn a_revocation_or_allow_list_without_a_trusted_ca_causes_a_warning() {
         for (list, ca) in [
             ("--client-crl-file=l", "--trusted-ca-file"),
             ("--client-cert-allowed-hostname=a", "--trusted-ca-file"),

@@ -55,7 +55,7 @@ pub(in crate::config) fn read(
     }))
 }
 
-/// `host:port` of a target of gRPC. The scheme `dns` and the port 443 are its defaults.
+/// Returns the `host:port` of a gRPC target. The default scheme is `dns`, and the default port 443.
 fn collector(target: &str) -> Option<String> {
     let place = target.strip_prefix("dns:///").unwrap_or(target);
     let parsed = |address: &str| MemberUrl::parse(&format!("http://{address}")).ok();

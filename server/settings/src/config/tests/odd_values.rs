@@ -29,8 +29,8 @@ fn values(list: &Value) -> Vec<String> {
     serde_json::from_value(list.clone()).expect("is a list of texts")
 }
 
-/// The arguments, the variable, and the content of `file.yml` for a value in the form that its line
-/// names, with the settings beside it.
+/// Builds the arguments, the variable and the content of `file.yml` that pass `value` as the flag,
+/// variable or key that `line` names. Adds the settings of the line's field `beside`.
 fn given(line: &Value, value: &str) -> (Vec<String>, Option<(String, String)>, String) {
     let beside = line["beside"].as_object().into_iter().flatten();
     let beside = beside.map(|(flag, value)| (flag.as_str(), value.as_str().expect("is a text")));
@@ -56,7 +56,7 @@ fn parse_as(line: &Value, value: &str) -> Result<Command, ConfigError> {
     Config::parse_on(&args, variable.as_slice(), &machine)
 }
 
-/// Whether etcd tells its service manager that it is ready, and still runs a moment later. It has
+/// Whether etcd reports readiness to its service manager, and still runs a moment later. etcd gets
 /// a network of its own, so that the default ports are free.
 fn etcd_starts(etcd: &Path, line: &Value, value: &str) -> bool {
     let (folder, (args, variable, file)) =
@@ -88,7 +88,7 @@ fn etcd_starts(etcd: &Path, line: &Value, value: &str) -> bool {
     false
 }
 
-/// Writes the file again with the verdicts of the `etcd` in `TEST_ETCD_FOLDER`.
+/// Rewrites `odd_values.jsonl` with the results of the `etcd` in `TEST_ETCD_FOLDER`.
 #[test]
 fn record_again() {
     let Some(folder) = std::env::var_os("TEST_ETCD_FOLDER") else {
@@ -128,7 +128,7 @@ fn refusal(line: &Value, value: &str) -> Option<String> {
 }
 
 #[test]
-fn what_etcd_starts_with_is_accepted() {
+fn the_values_that_etcd_starts_with_are_accepted() {
     let mut wrong = Vec::new();
     for line in lines() {
         for value in values(&line["starts"]) {
@@ -138,7 +138,7 @@ fn what_etcd_starts_with_is_accepted() {
                 wrong.push(format!("{value:?} in {line}: {refusal:?}"));
             }
         }
-        // The other values must not cause a panic.
+        // The values that etcd refuses must not cause a panic.
         values(&line["fails"]).iter().for_each(|value| drop(parse_as(&line, value)));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -167,7 +167,7 @@ fn every_flag_of_etcd_is_recorded() {
 }
 
 #[test]
-fn odd_values_mean_what_usual_ones_do() {
+fn each_odd_value_gives_the_same_settings_as_its_usual_form() {
     for (flag, odd, usual) in [
         ("log-level", "Warning", "warn"),
         ("metrics", "Extensive", "basic"),

@@ -40,7 +40,7 @@ fn configurations(prefix: &str) -> [String; 3] {
 }
 
 #[test]
-fn both_names_give_the_same_settings_and_warnings() {
+fn flags_work_alike_with_and_without_the_experimental_prefix() {
     assert_eq!(configurations(""), configurations("experimental-"));
 }
 

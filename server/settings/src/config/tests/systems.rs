@@ -8,11 +8,9 @@ use crate::config::*;
 struct Start {
     by: &'static str,
     args: &'static [&'static str],
-    /// Further flags.
     more: &'static [&'static str],
     env: &'static [(&'static str, &'static str)],
     file: &'static str,
-    /// The number of warnings in the log.
     warnings: usize,
 }
 
@@ -221,7 +219,7 @@ fn start(start: &Start) -> Result<Command, ConfigError> {
 }
 
 #[test]
-fn what_other_programs_say_is_taken() {
+fn the_settings_with_which_other_programs_start_etcd_are_accepted() {
     for system in STARTS {
         let config = match start(system) {
             Ok(Command::Run(config)) => config,
@@ -234,7 +232,7 @@ fn what_other_programs_say_is_taken() {
 
 /// The old names of flags have the effect of the new ones.
 #[test]
-fn kubernetes_gets_progress_every_five_seconds() {
+fn kubernetes_flags_set_the_progress_interval_and_the_corruption_check() {
     for system in &STARTS[..4] {
         let Ok(Command::Run(config)) = start(system) else { panic!("{}", system.by) };
         assert_eq!(config.watch_progress_interval, Duration::from_secs(5), "{}", system.by);

@@ -13,7 +13,6 @@ use super::{await_revision, restored};
 use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, run, scratch, util};
 
-/// The directory of an archive.
 pub(super) struct Place {
     pub url: String,
     pub scratch: Folder,
@@ -56,7 +55,7 @@ impl Place {
         util(&["snapshot", "list", "--from", &self.url])
     }
 
-    /// Puts a file in the place of the directory.
+    /// Makes the archive unavailable: replaces its directory with a file.
     pub fn leave(&self) {
         rename_file(self.url.as_ref(), &self.scratch.path().join("away")).expect("it is ours");
         fs::write(&self.url, "no directory").expect("is written");
@@ -116,7 +115,8 @@ async fn stop_under_load(cluster: &mut Cluster) -> i64 {
     revisions[revisions.len() - 1]
 }
 
-/// They write the rest before they end. If the archive is away, they write it after their start.
+/// The members archive their remaining entries before they end. If the archive is unavailable, they
+/// do so after their restart.
 #[tokio::test]
 async fn members_that_stop_together_leave_no_gap() {
     for is_away in [false, true] {
@@ -138,7 +138,7 @@ async fn members_that_stop_together_leave_no_gap() {
     }
 }
 
-/// The new changes have the indexes and the revisions of the lost ones.
+/// The changes after `--force-new-cluster` reuse the indexes and revisions of the lost ones.
 #[tokio::test]
 async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive() {
     let place = Place::new("archive-forced");
@@ -171,7 +171,8 @@ async fn an_archive_without_a_snapshot_is_an_error_and_a_failed_delete_a_warning
     let mut server = place.member("archive-undeleting").await;
     ctl(&server, &["put", "a", "1"]);
     place.awaits(2);
-    // A member also deletes the encrypted form of a name, and cannot delete a folder.
+    // Makes deletes fail: a member also deletes an object's encrypted name, and cannot delete a
+    // folder there.
     for piece in fs::read_dir(place.folder("log")).expect("it is there") {
         let piece = piece.expect("is read").path();
         fs::create_dir_all(piece.with_extension("log.age")).expect("is made");

@@ -51,7 +51,7 @@ async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     cluster.start_in(0, &[0], "new", &[]);
     has_all(&cluster.ends(0, 1), &["an earlier start has found"]);
 
-    // The operator chooses the copy. The other member does not stop it again.
+    // The operator chooses the old copy of the data. The other member then no longer makes it stop.
     cluster.start_in(0, &[0], "new", &["--force-new-cluster"]);
     cluster.put(0, "forced").await;
     cluster.kill(0);

@@ -1,7 +1,7 @@
-//! Tests of a member whose volume arrives after its start.
+//! Tests of a member whose volume is mounted after its start.
 //!
-//! An exchange of two folders stands for the mount, so that the tests need no root. The fault
-//! `late-mount` of the fault test mounts.
+//! Swapping two folders stands in for the mount, so that the tests need no root. The fault
+//! `late-mount` of the fault test does a real mount.
 
 use std::fs;
 use std::path::PathBuf;
@@ -30,7 +30,8 @@ impl Cluster {
             .expect("both exist");
     }
 
-    /// The volume while it is not mounted, and the mount point while it is.
+    /// The folder that holds the volume's files while it is unmounted, and the mount point's files
+    /// while it is mounted.
     fn elsewhere(&self) -> PathBuf {
         self.layout.dir.join("elsewhere")
     }
@@ -73,7 +74,7 @@ async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_i
 }
 
 #[tokio::test]
-async fn without_the_flag_the_advice_for_a_volume_of_a_replaced_member_works() {
+async fn without_auto_replace_the_advice_for_the_late_volume_of_a_replaced_member_works() {
     let mut cluster = Cluster::quick("volume-advice", &["--strict-reconfig-check=false"]);
     cluster.fill().await;
     let replace = async |cluster: &mut Cluster, old, mut words: Vec<String>| {

@@ -33,7 +33,7 @@ impl Cluster {
         matches!(answer.await, Ok(Ok(_)))
     }
 
-    /// Waits for the message of a fence, and returns the log.
+    /// Waits until a member logs this reason for being fenced. Returns the log.
     async fn is_fenced(&self, at: usize, message: &str) -> String {
         let said = self.says(at, message).await;
         let page = |path| http_get(self.layout.ports[at].0, path);
@@ -46,7 +46,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-async fn a_clone_makes_no_quorum_until_the_operator_gives_it_the_place_of_its_original() {
+async fn a_clone_counts_for_no_quorum_until_the_operator_updates_the_peer_url() {
     let mut cluster = Cluster::begin("clone", 4, 3);
     cluster.put(2, "before").await;
     let id = format!("{:x}", cluster.id(2).await);
@@ -98,7 +98,8 @@ async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users
     for command in [&["user", "add", "root:secret"][..], &["auth", "enable"]] {
         assert!(run("ctl", &[&["--endpoints", &cluster.client_url(2)], command].concat()).0);
     }
-    // The commit index of the last entry is not on the disk yet. Under a new name and URL it never arrives.
+    // The commit index of the last entry is not on the disk yet. Under a new name and URL, the
+    // member never learns it.
     cluster.kill(2);
     rename_file(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3)).expect("is moved");
     cluster.start_in(3, &[0, 1, 3], "existing", &[]);
@@ -116,7 +117,7 @@ async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_
         cluster.put(at, "before").await;
     }
     let id = cluster.id(2).await;
-    // An unknown id does not stand for the member that happens to have the URL.
+    // A command with an unknown id must not act on the member that happens to have the URL.
     let (url, endpoint) = (cluster.peer_url(2), cluster.client_url(1));
     let mistaken =
         ["member", "replace", "abc1", "--name=new", "--peer-urls", &url, "--endpoints", &endpoint];
@@ -177,7 +178,7 @@ async fn the_founder_of_a_grown_cluster_returns_with_the_flags_that_member_repla
 }
 
 #[tokio::test]
-async fn a_disk_that_was_rolled_back_less_far_is_fenced_and_keeps_its_writes() {
+async fn a_member_ahead_of_a_rolled_back_majority_is_fenced_and_keeps_its_writes() {
     let mut cluster = Cluster::begin("rollback", 3, 3);
     let saved = |cluster: &Cluster, at| cluster.layout.data_dir(at).with_extension("saved");
     cluster.put(2, "before").await;
@@ -210,7 +211,7 @@ async fn a_disk_that_was_rolled_back_less_far_is_fenced_and_keeps_its_writes() {
 }
 
 #[tokio::test]
-async fn empty_members_are_fenced_when_the_last_copy_returns() {
+async fn empty_members_are_fenced_when_the_last_member_with_data_returns() {
     let mut cluster = Cluster::begin("last-copy", 3, 3);
     for at in [0, 1, 2] {
         cluster.put(at, "real").await;

@@ -51,7 +51,7 @@ fn interrupt(command: &mut Command, text: &str) {
 }
 
 #[tokio::test]
-async fn scaling_continues_after_a_kill_and_spares_the_majority() {
+async fn scaling_continues_after_a_kill_and_keeps_the_quorum() {
     let mut cluster = Cluster::begin("pod-scale", 3, 1);
     cluster.put(0, "before").await;
     has_all(&ends(&mut cluster.scale(&[1, 2], &[]), 1), &["no voter has one of --peer-urls"]);
@@ -73,12 +73,12 @@ async fn scaling_continues_after_a_kill_and_spares_the_majority() {
     interrupt(&mut cluster.scale(&[0, 1], &[]), &unhealthy);
     interrupt(&mut cluster.scale(&[0, 1, 2], &["--before-restart"]), &unhealthy);
     has_all(&ends(&mut cluster.scale(&[0, 2, 1], &["--before-restart"]), 0), &["members: 3"]);
-    // The majority would be lost if the running member went first.
+    // The stopped member must be removed before the running one, or the quorum would be lost.
     has_all(&ends(&mut cluster.scale(&[0], &[]), 0), &["members: 1"]);
 }
 
 #[test]
-fn a_run_does_not_add_again_what_another_has_removed() {
+fn a_scaling_run_does_not_add_a_member_that_another_run_has_removed() {
     let cluster = Cluster::begin("pod-rollback", 2, 1);
     let mut grow = cluster.scale(&[0, 1], &[]).stderr(Stdio::piped()).spawn().expect("it runs");
     let lines = BufReader::new(grow.stderr.take().expect("it was asked for")).lines();

@@ -17,7 +17,7 @@ pub(super) const READY: &str = "ready to serve client requests";
 pub(super) const WAITS: &str = "this member has no data, and waits for its cluster";
 
 impl Cluster {
-    /// Places for three members with these flags, and with a short election timeout.
+    /// Prepares three members with these flags, and with a short election timeout.
     pub(super) fn quick(name: &str, flags: &[&str]) -> Cluster {
         let quick = ["--heartbeat-interval=50", "--election-timeout=500"];
         Cluster::with_flags(name, 3, &[&quick, flags].concat())

@@ -1,4 +1,4 @@
-//! The questions that etcd and Holdfast must answer alike. None of them changes a key.
+//! The requests that etcd and Holdfast must answer alike. None of them changes a key.
 
 use holdfast_jepsen::harness::etcd::gateway::{Gateway, base64, list};
 use serde_json::{Map, Value, json};

@@ -1,8 +1,8 @@
-//! Makes a random history on a real etcd, and asks etcd what it serves from the resulting files.
+//! Runs a random workload on a real etcd, and asks etcd what it serves from the resulting files.
 //!
-//! Many requests are refused, on purpose: etcd's log has them, too. The test does not predict any
-//! answer. A seed gives the same choices again, but not the same files, because the processes are
-//! real.
+//! Many requests are refused on purpose, because etcd's log has refused requests, too. The test
+//! does not predict any answer. A seed gives the same choices again, but not the same files,
+//! because the processes are real.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub fn run(trial: &Trial) -> Case {
     let mut dice = Dice::new(trial.seed);
     let flags = [
         format!("--snapshot-count={}", pick(&mut dice, &[10, 40, 100_000])),
-        // With a long interval, the last entries are in the log alone.
+        // With a long interval, the last entries are only in the log, and not in the database.
         format!("--backend-batch-interval={}", pick(&mut dice, &["100ms", "1h", "1h"])),
     ];
     println!("  {}", flags.join(" "));
@@ -171,7 +171,7 @@ impl History {
             self.read_without_permission(at);
         }
         let unanswered = if voters.len() > 1 {
-            // Otherwise the other members would decide about the last entries of this one.
+            // Otherwise the other members would decide whether this member's last entries are committed.
             self.cluster.persist_commit_index();
             None
         } else if self.dice.once_in(3) {

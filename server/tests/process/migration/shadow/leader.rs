@@ -16,7 +16,7 @@ pub const LEADER: u64 = 0xe1;
 pub const SHADOW: u64 = 0xf1;
 pub const HEADERS: &str = "x-etcd-cluster-id: c1\r\nx-server-version: 3.7.1\r\n";
 
-/// The script of a test.
+/// The state of the mock leader, through which a test scripts it.
 #[derive(Default)]
 pub struct State {
     pub members: Value,
@@ -24,10 +24,10 @@ pub struct State {
     /// The hashes from revision 1 on. Other revisions are answered with an error.
     pub hashes: Vec<u32>,
     pub has_removed_shadow: bool,
-    /// The number of further posts that fail.
+    /// The number of coming HTTP POST requests that are to fail.
     pub refused_posts: u32,
     pub log: Vec<Entry>,
-    /// The answers to reads that wait for the stream.
+    /// Answers to reads, queued until the stream sends them.
     reads: Vec<Message>,
 }
 

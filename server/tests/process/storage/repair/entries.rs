@@ -15,7 +15,8 @@ use crate::rig::{Cluster, put, range};
 
 const KEYS: [&str; 4] = ["entry-one", "entry-two", "entry-three", "entry-four"];
 
-/// Each member has lost another entry, and the first member has lost the last entry, too.
+/// The case in which each member has lost a different entry, and the first member has also lost the
+/// last entry.
 const NO_LOG_IS_WHOLE: u64 = 0b0100_0010_1001;
 
 fn is_damaged(case: u64, member: usize, entry: usize) -> bool {
@@ -71,7 +72,8 @@ async fn run(case: u64, program: Option<&PathBuf>) -> usize {
     for key in KEYS {
         kv.put(put(key, "value")).await.expect("is put");
     }
-    // A member must know that its last write is durable, and no torn one.
+    // Gives the members time to record that their last write is durable, so that damage is not
+    // taken for a torn write.
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     cluster.kill_together(&[0, 1, 2]);
     for (member, entry) in (0..3).flat_map(|member| (0..4).map(move |entry| (member, entry))) {

@@ -34,7 +34,7 @@ async fn the_archive_repairs_entries_and_values() {
     archived(&url, " to 27, ").await;
     lone.kill().await;
 
-    // The last entry has no later one that could prove its history.
+    // The last entry has no later entry that could show that the archive's copy is from the same history.
     Damage::Bit(lone.value(".seg", "new-004")).inflict();
     Damage::Zeroes(lone.value(".seg", "new-001")).inflict();
     Damage::Deleted(lone.value(".values", "old-000").0).inflict();
@@ -52,7 +52,7 @@ async fn the_archive_repairs_entries_and_values() {
 }
 
 #[tokio::test]
-async fn another_history_repairs_nothing() {
+async fn an_archive_of_another_history_repairs_nothing() {
     let place = scratch("repair-other-archive");
     let url = text(place.path());
     let mut lone = Lone::start("repair-other-history", &[FLAG, &url]).await;
@@ -64,7 +64,8 @@ async fn another_history_repairs_nothing() {
     lone.put(keys("key", 0..5), "theirs").await;
     lone.server.stop().await;
 
-    // The copy has the same birth, and writes the same keys with the same indexes and terms.
+    // The copy has the same birth (random id of the data directory), and writes the same keys with
+    // the same indexes and terms.
     fs::remove_dir_all(dir.join("data"))
         .and_then(|()| fs::create_dir(dir.join("data")))
         .expect("is emptied");

@@ -1,4 +1,5 @@
-//! What the shipped member needs from a host: its disk, network, tasks and clock, and an observer.
+//! What the production code of a member needs from a host: its disk, network, tasks and clock, and
+//! an observer.
 
 use std::io;
 use std::rc::Rc;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_testkit::{Client, Cluster, Compare, Error, Keys, Put, Txn, simulate};
 use tokio::time::sleep;
 
-/// Repeats a transaction that may be carried out twice.
+/// Retries a transaction that is safe to carry out twice.
 async fn write(client: &Client, txn: Txn) {
     while client.txn(txn.clone()).await.is_err() {
         sleep(Duration::from_millis(100)).await;
@@ -45,11 +45,11 @@ async fn import_users(cluster: Cluster, add: impl AsyncFn(&Client, Put, Put) + C
 }
 
 #[test]
-fn bug() {
+fn bug_a_crash_between_two_writes_loses_the_index() {
     crate::finds("not in the index", |cluster| import_users(cluster, in_two_writes));
 }
 
 #[test]
-fn mended() {
+fn mended_one_transaction_writes_the_user_and_the_index() {
     simulate(0..40, |cluster| import_users(cluster, in_one_write));
 }

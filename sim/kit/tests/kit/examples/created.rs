@@ -1,5 +1,5 @@
-//! A watch resumes at the revision of its "created" answer. That answer names the newest revision, and the
-//! older events come after it. etcd's report 7795 has this case.
+//! The bug: a watch resumes at the revision of its "created" answer. That answer names the newest
+//! revision, but older events still follow it. etcd's report 7795 has this case.
 //!
 //! Holdfast's client resumes by itself, so this example uses a plain channel.
 
@@ -66,11 +66,11 @@ async fn handle_each_order(cluster: Cluster, note: Note) {
 }
 
 #[test]
-fn bug() {
+fn bug_a_watch_that_resumes_at_the_headers_revision_loses_events() {
     crate::finds("has skipped an order", |cluster| handle_each_order(cluster, from_the_header));
 }
 
 #[test]
-fn mended() {
+fn mended_a_watch_that_resumes_after_its_last_event_loses_none() {
     simulate(0..40, |cluster| handle_each_order(cluster, from_the_events));
 }

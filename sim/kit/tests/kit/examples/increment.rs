@@ -2,7 +2,7 @@
 
 use holdfast_testkit::{Client, Cluster, Compare, Error, Put, Relation, Txn, simulate};
 
-/// The counter, and the condition that it has not changed since.
+/// Reads the counter. Also returns a condition that holds while the counter is unchanged.
 async fn read(client: &Client) -> Result<(u8, Compare), Error> {
     let entry = client.get("counter").await?;
     let (count, version) = entry.map_or((0, 0), |entry| (entry.value[0], entry.version));
@@ -16,7 +16,8 @@ async fn increment(client: &Client, _request: &str) -> Result<bool, Error> {
     Ok(client.txn(txn).await?.succeeded)
 }
 
-/// Mended: the same transaction leaves a receipt, by which a retry knows that its work is done.
+/// Mended: the same transaction writes a receipt key, from which a retry learns that the increment
+/// is done.
 async fn increment_once(client: &Client, request: &str) -> Result<bool, Error> {
     let (count, unchanged) = read(client).await?;
     let txn = Txn::new().when(unchanged).when(Compare::missing(request));
@@ -41,11 +42,11 @@ async fn count_to_twenty(
 
 #[test]
 #[should_panic = "an increment has counted twice"]
-fn bug() {
+fn bug_a_retried_increment_counts_twice() {
     simulate(0..200, |cluster| count_to_twenty(cluster, increment));
 }
 
 #[test]
-fn mended() {
+fn mended_an_increment_with_a_receipt_counts_once() {
     simulate(0..40, |cluster| count_to_twenty(cluster, increment_once));
 }

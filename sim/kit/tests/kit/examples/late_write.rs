@@ -36,11 +36,11 @@ async fn report_progress(cluster: Cluster, report: fn(u8) -> Txn) {
 }
 
 #[test]
-fn bug() {
+fn bug_a_timed_out_write_overwrites_a_newer_one() {
     crate::finds("an old step has replaced", |cluster| report_progress(cluster, plain));
 }
 
 #[test]
-fn mended() {
+fn mended_a_conditional_write_never_overwrites_a_newer_one() {
     simulate(0..40, |cluster| report_progress(cluster, only_forward));
 }

@@ -43,11 +43,11 @@ async fn two_writers(cluster: Cluster, write: fn(&Lock, Put) -> Txn) {
 
 #[test]
 #[should_panic = "one write has replaced another"]
-fn bug() {
+fn bug_a_write_without_fencing_lands_after_its_lock_is_lost() {
     simulate(0..200, |cluster| two_writers(cluster, unfenced));
 }
 
 #[test]
-fn mended() {
+fn mended_a_write_that_checks_its_lock_is_exclusive() {
     simulate(0..40, |cluster| two_writers(cluster, fenced));
 }

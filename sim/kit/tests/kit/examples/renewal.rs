@@ -1,4 +1,4 @@
-//! A late renewal. The answer says how long the lease lives from some moment before its arrival.
+//! A delayed answer to a renewal. The TTL in the answer counts from some moment before the answer arrives.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -54,11 +54,11 @@ async fn primary_and_standby(cluster: Cluster, renew: impl Renew) {
 
 #[test]
 #[should_panic = "two primaries drive the device"]
-fn bug() {
+fn bug_a_ttl_counted_from_the_answer_outlasts_the_lease() {
     simulate(0..200, |cluster| primary_and_standby(cluster, from_the_answer));
 }
 
 #[test]
-fn mended() {
+fn mended_a_ttl_counted_from_the_request_never_outlasts_the_lease() {
     simulate(0..40, |cluster| primary_and_standby(cluster, from_the_request));
 }

@@ -64,11 +64,11 @@ async fn change_a_setting(cluster: Cluster, settings: fn() -> Endpoint) {
 }
 
 #[test]
-fn bug() {
+fn bug_a_watch_without_pings_hangs_on_a_dead_connection() {
     crate::finds("has the old setting", |cluster| change_a_setting(cluster, trusting));
 }
 
 #[test]
-fn mended() {
+fn mended_a_watch_with_pings_notices_a_dead_connection() {
     simulate(0..40, |cluster| change_a_setting(cluster, pinging));
 }

@@ -1,5 +1,5 @@
-//! A serializable read is taken for fresh. A member without its peers answers from its old state for as long
-//! as that lasts. Patroni's report 3318 has this case.
+//! The bug: a serializable read is assumed to be fresh. A member that is cut off from its peers
+//! answers from its old state for as long as it is cut off. Patroni's report 3318 has this case.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -42,11 +42,11 @@ async fn follow_failovers(cluster: Cluster, read: fn() -> Get) {
 }
 
 #[test]
-fn bug() {
+fn bug_a_serializable_read_returns_an_old_primary() {
     crate::finds("uses an old primary", |cluster| follow_failovers(cluster, serializable));
 }
 
 #[test]
-fn mended() {
+fn mended_a_linearizable_read_never_returns_an_old_primary() {
     simulate(0..40, |cluster| follow_failovers(cluster, linearizable));
 }

@@ -12,7 +12,7 @@ async fn try_to_book(client: &Client, seat: &str) -> Result<bool, Error> {
     Ok(client.get(seat).await?.is_some_and(|entry| entry.value == "booked"))
 }
 
-/// The bug: a broken connection is repeated, but a timeout counts as "no".
+/// The bug: a call is retried after a broken connection, but a timeout counts as "no".
 fn gives_up(error: &Error) -> bool {
     *error == Error::Timeout
 }
@@ -42,11 +42,11 @@ async fn book_seats(cluster: Cluster, is_refusal: fn(&Error) -> bool) {
 }
 
 #[test]
-fn bug() {
+fn bug_a_booking_that_timed_out_is_taken_for_refused() {
     crate::finds("a refused seat is booked", |cluster| book_seats(cluster, gives_up));
 }
 
 #[test]
-fn mended() {
+fn mended_a_booking_is_retried_until_the_cluster_answers() {
     simulate(0..40, |cluster| book_seats(cluster, asks_again));
 }

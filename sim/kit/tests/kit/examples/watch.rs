@@ -91,17 +91,17 @@ async fn cache_all_jobs(cluster: Cluster, after: fn(&Error) -> Resume) {
 
 #[test]
 #[should_panic = "the cache lacks a job"]
-fn bug_resumed_without_revision() {
+fn bug_a_watch_resumed_without_its_revision_loses_changes() {
     simulate(0..200, |cluster| cache_all_jobs(cluster, without_revision));
 }
 
 #[test]
 #[should_panic = "compact_during_reconnect"]
-fn bug_ignored_compaction() {
+fn bug_a_watch_that_ignores_a_compaction_loses_changes() {
     simulate(0..200, |cluster| cache_all_jobs(cluster, ignoring_compaction));
 }
 
 #[test]
-fn mended() {
+fn mended_a_watch_resumed_without_a_gap_loses_no_change() {
     simulate(0..40, |cluster| cache_all_jobs(cluster, without_a_gap));
 }

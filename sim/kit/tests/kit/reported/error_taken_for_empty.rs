@@ -60,11 +60,11 @@ async fn scenario(cluster: Cluster, discover: Discover) {
 
 #[test]
 #[should_panic = "live backends were taken off the pool"]
-fn bug() {
+fn bug_a_failed_list_is_taken_for_an_empty_one() {
     simulate(0..200, |cluster| scenario(cluster, buggy));
 }
 
 #[test]
-fn mended() {
+fn mended_a_failed_list_leaves_the_pool_unchanged() {
     simulate(0..10, |cluster| scenario(cluster, careful));
 }

@@ -14,12 +14,12 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn buggy(client: Client, unlock: Txn) -> Result<(), Error> {
-    // "The lock has a lease, so it goes away anyhow."
+    // The bug: the error is ignored, because "the lock has a lease, so it goes away anyhow".
     let _ = client.txn(unlock).await;
     Ok(())
 }
 
-/// The error makes the agent give up its lease, whose end deletes the key.
+/// Mended: a failed unlock makes the agent give up its lease, whose end deletes the key.
 async fn careful(client: Client, unlock: Txn) -> Result<(), Error> {
     client.txn(unlock).await.map(drop)
 }
@@ -36,7 +36,7 @@ async fn work<F: Future<Output = Result<(), Error>>>(
         let key = format!("locks/{identity}");
         let put = Put::new(&key, "").lease(session.lease());
         if client.txn(Txn::new().when(Compare::missing(&key)).then(put)).await?.succeeded {
-            sleep(SECOND / 2).await; // The allocation.
+            sleep(SECOND / 2).await; // Stands for the work of allocating an identity.
             let mine = Compare::lease(&key, Some(session.lease()));
             release(client.clone(), Txn::new().when(mine).then(Delete::new(&key))).await?;
         }
@@ -76,11 +76,11 @@ async fn scenario<F: Future<Output = Result<(), Error>> + 'static>(
 
 #[test]
 #[should_panic = "a lock that nobody uses stays taken"]
-fn bug() {
+fn bug_an_ignored_unlock_error_leaks_the_lock() {
     simulate(0..200, |cluster| scenario(cluster, buggy));
 }
 
 #[test]
-fn mended() {
+fn mended_giving_up_the_lease_frees_the_lock() {
     simulate(0..10, |cluster| scenario(cluster, careful));
 }

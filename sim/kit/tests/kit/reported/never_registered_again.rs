@@ -32,7 +32,7 @@ async fn refresh(client: &Client, lease: LeaseId) -> Result<(), Error> {
 async fn buggy(client: Client) {
     let lease = grant(&client).await;
     loop {
-        // "The next tick tries again."
+        // The bug: the error is ignored, because "the next tick tries again".
         let _ = refresh(&client, lease).await;
         sleep(TICK).await;
     }
@@ -60,11 +60,11 @@ async fn scenario<F: Future<Output = ()> + 'static>(cluster: Cluster, service: f
 
 #[test]
 #[should_panic = "a running service is not registered"]
-fn bug() {
+fn bug_a_service_stays_missing_after_its_lease_has_expired() {
     simulate(0..200, |cluster| scenario(cluster, buggy));
 }
 
 #[test]
-fn mended() {
+fn mended_a_service_registers_again_after_its_lease_has_expired() {
     simulate(0..10, |cluster| scenario(cluster, careful));
 }

@@ -75,11 +75,11 @@ async fn scenario(cluster: Cluster, goes_on: GoesOn) {
 
 #[test]
 #[should_panic = "a candidate without a key has won the election"]
-fn bug() {
+fn bug_a_candidate_whose_key_has_expired_wins_the_election() {
     simulate(0..200, |cluster| scenario(cluster, buggy));
 }
 
 #[test]
-fn mended() {
+fn mended_a_candidate_wins_only_while_its_key_exists() {
     simulate(0..10, |cluster| scenario(cluster, careful));
 }

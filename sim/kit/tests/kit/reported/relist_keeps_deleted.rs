@@ -78,11 +78,11 @@ async fn scenario(cluster: Cluster, load: Load) {
 
 #[test]
 #[should_panic = "the cache differs from etcd"]
-fn bug() {
+fn bug_a_new_list_leaves_deleted_entries_in_the_cache() {
     simulate(0..200, |cluster| scenario(cluster, buggy));
 }
 
 #[test]
-fn mended() {
+fn mended_a_new_list_removes_deleted_entries_from_the_cache() {
     simulate(0..10, |cluster| scenario(cluster, careful));
 }

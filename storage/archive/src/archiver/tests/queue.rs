@@ -1,4 +1,4 @@
-//! Tests that the log is the archive's queue, and that the archiver tells what the archive lacks.
+//! Tests that the log is the archive's queue, and that the archiver reports what the archive lacks.
 
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::request::Op;
@@ -61,7 +61,7 @@ fn entries_before_the_checkpoint_are_read_from_the_log_after_a_restart() {
 }
 
 #[test]
-fn a_follower_fills_the_gap_of_a_leader_without_the_entries() {
+fn a_follower_archives_the_entries_that_the_leader_no_longer_has() {
     let (mut place, mut old) = begun();
     (0..30).for_each(|_| place.append(1));
     old.turn(&mut place, true, &mut away);
@@ -106,7 +106,7 @@ fn a_gap_before_a_snapshot_is_reported_once() {
 }
 
 #[test]
-fn a_follower_that_stops_writes_the_rest() {
+fn a_stopping_follower_archives_its_remaining_entries() {
     let (mut place, _) = begun();
     let mut follower = Member::new(0, &place);
     (0..30).for_each(|_| place.append(1));
@@ -171,7 +171,7 @@ fn rare_writes_share_an_object() {
 }
 
 #[test]
-fn no_write_waits_for_the_whole_listing() {
+fn no_write_waits_for_a_listing_of_the_whole_archive() {
     let (mut place, leader) = begun();
     place.is_listing_endless = true;
     let mut leader = leader.restarted(1, &place);
@@ -200,7 +200,7 @@ fn failed_deletes_are_counted_and_delay_no_write() {
 }
 
 #[test]
-fn clocks_that_return_during_a_listing_remove_nothing_early() {
+fn clocks_that_jump_back_during_a_listing_remove_nothing_early() {
     let (mut place, mut leader) = begun();
     leader.archiver.retention = Retention { age: Some(100_000), bytes: None };
     place.is_listing_endless = true;
@@ -214,7 +214,7 @@ fn clocks_that_return_during_a_listing_remove_nothing_early() {
         (11_000..50_000).contains(&inventory.bases()[1].written.0),
         "the first is still needed"
     );
-    // The clocks return, and another member writes the last log object again.
+    // The clocks jump back, and another member writes the last log object again.
     place.ahead = 0;
     let (last, log_object) =
         place.objects[&inventory.logs().last().unwrap().name.to_string()].clone();
@@ -291,7 +291,7 @@ fn the_snapshot_of_another_member_does_not_hide_that_the_archive_was_emptied() {
     let end = Moment { at: place.log[1].at, revision: Revision(2), time: place.time() };
     place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
     place.append(2);
-    // The next log object is written before the next look.
+    // The next log object is written before the next check of the archive's end.
     leader.archiver.next_look = place.now() + PACE.look;
     idle(&mut place, &mut leader, 20);
     assert_eq!((place.restore(), leader.archiver.counts().gaps), (Some(8), 1));
@@ -316,7 +316,7 @@ fn a_follower_that_cannot_date_its_state_continues_the_snapshot_of_another_membe
 }
 
 #[test]
-fn a_follower_that_has_begun_also_writes_the_entries_that_are_not_late() {
+fn a_follower_that_has_begun_writing_also_writes_the_entries_that_are_not_overdue() {
     let (mut place, _) = begun();
     let mut follower = Member::new(0, &place);
     while place.restore() == Some(1) {

@@ -37,7 +37,7 @@ fn append_empty(place: &mut Place) {
 }
 
 #[test]
-fn a_member_continues_only_the_entries_that_it_has() {
+fn a_member_continues_a_timeline_only_if_its_log_has_the_same_last_entry() {
     let cases = [0, 10, 14].map(|checkpoint| [(checkpoint, false), (checkpoint, true)]);
     for (checkpoint, ends_empty) in cases.concat() {
         for kept in [9, 10] {
@@ -71,7 +71,7 @@ fn a_member_that_is_rolled_back_with_its_memory_leaves_its_timeline() {
 }
 
 #[test]
-fn a_gap_after_another_history_stays_open() {
+fn a_member_does_not_fill_a_gap_that_follows_entries_of_another_history() {
     let (mut place, _) = begun(false);
     place.log.truncate(5);
     (0..10).for_each(|_| write(&mut place));
@@ -130,7 +130,7 @@ fn an_entry_without_commands_does_not_continue_a_later_history() {
 }
 
 #[test]
-fn the_log_keeps_the_entry_that_proves_where_the_archive_ends() {
+fn the_log_keeps_the_entry_that_is_needed_to_compare_it_with_the_archives_end() {
     for ends_empty in [false, true] {
         let (mut place, mut member) = begun(ends_empty);
         member.turn(&mut place, true, &mut well);
@@ -145,7 +145,7 @@ fn the_log_keeps_the_entry_that_proves_where_the_archive_ends() {
 }
 
 #[test]
-fn a_snapshot_that_a_leader_without_a_log_has_dated_is_no_other_history() {
+fn a_snapshot_dated_by_a_leader_without_a_log_does_not_cause_a_new_timeline() {
     let mut place = Place::default();
     (0..10).for_each(|_| write(&mut place));
     let mut without_log = Member::new(10, &place);

@@ -1,12 +1,11 @@
-//! Tests of a caller that lends no log: it only passes applied entries and carries out orders.
+//! Tests of a caller that provides no log: it only passes applied entries and carries out orders.
 
 use super::*;
 
-/// A member that never calls `log_begins`, and takes no question.
+/// A member that never calls `log_begins`, and answers none of the archiver's questions.
 struct Caller {
     archiver: Archiver,
     applied: usize,
-    /// The snapshot that is being written.
     saving: Option<Name>,
 }
 
@@ -76,7 +75,7 @@ fn every_entry_is_archived() {
 }
 
 #[test]
-fn what_does_not_fit_into_memory_is_a_gap_and_a_snapshot_ends_it() {
+fn entries_that_do_not_fit_into_memory_become_a_gap_and_a_snapshot_ends_it() {
     let (mut place, mut caller) = Caller::begun(PACE);
     for _ in 0..80 {
         place.append(1);
@@ -90,7 +89,7 @@ fn what_does_not_fit_into_memory_is_a_gap_and_a_snapshot_ends_it() {
 }
 
 #[test]
-fn the_default_pace_keeps_64_mib() {
+fn by_default_up_to_64_mib_of_entries_wait_in_memory() {
     let (mut place, mut caller) = Caller::begun(Pace::default());
     let data = bytes::Bytes::from(vec![0_u8; 1 << 20]);
     for count in 1..=64 {

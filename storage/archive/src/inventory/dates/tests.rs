@@ -103,7 +103,7 @@ impl Example {
 }
 
 #[test]
-fn a_time_after_the_end_needs_a_record() {
+fn a_time_after_the_last_entry_needs_a_completion_record() {
     let archive = Example::default().base(0).log_object(&[10, 20]).log_object(&[30]);
     assert_eq!([0, 9, 10, 25, 30].map(|seconds| archive.entry(seconds)), [0, 0, 1, 2, 3]);
     archive.refuses(31, "complete only up to");
@@ -116,7 +116,7 @@ fn a_time_after_the_end_needs_a_record() {
 }
 
 #[test]
-fn a_record_does_not_cover_entries_that_are_missing() {
+fn a_completion_record_does_not_cover_entries_that_are_missing() {
     let archive = Example::default().base(0).log_object(&[10]).gap(1).complete(60);
     archive.refuses(15, "complete only up to");
 }
@@ -198,7 +198,7 @@ fn entries_without_a_time_are_restored_by_the_time_of_their_log_object() {
 }
 
 #[test]
-fn a_damaged_log_object_after_the_time_does_no_harm() {
+fn a_damaged_log_object_after_the_wanted_time_does_not_prevent_the_restore() {
     let mut archive = Example::default().base(0).log_object(&[10, 20]).log_object(&[30]);
     archive.log_objects.pop();
     assert_eq!(archive.entry(15), 1);

@@ -16,7 +16,6 @@ use crate::ctl::complain;
 
 const BETWEEN_DRAWS: Duration = Duration::from_millis(100);
 
-/// The line of one download.
 pub(super) struct Progress {
     is_terminal: bool,
     start: Instant,

@@ -18,7 +18,7 @@ use crate::ctl::complain;
 /// The operand of one of etcdctl's commands that take a member.
 pub(crate) struct MemberOperand {
     word: String,
-    /// What etcdctl makes of the word. It counts if no member matches.
+    /// The word parsed as a hexadecimal id, as etcdctl does. It is the result if no member matches.
     hex: Result<u64, Exit>,
 }
 
@@ -44,7 +44,7 @@ impl MemberOperand {
             let request = pb::MemberListRequest { linearizable };
             client.ask(&method::MEMBER_LIST, &request).await.map(|list| list.members)
         };
-        // A hexadecimal id must work without a quorum for the list, and without permission for it.
+        // A hexadecimal id must work even if listing the members lacks a quorum or the permission.
         if let Ok(id) = self.hex {
             match list(false).await {
                 Ok(members) if members.iter().any(|member| member.id == id) => return Ok(id),
@@ -57,7 +57,7 @@ impl MemberOperand {
                 _ => return Ok(id),
             }
         }
-        // In a stale list, a name can belong to another member.
+        // This read is linearizable, because in a stale list a name can belong to another member.
         let members = list(true).await?;
         match find(&members, &self.word).map_err(|why| Exit::new(Exit::BAD_ARGS, why))? {
             Some(member) => Ok(member.id),

@@ -1,7 +1,8 @@
 //! Asks all members of a cluster for their state, at their client URLs.
 //!
-//! Law: a member is current if it applies within [`CATCH_UP`] what any member had committed at the first
-//! question. A fixed number of entries would be too strict under load, and too lax without.
+//! Law: a member is current if, within [`CATCH_UP`], it applies all entries that any member had
+//! committed at the first request. A fixed limit on the lag would be too strict under load, and too
+//! lax without load.
 //!
 //! Worked example: the leader has committed entry 9,000, and h1 has applied 8,950. Its lag is 50. It has
 //! applied 9,400 when it is asked again, so it is current.
@@ -83,7 +84,7 @@ impl Status {
 pub(super) struct Cluster {
     pub members: Vec<pb::Member>,
     pub survey: Survey,
-    /// The entries that each member had not applied at the first question.
+    /// The number of entries that each member had not applied at the first request.
     pub lags: BTreeMap<MemberId, u64>,
     /// A member of Holdfast that would raise NOSPACE soon after the last etcd has left.
     near_quota: Option<MemberId>,
@@ -147,7 +148,7 @@ impl Cluster {
         Ok(Cluster { members, survey, lags, near_quota, revision })
     }
 
-    /// The next step of the plan. Three refusals have causes that the plan cannot name.
+    /// The next step of the plan. Adds three refusals whose causes the plan does not know.
     pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         let mut members = self.survey.members.iter().zip(&self.members);
         let mislabelled =
@@ -193,8 +194,8 @@ impl Cluster {
         found.map(|member| MemberId(member.id))
     }
 
-    /// Whether the operator must name a member to remove it. That holds for a learner that may be an etcd:
-    /// it may have another purpose, or still be loading on the way back.
+    /// Whether the member is removed only if the operator names it. That holds for a learner that may be
+    /// an etcd: it may have another purpose, or still be loading its data during `takeover back`.
     pub fn must_be_named(&self, id: MemberId, goal: Program) -> bool {
         let (members, is_own) =
             (&self.survey.members, |it: &Seen| it.program() == Some(Program::Holdfast));
@@ -202,7 +203,6 @@ impl Cluster {
             && (goal == Program::Holdfast || members.iter().any(is_own))
     }
 
-    /// The client URLs of all voters.
     pub fn endpoints(&self) -> Vec<String> {
         self.members
             .iter()
@@ -227,7 +227,7 @@ impl Cluster {
         )
     }
 
-    /// Checks that all members have the same keys. No etcd is left to compare with.
+    /// Checks that all members have the same hash of their keys. No etcd is left as a reference.
     pub async fn compare_hashes(&self, client: &Client) -> Result<(), Exit> {
         let (mut asked, revision) = (JoinSet::new(), self.revision);
         for member in &self.survey.members {
@@ -260,7 +260,7 @@ fn client_at(client: &Client, endpoints: Vec<String>) -> Result<Client, Exit> {
     Client::new(Settings { endpoints, ..client.settings.from_now() })
 }
 
-/// The members. A learner or a removed member among the endpoints cannot tell them.
+/// Lists the members. Tries each endpoint, because a learner or a removed member cannot answer.
 async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
     let mut others = 1..client.settings.endpoints.len();
     loop {
@@ -286,14 +286,14 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
     }
 }
 
-/// A client with a token, and the answers that it has got.
+/// Logs in and asks the members for their status. Returns the client with its token, and the answers.
 async fn first_statuses(
     client: &Client,
     members: &[pb::Member],
 ) -> Result<(Client, Answers), Exit> {
     let mut logged_in = client.with_token().await?;
     let mut answers = statuses(&logged_in, members.iter()).await;
-    // A member that has just started, or has taken a snapshot, never learns the token.
+    // A member that has just started, or has installed a snapshot, never learns the token.
     let unknown_token = Err(Rejection::InvalidAuthToken.text().to_owned());
     if answers.values().any(|it| *it == unknown_token) {
         logged_in = client.with_token().await?;
@@ -322,7 +322,8 @@ async fn statuses(client: &Client, members: impl Iterator<Item = &pb::Member>) -
     asked.join_all().await.into_iter().collect()
 }
 
-/// An etcd refuses a new token until it has applied the login. Another login would start that race again.
+/// Retries with the same token: etcd refuses a token until it has applied the login, and a new
+/// login would race again.
 async fn status(client: &Client) -> Result<Status, Failure> {
     let (mut retries, client) = (0..STATUS_RETRIES, client.restarted());
     let may_pass = |failure: &Failure| match failure.status.message() {
@@ -337,8 +338,8 @@ async fn status(client: &Client) -> Result<Status, Failure> {
     }
 }
 
-/// Whether a learner runs Holdfast in a mixed cluster. If it does not answer, any such member counts.
-/// `None` if the login has failed.
+/// Whether a learner runs Holdfast in a cluster that is being taken over from etcd. If the learner
+/// does not answer, the report of any other member counts. `None` if the login has failed.
 pub(in crate::ctl::commands) async fn is_mixed(
     client: &Client,
     learner: &pb::Member,
@@ -363,7 +364,8 @@ fn condition(
         Ok(status) => Release::parse(&status.version)
             .map_or(Condition::Silent("it names no version".into()), Condition::Etcd),
         Err(_) if member.client_ur_ls.is_empty() => Condition::Unstarted,
-        // A member that has withdrawn cannot check a token. An etcd never refuses Status in this way.
+        // A member of Holdfast that has stopped serving clients cannot check a token. An etcd never
+        // refuses Status with this error.
         Err(why) if why == Rejection::Stopped.text() && !has_switched => {
             let withdrawal = "its log has the reason".to_owned();
             Condition::Holdfast(Report { is_mixed: true, withdrawal, ..Report::default() })
@@ -400,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_is_listed_as_a_voter_can_only_leave() {
+    fn a_learner_that_etcd_lists_as_a_voter_can_only_be_removed() {
         let mut cluster = cluster(Report {
             is_mixed: true,
             equal_hashes: 1,
@@ -415,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_etcd_must_stay_beside_a_member_near_its_quota() {
+    fn a_member_near_its_quota_blocks_only_the_removal_of_the_last_etcd() {
         let report =
             Report { is_mixed: true, equal_hashes: 1, equal_tables: 1, ..Report::default() };
         let mut cluster = Cluster { near_quota: Some(MemberId(4)), ..cluster(report.clone()) };
@@ -436,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn an_etcd_under_a_leader_that_differs_is_not_to_be_replaced() {
+    fn a_lagging_etcd_is_not_replaced_while_the_leader_has_different_data() {
         let mut cluster =
             cluster(Report { is_mixed: true, difference: "a key".into(), ..Report::default() });
         (cluster.survey.leader, cluster.survey.members[0].is_current) = (Some(MemberId(4)), false);

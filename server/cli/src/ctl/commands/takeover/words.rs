@@ -44,7 +44,7 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
     }
 }
 
-/// The other way on from two voters.
+/// The alternative for a cluster of two voters: to end with a single member.
 fn shortcut(cluster: &Cluster, goal: Program) -> Option<String> {
     let is_way = |it: &&Seen| {
         matches!(cluster.survey.step(goal, Some(it.id)), Ok(Step::MoveLeader(_) | Step::Remove(_)))
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hostile_name_stays_one_word() {
+    fn a_hostile_name_is_quoted_as_one_shell_word() {
         assert_eq!(quoted("--name=h1".into()), "--name=h1");
         assert_eq!(quoted("--name=a'; $(b)\n".into()), r"'--name=a'\''; $(b)?'");
     }

@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The former settings of the terminal. They return when this is dropped.
+/// The former settings of the terminal, which are restored on drop.
 struct Saved(Termios);
 
 impl Drop for Saved {
@@ -21,7 +21,7 @@ impl Drop for Saved {
     }
 }
 
-/// Never ends if the command cannot read the terminal.
+/// Waits for the key `q`. Never returns if the command cannot read the terminal.
 pub async fn until_quit() {
     if read_keys().await.is_none() {
         std::future::pending().await
@@ -36,7 +36,7 @@ async fn read_keys() -> Option<()> {
     let (mut interrupt, mut abort, mut terminate) = (on(SIGINT)?, on(SIGQUIT)?, on(SIGTERM)?);
     let mut unbuffered = saved.0.clone();
     unbuffered.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-    // After a failure, the key needs Enter.
+    // If this fails, the user must press Enter after `q`.
     let _ = tcsetattr(stdin(), OptionalActions::Now, &unbuffered);
     let quit = || stdin().lock().bytes().map_while(Result::ok).any(|key| b"qQ".contains(&key));
     let has_quit = async { start_aside(quit).ok()?.await.then_some(()) };

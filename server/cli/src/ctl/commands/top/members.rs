@@ -11,7 +11,7 @@ use holdfast_client::method;
 use crate::ctl::client::Client;
 use crate::ctl::settings::Settings;
 
-/// This list needs no majority.
+/// A serializable request, which needs no quorum.
 const LIST: method::MemberListRequest = method::MemberListRequest { linearizable: false };
 /// The longest wait for a member that the user has not named.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ pub struct Target {
     pub client: Result<Client, String>,
     /// The id of a member that the user has not named. Its URLs may lead to another member.
     pub expected: Option<u64>,
-    /// Whether the command succeeds without its answer.
+    /// Whether the command succeeds even if this member does not answer.
     pub is_optional: bool,
 }
 
@@ -82,7 +82,7 @@ pub async fn endpoints_and_others(settings: &Settings) -> Result<Vec<Target>, Ex
             is_optional: true,
         });
     }
-    // A learner lists no members, so its endpoint is still its name.
+    // A learner does not list the members, so its target still has the endpoint as its name.
     let is_named =
         |url: &String| targets.iter().any(|it| url.ends_with(&it.name) && it.name.contains(':'));
     others.retain(|it| {

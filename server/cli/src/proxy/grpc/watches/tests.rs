@@ -20,9 +20,9 @@ struct Heard {
     has_ended: bool,
 }
 
-/// A member's side of a source.
+/// A watch of the proxy, as the member sees it.
 struct Open {
-    /// The next revision that it will read; 0 before it has created the watch.
+    /// The next revision that the member will read; 0 before it has created the watch.
     at: i64,
 }
 
@@ -105,7 +105,7 @@ impl World {
         let progress_notify = self.rng.chance(50);
         let request =
             pb::WatchCreateRequest { start_revision, progress_notify, ..Default::default() };
-        // The member's permission shows the newest revision.
+        // The answer to the permission check shows the newest revision.
         self.watches.note(&self.header(self.revision).expect("there is one"));
         self.watches.create(stream, None, request);
         let id = self.ids(stream).into_iter().find(|id| !known.contains(id));
@@ -165,7 +165,6 @@ impl World {
         self.follow();
     }
 
-    /// Carries out all steps.
     fn follow(&mut self) {
         while let Some(step) = self.watches.step() {
             match step {
@@ -207,7 +206,7 @@ impl World {
         }
     }
 
-    /// Checks law 1 up to a revision.
+    /// Checks that a watch got each event up to a revision once and in order (law 1).
     fn check(&self, heard: &Heard, up_to: i64) {
         let Some(from) = heard.from else { return };
         let expected = self.events.iter().filter(|event| (from..=up_to).contains(*event));
@@ -269,7 +268,6 @@ fn a_refused_source_ends_all_its_watches() {
     assert_eq!(watches.counts(), (0, 0));
 }
 
-/// The watches of a proxy whose members are at `revision`.
 fn knowing(revision: i64) -> Watches {
     let mut watches = Watches::default();
     watches.note(&at(revision).header.expect("there is one"));
@@ -347,7 +345,7 @@ fn a_compaction_ends_only_watches_that_miss_something() {
 }
 
 #[test]
-fn news_do_not_wait_for_history() {
+fn new_events_do_not_wait_for_a_watch_of_past_events() {
     let mut watches = Watches::default();
     watches.create(StreamId(1), None, from(1));
     let history = steps(&mut watches).0[0];
@@ -367,7 +365,7 @@ fn news_do_not_wait_for_history() {
 }
 
 #[test]
-fn a_question_about_progress_is_repeated_until_a_member_is_far_enough() {
+fn a_progress_request_is_repeated_until_a_member_has_caught_up() {
     let mut watches = knowing(10);
     watches.create(StreamId(1), None, from(0));
     let source = steps(&mut watches).0[0];
@@ -388,7 +386,7 @@ fn a_question_about_progress_is_repeated_until_a_member_is_far_enough() {
 }
 
 #[test]
-fn a_watch_that_is_cancelled_at_once_begins_and_ends() {
+fn a_watch_cancelled_at_once_is_reported_as_created_and_then_cancelled() {
     let mut watches = knowing(7);
     watches.create(StreamId(1), None, from(0));
     watches.cancel(StreamId(1), 0);

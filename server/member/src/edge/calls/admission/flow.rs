@@ -1,7 +1,8 @@
 //! The flow of a write within its connection, and the cost of a write.
 //!
-//! A Kubernetes API server sends all writes over few connections. So the first two folders of a key
-//! tell its flows apart. Writes that free space have flows of their own.
+//! A flow is a group of writes that share a queue. A Kubernetes API server sends all writes over
+//! few connections, so the first two path segments of a key define its flow. Writes that free space
+//! have flows of their own.
 //!
 //! Writes without a connection, such as those of Lock and Unlock, are one flow and keep their order.
 //!
@@ -17,19 +18,19 @@ use holdfast_net::call::ConnectionId;
 
 use crate::telemetry::prefix_usage::{prefix_of, touched_by};
 
-/// Costs are in bytes. The fixed work for a request takes about as long as this many bytes of a
-/// large value, and so does the work for each of its operations, and for each key of a range.
+/// The fixed cost of a request. Costs are in bytes: the work takes about as long as this many bytes
+/// of a large value. Each operation, and each key of a range, has such a fixed cost, too.
 const REQUEST_COST: u64 = 768;
 const OPERATION_COST: u64 = 256;
 const KEY_COST: u64 = 64;
 /// The highest cost for the keys of one range. A deletion with a higher cost could wait behind a
-/// flood until its time is over.
+/// flood until it times out.
 const RANGE_COST_MAX: u64 = 1 << 20;
 
 /// The writes of one connection that share their place in the queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Flow {
-    /// Empty for leases, and for keys without a folder.
+    /// The first two path segments of the key. Empty for leases, and for keys without a path.
     pub prefix: Bytes,
     is_of_lease: bool,
     needs_space: bool,
@@ -46,7 +47,7 @@ impl Flow {
             Op::Txn(txn) => Some(touched_by(txn).map_or(&[][..], |(key, _)| key)),
             _ => None,
         };
-        // A copy, because a flow can outlive the request and would keep its memory.
+        // The prefix is copied, because a flow can outlive the request and would pin its memory.
         let prefix = Bytes::copy_from_slice(prefix_of(key.unwrap_or_default()));
         Flow { prefix, is_of_lease: key.is_none(), needs_space: op.needs_space() }
     }
@@ -94,7 +95,7 @@ fn txn_cost(txn: &Txn, view: Option<&dyn View>) -> u64 {
     let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
         TxnOp::Put(put) => put_cost(put, view),
         TxnOp::DeleteRange(delete) => range_cost(&delete.keys, view),
-        // The edge reads a range after the transaction was applied.
+        // A range has a fixed cost here, because the edge reads it after the transaction was applied.
         TxnOp::Range(range) => KEY_COST + key_bytes(&range.keys),
         TxnOp::Txn(inner) => OPERATION_COST + txn_cost(inner, view),
     });

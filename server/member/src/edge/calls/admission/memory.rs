@@ -1,17 +1,18 @@
 //! Decides which writes may wait when their memory is used up.
 //!
-//! Small and large writes have a pool each, which all edges of a member share. The transport holds
-//! large requests back in their clients (`net/src/grpc/pools.rs`). So their pool fills up only if they
-//! come compressed, or very slowly.
+//! Small and large writes have a pool each, which all edges of a member share. The transport
+//! applies backpressure to large requests (`net/src/grpc/pools.rs`). So the pool of large writes
+//! fills up only if they come compressed, or very slowly.
 //!
 //! Laws:
 //!  1. A write may wait if its pool has room.
 //!  2. Otherwise it may wait if its connection holds less than an equal share of the pool.
 //!  3. Otherwise it may wait if its flow holds less than the average flow of its connection, and the pool
 //!     is exceeded by less than a quarter. This bound stops a flood that has a new flow for each write.
-//!  4. However full the pool is, a connection may have [`QUIET_FLOWS`] flows that divide one more share.
+//!  4. However full the pool is, up to [`QUIET_FLOWS`] flows of a connection may together use one
+//!     extra share.
 //!
-//! Price: writes that wait are not pushed out. So the pool is exceeded until the connections that came
+//! Price: waiting writes are never evicted. So the pool is exceeded until the connections that came
 //! first are down to their shares.
 //!
 //! Worked example: one connection has filled the pool with `/registry/events/`. Its further events are
@@ -26,7 +27,7 @@ use holdfast_net::call::ConnectionId;
 
 use super::flow::Flow;
 
-/// A request of this size does not fit into the first window of its stream.
+/// A request of this size does not fit into the initial flow-control window of its stream.
 const LARGE_BYTES: u64 = 64 << 10;
 
 const QUIET_FLOWS: u64 = 16;
@@ -109,14 +110,13 @@ impl WaitingMemory {
     }
 }
 
-/// Sums of positive amounts: in all, by connection, and by flow.
+/// Sums of positive amounts: in total, by connection, and by flow.
 #[derive(Default)]
 pub(super) struct Holdings {
     total: u64,
     connections: BTreeMap<ConnectionId, (u64, BTreeMap<Flow, u64>)>,
 }
 
-/// What a flow and its connection hold.
 #[derive(Default)]
 pub(super) struct Held {
     pub by_connection: u64,

@@ -5,7 +5,7 @@ use holdfast_core::fencing::advice::Finding;
 use super::*;
 
 #[test]
-fn operators_calls_take_roots_right_or_just_a_name() {
+fn calls_of_operators_need_either_root_or_any_logged_in_user() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     let root = rig.log_in("root", "r").expect("the right password");
@@ -51,7 +51,7 @@ fn operators_calls_take_roots_right_or_just_a_name() {
 }
 
 #[test]
-fn a_fenced_member_logs_only_root_in_and_that_token_ends_with_the_fence() {
+fn only_root_can_log_in_at_a_fenced_member_and_its_token_ends_with_the_fence() {
     let fenced = Status { fence: Some(Finding::Misplaced), ..Status::default() };
     for options in [AuthOptions::default(), hmac(Duration::from_secs(300))] {
         let mut rig = Rig::populated(options);

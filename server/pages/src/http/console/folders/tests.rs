@@ -59,7 +59,7 @@ fn key(rng: &mut Rng, longest: u64) -> Vec<u8> {
 }
 
 #[test]
-fn pages_have_each_readable_entry_once_whatever_the_budget() {
+fn pages_of_a_list_have_each_readable_entry_once_whatever_the_budget() {
     let mut estimated = 0;
     for seed in 0..1500 {
         let rng = &mut Rng::new(seed);

@@ -2,8 +2,9 @@
 //!
 //! The key index knows only the newest versions, so this reads the records since the last compaction.
 //!
-//! Law: the work is bounded. The history is divided into *runs* of consecutive revisions, which are
-//! read in a scattered order. If the limit comes first, the result is scaled up from the runs so far.
+//! Law: the work is bounded. The old revisions are divided into *runs* of consecutive revisions,
+//! which are read in a scattered order. If the limit is reached first, the result is extrapolated
+//! from the runs so far.
 //!
 //! Worked example: `a` was put at r5, r9 and r12, and the store is compacted at r7. The records of r5
 //! and r9 count. The one of r5 is found as the predecessor of r9.
@@ -19,13 +20,13 @@ use holdfast_core::store::{Record, View};
 
 use crate::http::console::folders::Readable;
 
-/// The bytes of records after which no further run begins. Each record counts with [`RECORD_WORK`] more,
-/// and its key four times, because the key stays in memory.
+/// No further run (range of revisions) is read after this many bytes of records. Each record counts
+/// with [`RECORD_WORK`] more. Its key counts four times, because the key stays in memory.
 const WORK_MAX: u64 = 64 << 20;
 const RECORD_WORK: u64 = 256;
 /// No run begins after this time either, because the disk may be slow.
 const TIME_MAX: Duration = Duration::from_secs(1);
-/// The stored bytes for each run.
+/// The average stored bytes of one run (range of revisions).
 const RUN_BYTES: u64 = 16 << 10;
 
 #[derive(Default)]
@@ -67,7 +68,8 @@ impl OldVersions {
             read += last - after;
         }
         old.is_estimated |= read < revisions;
-        // One revision can delete a million keys. It must not count for many such revisions.
+        // Cap the extrapolation at the stored bytes, because a single sampled revision can delete a
+        // million keys.
         let most = (all as f64 / old.bytes.values().sum::<u64>().max(1) as f64).max(1.0);
         let factor = (revisions as f64 / read.max(1) as f64).min(most);
         old.bytes.values_mut().for_each(|bytes| *bytes = (*bytes as f64 * factor) as u64);
@@ -78,7 +80,8 @@ impl OldVersions {
         self.bytes.range(prefix.to_vec()..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// Counts a record unless it is live, and its predecessor if no run has that one.
+    /// Counts a record unless it is live. Also counts its predecessor if that is at or before the
+    /// compacted revision, where the scan does not find it.
     fn count(&mut self, keys: &Readable<impl View>, record: &Record) {
         self.work += record.kv.len() as u64 + RECORD_WORK;
         let Some(kv) = KeyValue::decode(&record.kv).filter(|kv| keys.has(kv.key)) else { return };

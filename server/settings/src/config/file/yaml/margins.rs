@@ -29,7 +29,7 @@ pub(super) fn added(text: &str) -> Option<String> {
             Some(comment) => out += &[&line[..comment], " ", &line[comment..]].concat(),
             None => out += line,
         }
-        // The further lines of a plain or a block text may have any character, such as a quote.
+        // The continuation lines of a plain or block scalar may have any character, such as a quote.
         let is_text = scan.is_plain && !scan.is_open();
         scan.text_from = is_text.then_some(indent + usize::from(scan.has_indicator));
     }
@@ -42,7 +42,7 @@ struct Scan {
     quote: Option<u8>,
     /// The number of open brackets.
     depth: usize,
-    /// The indentation for the further lines of the outermost quote or bracket.
+    /// The indentation for the continuation lines of the outermost quote or bracket.
     margin: usize,
     /// Whether a text without quotes has begun.
     is_plain: bool,
@@ -57,7 +57,7 @@ impl Scan {
         self.quote.is_some() || self.depth > 0
     }
 
-    /// Reads a line. Returns the place of a comment that has no space before it.
+    /// Scans a line. Returns the offset of a comment that has no space before it.
     fn line(&mut self, line: &str) -> Option<usize> {
         let (bytes, mut at) = (line.as_bytes(), 0);
         let is_blank = |at: usize| bytes.get(at).is_none_or(u8::is_ascii_whitespace);
@@ -68,7 +68,7 @@ impl Scan {
             }
             match (self.quote, byte) {
                 (Some(b'"'), b'\\') => at += 1,
-                // Two apostrophes close the quote, and open it again.
+                // An escaped apostrophe (`''`) is treated as closing the quote and opening it again.
                 (Some(quote), _) => self.quote = Some(quote).filter(|quote| *quote != byte),
                 // `%YAML` and `---` begin no value, so the next lines do not continue one.
                 (None, b'%') if at == 0 && !is_flow => return None,
