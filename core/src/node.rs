@@ -271,6 +271,7 @@ impl Node {
 
     /// Takes one input, and adds effects to `out`: most of them at [`Input::Drained`].
     pub fn step(&mut self, now: Instant, input: Input, store: &mut impl Store, out: &mut Output) {
+        let node = NodeContext::new(now, &self.config, &self.raft);
         match input {
             Input::Arriving { peer } if self.listens_to(peer) => self.raft.arriving(peer),
             Input::Wake | Input::Arriving { .. } => {}
@@ -279,12 +280,8 @@ impl Node {
             Input::Request(request) if self.is_mixed() => self.admit_mixed(now, request, store),
             Input::Request(request) => self.admit(now, request),
             Input::Message { from, message } => self.receive(now, from, message, out),
-            Input::Claimed(claim) => {
-                let node = NodeContext::new(now, &self.config, &self.raft);
-                self.replacements.claimed(&node, claim, store);
-            }
+            Input::Claimed(claim) => self.replacements.claimed(&node, claim, store),
             Input::Met(intro) => {
-                let node = NodeContext::new(now, &self.config, &self.raft);
                 self.replacements.heard(intro.peer);
                 self.fencing.met(&node, intro, &mut self.raft);
             }
@@ -292,14 +289,11 @@ impl Node {
             Input::Refused { peer, why } => self.fencing.disputes.refused(now, peer, why),
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Routed { peer, route } => self.fencing.routes.set(peer, route),
-            Input::Ended { peer } => {
-                let node = NodeContext::new(now, &self.config, &self.raft);
-                self.leadership.peer_ended(&node, peer, &mut self.raft);
-            }
+            Input::Ended { peer } => self.leadership.peer_ended(&node, peer, &mut self.raft),
             // The only voter ignores removal notices, because nobody else can have removed it. They
             // come from a cluster that an operator has abandoned with `--force-new-cluster`.
             Input::Removed if self.members.is_alone() => {}
-            Input::Removed => self.members.leave(&NodeContext::new(now, &self.config, &self.raft)),
+            Input::Removed => self.members.leave(&node),
             Input::Disconnected { peer } => {
                 self.members.disconnect(peer, self.raft.term());
                 self.raft.unreachable(peer);
@@ -338,14 +332,8 @@ impl Node {
             Input::Shipped { to, complete } => self.shipped(to, complete),
             Input::Folder { misplacement } => self.fencing.findings.set_misplacement(misplacement),
             Input::Confirm => self.reads.join(IndexWaiter::Archive),
-            Input::Drained => {
-                let fault = self.drain(now, store, out).err();
-                out.effects.extend(fault.map(Effect::Halt));
-            }
-            Input::Idle => {
-                let fault = self.apply_ahead(now, store, out).err();
-                out.effects.extend(fault.map(Effect::Halt));
-            }
+            Input::Drained => self.drain(now, store, out).unwrap_or_else(|why| out.halt(why)),
+            Input::Idle => self.apply_ahead(now, store, out).unwrap_or_else(|why| out.halt(why)),
         }
     }
 
@@ -471,7 +459,7 @@ impl Node {
             self.proposer.propose_gathered(&mut self.raft);
         }
         if self.raft.abdicate(Index(0)).is_none() {
-            out.effects.push(Effect::Halt(fault));
+            out.halt(fault);
         }
     }
 

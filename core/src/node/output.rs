@@ -124,6 +124,10 @@ pub struct Output {
 }
 
 impl Output {
+    pub(crate) fn halt(&mut self, fault: Fault) {
+        self.effects.push(Effect::Halt(fault));
+    }
+
     pub(super) fn send(&mut self, to: MemberId, message: Message) {
         self.effects.push(Effect::Send { to, message });
     }

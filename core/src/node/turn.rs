@@ -354,7 +354,7 @@ impl Node {
         }
         if self.members.has_left(now) {
             out.facts.push(Fact::Removed);
-            out.effects.push(Effect::Halt(removed(self.config.member)));
+            out.halt(removed(self.config.member));
         }
         self.discard_if_permitted(out);
         self.replacements.report(out);
