@@ -199,6 +199,8 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
         }
         let module = module_of(path.split('/'));
         let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        // A hidden re-export only keeps a released path, and our code does not use it.
+        let code = code.replace("#[doc(hidden)]\npub use crate::", "");
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         let names = lines.flat_map(|line| line.split("crate::").skip(1));
         let paths = names.filter_map(|rest| {
