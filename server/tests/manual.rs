@@ -34,11 +34,13 @@ fn the_commands_of_the_readme_work() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_backup_page_work() {
     run("backup", steps("docs/BACKUP.md"));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_archive_page_work() {
     run("archive", steps("docs/ARCHIVE.md"));
 }
@@ -46,6 +48,7 @@ fn the_commands_of_the_archive_page_work() {
 /// Runs the blocks marked `shell`, which migrate with downtime. The blocks marked `sh` need a
 /// running etcd, and `jepsen/src/takeover` runs all of those.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn migration() {
     let mut all = steps("docs/README.md");
     all.extend(steps_marked("shell", "docs/MIGRATION.md"));
@@ -58,11 +61,13 @@ fn the_commands_of_the_install_page_work() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_tls_page_work() {
     run("tls", steps("docs/TLS.md"));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn http() {
     let mut all = steps("README.md");
     all.truncate(1);
@@ -71,21 +76,25 @@ fn http() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_monitoring_page_work() {
     run("monitoring", steps("docs/monitoring/README.md"));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_proxy_page_work() {
     run("proxy", after_three_members("docs/PROXY.md"));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_troubleshooting_page_work() {
     run("troubleshooting", after_three_members("docs/TROUBLESHOOTING.md"));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_tuning_page_work() {
     run("tuning", after_three_members("docs/TUNING.md"));
 }

@@ -134,6 +134,7 @@ fn a_watch_that_is_refused_ends_with_its_reason() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_command_whose_lock_is_lost_is_told_to_end() {
     let cluster = Cluster::start("lost", 1);
     // The script ends with its parent, even if this test fails.

@@ -63,6 +63,7 @@ fn tunnel(client: &mut TcpStream) -> io::Result<bool> {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_environment_variable_selects_an_http_proxy() {
     let cluster = Cluster::start("tunnel", 1);
     let proxy = relay(cluster.members.layout.client_address(0), tunnel);

@@ -27,6 +27,7 @@ fn is_renewed_elsewhere(cluster: &Cluster, key: &str) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_watch_goes_on_with_another_member() {
     let mut cluster = Cluster::start("watch", 3);
     let mut watch = cluster.start_ctl(0, &["watch", "a", "--rev", "1"]);
@@ -41,6 +42,7 @@ fn a_watch_goes_on_with_another_member() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_lock_survives_the_loss_of_the_member_that_its_holder_uses() {
     let mut cluster = Cluster::start("lock", 3);
     let done = cluster.members.layout.dir.join("done");
@@ -64,6 +66,7 @@ fn a_lock_survives_the_loss_of_the_member_that_its_holder_uses() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_election_goes_on_with_other_members() {
     let mut cluster = Cluster::start("elect", 3);
     let mut observer = cluster.start_ctl(0, &["elect", "-l", "post"]);
@@ -84,6 +87,7 @@ fn an_election_goes_on_with_other_members() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_lease_is_kept_alive_when_its_member_stops_answering() {
     let cluster = Cluster::start("lease", 3);
     let granted = cluster.ctl(&["lease", "grant", "6"], "");
@@ -125,6 +129,7 @@ fn a_call_is_repeated_if_users_have_changed_meanwhile() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_endpoint_that_never_answers_holds_up_nothing() {
     let cluster = Cluster::start("silent", 1);
     // The system accepts connections for this listener, but nobody reads from them.

@@ -75,6 +75,7 @@ fn each_member_command_accepts_a_name_and_each_form_of_an_id() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_ambiguous_name_or_id_removes_no_member() {
     let cluster = start("member-twins");
     let first = id_of(&cluster, "m1");

@@ -28,6 +28,7 @@ fn put(cluster: &Cluster, pairs: &[(&str, &str)]) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_mirror_goes_on_after_lost_connections_and_a_compaction() {
     let (mut source, mut there) = (Cluster::start("source", 1), Cluster::start("mirror", 1));
     put(&there, &[("/b/own", "0")]);

@@ -23,6 +23,7 @@ fn run(endpoints: &str, words: &str) -> Ended {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn commands_name_why_connecting_failed_and_keep_their_error_and_exit_code() {
     let (_socket, address) = &refusing();
     let cause = &format!("{address}: no connection: connection refused\n");
@@ -67,6 +68,7 @@ fn each_unreachable_endpoint_gets_its_own_error_line() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_watch_names_the_cause_while_it_waits() {
     let (_socket, address) = refusing();
     let mut watch = Command::new("timeout");
@@ -89,6 +91,7 @@ fn a_watch_names_the_cause_while_it_waits() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn mistakes_with_tls_are_named_unless_another_endpoint_serves() {
     let (mut cluster, files) = (Cluster::start("unreached", 1), folder("unreached-files"));
     let made = rcgen::generate_simple_self_signed(["other".to_owned()]).expect("it is made");

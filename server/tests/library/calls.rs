@@ -184,6 +184,7 @@ async fn a_lease_is_renewed_and_revoked() -> Outcome {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_session_keeps_its_lease_until_it_is_dropped() -> Outcome {
     let (_member, client) = start(Config::temporary()).await?;
     let kept = client.session(Duration::from_secs(2)).await?;

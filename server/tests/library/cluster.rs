@@ -71,6 +71,7 @@ async fn members_talk_over_tls() -> Outcome {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_removed_member_reports_its_removal_through_its_handle() -> Outcome {
     let timing = ["--heartbeat-interval=10", "--election-timeout=200"];
     let template = flags(&[timing[0], timing[1], "--strict-reconfig-check=false"]);

@@ -30,6 +30,7 @@ async fn a_write_whose_answer_is_lost_has_happened() -> Outcome {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_client_that_is_cut_off_loses_its_lease() -> Outcome {
     let cluster = Cluster::start().await?;
     let (client, direct) = (cluster.client(), cluster.member(0).expect("it runs").client());
@@ -190,6 +191,7 @@ async fn a_stream_breaks_between_its_first_answer_and_its_first_event() -> Outco
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_last_member_is_a_majority_when_the_others_were_removed() -> Outcome {
     let mut cluster = Cluster::start().await?;
     let mut members = pb::ClusterClient::new(channel(&cluster.client_urls()[2]).await);

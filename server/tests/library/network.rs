@@ -31,6 +31,7 @@ async fn a_client_and_its_watch_go_on_at_the_next_endpoint() -> Outcome {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn mutual_tls_needs_the_certificate_of_the_client() -> Outcome {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("it is made");

@@ -101,6 +101,7 @@ async fn connections_are_spread_over_edges_and_each_reads_the_others_writes() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_edge_starts_with_its_first_connection_and_sees_earlier_writes_and_logins() {
     let flags = ["--edge-threads=8", "--bcrypt-cost=4"];
     let server = Server::start("edges-late", &flags).await;
@@ -138,6 +139,7 @@ async fn revision_at(channel: &Channel) -> i64 {
 /// The router's tests and the simulator hit the races between the threads deterministically. This
 /// test runs the real threads, and a member with one edge for comparison.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
     for edges in [TWO_MORE, "--edge-threads=0"] {
         let server = Server::start("edges-order", &[edges]).await;
@@ -165,6 +167,7 @@ async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_compaction_right_after_a_large_deletion_cancels_no_watcher() {
     const KEYS: usize = 100 * 128;
     let server = Server::start("edges-large", &[TWO_MORE]).await;
@@ -211,6 +214,7 @@ fn value_bytes(folder: &std::path::Path) -> u64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn edges_without_clients_keep_no_reclaimed_files() {
     let server = Server::start("edges-idle", &["--edge-threads=4", "--snapshot-count=50"]).await;
     // One extra edge starts and loses its client. Another edge never starts.
@@ -252,6 +256,7 @@ pub async fn keep_alive(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn leases_locks_and_tokens_are_shared_by_all_edges() {
     let server = Server::start("edges-shared", &[TWO_MORE, "--bcrypt-cost=4"]).await;
     let channels = channels(&server, 4).await;
@@ -302,6 +307,7 @@ async fn leases_locks_and_tokens_are_shared_by_all_edges() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn all_threads_drain_when_the_member_stops() {
     let mut server = Server::start("edges-stop", &[TWO_MORE]).await;
     let channels = channels(&server, 3).await;

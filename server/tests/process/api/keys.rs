@@ -26,6 +26,7 @@ where
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn keys_are_written_read_and_removed() {
     let server = Server::start("keys", &[]).await;
     let mut kv = server.kv().await;
@@ -95,6 +96,7 @@ async fn transactions_take_one_branch_at_one_revision() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn invalid_requests_are_refused_with_etcds_messages() {
     let server = Server::start("refused", &[]).await;
     let mut kv = server.kv().await;
@@ -143,6 +145,7 @@ async fn invalid_requests_are_refused_with_etcds_messages() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn compaction_discards_old_revisions_permanently() {
     let mut server = Server::start("compaction", &[]).await;
     let mut kv = server.kv().await;
@@ -166,6 +169,7 @@ async fn compaction_discards_old_revisions_permanently() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn oversized_requests_are_refused() {
     let server = Server::start("sizes", &[]).await;
     let mut kv = server.kv().await;
@@ -201,6 +205,7 @@ async fn long_keys_are_told_apart(kv: &mut KvClient) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn keys_that_share_all_but_the_last_of_a_mebibyte_are_told_apart() {
     // With a checkpoint after every second entry, the keys are also read back from the disk.
     let mut server = Server::start("long-keys", &["--snapshot-count=2"]).await;

@@ -125,6 +125,7 @@ impl Watch {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn lists_and_transactions_of_three_times_the_budget_arrive_whole() {
     use pb::request_op::Request;
     use pb::response_op::Response;
@@ -166,6 +167,7 @@ async fn lists_and_transactions_of_three_times_the_budget_arrive_whole() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_large_delete_reaches_its_watchers_whole_even_if_a_compaction_follows() {
     let filled = Filled::start("long-revision").await;
     let (mut whole, mut fragmented) = (filled.watch(false).await, filled.watch(true).await);

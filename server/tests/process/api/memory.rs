@@ -67,6 +67,7 @@ async fn ask(url: String) -> http::Response<Body> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn unread_lists_make_further_lists_wait_or_fail_while_small_calls_succeed() {
     let budget = format!("--answer-memory-bytes={BUDGET_BYTES}");
     let flags = [&budget, "--heartbeat-interval=50", "--election-timeout=500"];
@@ -113,6 +114,7 @@ async fn unread_lists_make_further_lists_wait_or_fail_while_small_calls_succeed(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
     // The restart needs up to 136 MiB with the smallest cache: the process starts with 40 MiB, and
     // recovery reads a log file of 64 MiB into memory.
@@ -170,6 +172,7 @@ async fn load(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
     const BUDGET: u64 = 192 << 20;
     // A request may wait for twice the election timeout, and the machine may be busy.
@@ -191,6 +194,7 @@ async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
     const BUDGET: u64 = 16 << 20;
     let flags = [&format!("--memory-bytes={BUDGET}"), "--election-timeout=20000"];
@@ -203,6 +207,7 @@ async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     const BUDGET: u64 = 128 << 20;
     let budget = format!("--memory-bytes={BUDGET}");
@@ -273,6 +278,7 @@ async fn a_connection_whose_writes_fill_the_memory_still_serves_its_other_calls(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn waiting_reads_with_long_keys_are_limited_by_their_total_bytes() {
     let (_server, channel) = without_quorum("busy-reads").await;
     let (mut flood, key) = (JoinSet::new(), "k".repeat(60_000));
@@ -288,6 +294,7 @@ async fn waiting_reads_with_long_keys_are_limited_by_their_total_bytes() {
 /// The answers exceed the memory for answers. The member must go on reading the connection, because
 /// only the client's window updates free that memory.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn many_transactions_with_large_answers_on_one_connection_are_all_served() {
     let flags = ["--memory-bytes=67108864", "--answer-memory-bytes=1048576"];
     let server = Server::start("backlog-and-answers", &flags).await;

@@ -51,6 +51,7 @@ async fn until_put(kv: &mut KvClient) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_full_member_refuses_puts_and_clears_its_alarm_when_there_is_room() {
     let mut server = Server::start("quota", &["--quota-backend-bytes=53248"]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
@@ -80,6 +81,7 @@ async fn a_full_member_refuses_puts_and_clears_its_alarm_when_there_is_room() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_sticky_alarm_stays_until_the_operator_clears_it() {
     let flags = ["--quota-backend-bytes=20000", "--sticky-nospace-alarm"];
     let server = Server::start("sticky", &flags).await;
@@ -103,6 +105,7 @@ async fn a_sticky_alarm_stays_until_the_operator_clears_it() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_corrupt_alarm_stops_writes_but_not_local_reads() {
     let server = Server::start("corrupt", &[]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
@@ -125,6 +128,7 @@ async fn the_corrupt_alarm_stops_writes_but_not_local_reads() {
 /// The writes and the expected hash are those of etcd's own test: 72 puts over nine keys. The hash
 /// of all data must survive restarts after a signal and after `kill -9`.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn hashes_are_etcds_and_outlast_restarts() {
     let mut server = Server::start("hashes", &[]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
@@ -167,6 +171,7 @@ async fn hashes_are_etcds_and_outlast_restarts() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn move_leader_refuses_an_unknown_member_and_accepts_the_current_leader() {
     let server = Server::start("move-leader", &[]).await;
     let mut client = maintenance(&server).await;
@@ -180,6 +185,7 @@ async fn move_leader_refuses_an_unknown_member_and_accepts_the_current_leader() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_snapshot_is_complete_padded_and_followed_by_its_checksum() {
     let server = Server::start("snapshot", &[]).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
@@ -224,6 +230,7 @@ async fn stream_all(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_pieces_of_a_streamed_range_add_up_to_the_answer_of_range() {
     let server = Server::start("range-stream", &["--max-request-bytes=20000"]).await;
     let mut kv = server.kv().await;
@@ -317,6 +324,7 @@ async fn a_lock_passes_from_its_holder_to_the_next_waiter() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_election_is_won_proclaimed_observed_and_resigned() {
     let server = Server::start("election", &[]).await;
     let mut kv = server.kv().await;
@@ -386,6 +394,7 @@ async fn observe(mut client: epb::ElectionClient) -> Vec<String> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_empty_store_has_a_size() {
     let server = Server::start("empty-size", &[]).await;
     let status = maintenance(&server).await.status(pb::StatusRequest {}).await;

@@ -90,6 +90,7 @@ pub fn watch(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_watch_sends_past_events_and_then_new_ones() {
     let server = Server::start("watch", &[]).await;
     let mut kv = server.kv().await;
@@ -118,6 +119,7 @@ async fn a_watch_sends_past_events_and_then_new_ones() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_watch_is_cancelled_when_invalid_on_request_or_after_a_compaction() {
     let server = Server::start("watch-ends", &[]).await;
     let mut kv = server.kv().await;
@@ -150,6 +152,7 @@ async fn a_watch_is_cancelled_when_invalid_on_request_or_after_a_compaction() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lease_keeps_its_keys_for_as_long_as_it_is_kept_alive() {
     let flags = ["--heartbeat-interval=20", "--election-timeout=200"];
     let server = Server::start("lease", &flags).await;
@@ -205,6 +208,7 @@ async fn a_lease_keeps_its_keys_for_as_long_as_it_is_kept_alive() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn leases_are_listed_by_the_time_that_they_have_left() {
     let server = Server::start("lease-order", &[]).await;
     let mut lease = LeaseClient::new(server.channel().await);
@@ -223,6 +227,7 @@ async fn leases_are_listed_by_the_time_that_they_have_left() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn revoking_a_lease_removes_its_keys_at_once() {
     let server = Server::start("revoke", &[]).await;
     let (mut kv, mut lease) = (server.kv().await, LeaseClient::new(server.channel().await));
@@ -273,6 +278,7 @@ async fn maintenance_calls_report_a_members_status_and_alarms() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_stopping_member_notifies_its_watchers() {
     let mut server = Server::start("watch-stop", &[]).await;
     let (mut watching, _) = Watching::open(server.channel().await, watch("a", 0)).await;
@@ -309,6 +315,7 @@ async fn a_stopping_member_notifies_its_watchers() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn one_revision_of_many_mebibytes_reaches_a_watcher_whole() {
     let server = Server::start("watch-large", &[]).await;
     let mut kv = server.kv().await;

@@ -34,6 +34,7 @@ fn is_of_next_second(difference: &str) -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn holdfast_gives_the_answers_recorded_from_etcd() {
     let parent = scratch("twin");
     let mut found = Vec::new();

@@ -44,6 +44,7 @@ async fn restored(name: &str, from: &[&str], moment: &[&str]) -> Server {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn every_revision_can_be_restored() {
     let place = scratch("archive");
     let url = place.path().join("objects").to_string_lossy().into_owned();
@@ -107,6 +108,7 @@ fn moment() -> String {
 
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "no power fails here")]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
     let place = scratch("archive-times");
     let (url, away) = (place.path().join("objects"), place.path().join("away"));
@@ -145,6 +147,7 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
 /// After a restore, the cluster has the same id and the same flags. It must not mix its new history
 /// with the old one.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_restored_cluster_goes_on_with_its_archive() {
     let place = scratch("archive-again");
     let url = place.path().join("objects").to_string_lossy().into_owned();
@@ -200,6 +203,7 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
 const SECRET: &str = "AGE-SECRET-KEY-1WDCLEQ4FJ50EGGZYGKDMGKPLJSTKQ7VNNDXU3U2ZMV0LS6N3SN7QLL4FR9";
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_encrypted_archive_needs_its_key() {
     let place = scratch("archive-encrypted");
     let path = |name: &str| place.path().join(name).to_string_lossy().into_owned();
@@ -234,6 +238,7 @@ async fn an_encrypted_archive_needs_its_key() {
 /// First a file blocks the path of the folder for snapshots. Then a file blocks the path of the
 /// archive's directory.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_serves_while_its_archive_fails() {
     let place = scratch("archive-failing");
     let url = place.path().join("objects");

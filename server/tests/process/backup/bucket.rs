@@ -87,6 +87,7 @@ fn whitespace_around_a_variable_is_trimmed_and_an_invalid_variable_is_named() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
     let mut server = Server::prepare("bucket", &["--archive-url=s3://bucket/a"]);
     let mut command = Command::new(binary());
@@ -99,6 +100,7 @@ async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn variables_name_the_trusted_certificates() {
     let folder = scratch("bucket-tls");
     let (config, file) = certificate(&folder);

@@ -96,6 +96,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let place = Server::prepare("restore-damaged", &[]);
     let file = unpacked(&place, "storage/etcdfile/tests/fixtures/3.7.db.gz");
@@ -145,6 +146,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_restored_members_form_a_cluster() {
     let source = Server::start("restore-three-source", &[]).await;
     for key in ["a", "b", "c"] {
@@ -184,6 +186,7 @@ async fn three_restored_members_form_a_cluster() {
 /// Restores snapshots of real servers. `storage/etcdfile/tests/fixtures/make` describes the content of
 /// those from etcd.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn snapshots_of_all_versions_are_restored() {
     let place = Server::prepare("restore-dump", &[]);
     let file = unpacked(&place, "server/tests/fixtures/dump1.db.gz");
@@ -199,6 +202,7 @@ async fn snapshots_of_all_versions_are_restored() {
 
 /// The expected hashes are those of etcd 3.7.1 after it has restored the same files.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn snapshots_of_etcd_have_the_hashes_that_etcd_gives_them() {
     for (version, stored) in [("3.4", ""), ("3.5", ""), ("3.6", "3.6.0"), ("3.7", "3.7.0")] {
         let place = Server::prepare("restore-etcd", &[]);

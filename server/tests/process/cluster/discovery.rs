@@ -69,6 +69,7 @@ async fn names(cluster: &Cluster, at: usize) -> Vec<String> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_find_each_other_by_srv_records() {
     let mut cluster = Cluster::prepare("by-records", 3);
     let ports: Vec<u16> = cluster.layout.ports.iter().map(|(_, peer)| *peer).collect();
@@ -89,6 +90,7 @@ async fn members_find_each_other_by_srv_records() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_find_each_other_through_another_cluster() {
     let mut service = Server::start("registry", &[]).await;
     let size = put("/_etcd/registry/abc/_config/size", "2");

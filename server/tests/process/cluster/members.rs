@@ -106,6 +106,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() {
     let mut cluster = Cluster::begin("members", 3, 2);
     cluster.put(0, "before").await;
@@ -150,6 +151,7 @@ async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     let mut cluster = Cluster::begin("lost-data", 3, 3);
     cluster.put(0, "a").await;
@@ -178,6 +180,7 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
 /// No peer is running that could refuse the wiped member before its start. With the wiped member's
 /// vote, the member that lacks a write would win the election.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_folder_was_deleted_does_not_vote() {
     let mut cluster = Cluster::begin("reset", 3, 3);
     for at in 0..3 {
@@ -209,6 +212,7 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
 
 /// The founder's flags name no other member that it could ask.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_sole_founder_of_a_grown_cluster_is_refused_after_losing_its_data() {
     let mut cluster = Cluster::begin("founder", 3, 1);
     cluster.put(0, "a").await;
@@ -232,6 +236,7 @@ async fn the_sole_founder_of_a_grown_cluster_is_refused_after_losing_its_data() 
 /// The usual way from one member to several. The joining member begins with the cluster's first
 /// state, which still has the first member's old URL.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_new_member_joins_after_the_first_one_has_changed_its_peer_url() {
     let mut cluster = Cluster::begin("moved", 3, 1);
     cluster.put(0, "before").await;
@@ -250,6 +255,7 @@ async fn a_new_member_joins_after_the_first_one_has_changed_its_peer_url() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn force_new_cluster_lets_one_of_three_members_go_on_alone() {
     let mut cluster = Cluster::begin("force-new", 3, 3);
     cluster.put(0, "kept").await;
@@ -277,6 +283,7 @@ async fn force_new_cluster_lets_one_of_three_members_go_on_alone() {
 /// Members with equal data run all hash checks. The hash of a compacted revision is still answered,
 /// no alarm is raised, and a restarted member serves clients.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_with_equal_data_pass_their_hash_checks() {
     let mut cluster = Cluster::begin("hashes", 3, 0);
     let checks = [
@@ -332,6 +339,7 @@ async fn end<T: prost::Message + Default>(mut stream: Streaming<T>) -> (Code, St
 
 /// The streams end on every edge thread. Streams that do not require a leader go on.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn streams_that_require_a_leader_end_when_there_is_none() {
     let mut cluster = Cluster::begin("leaderless", 2, 0);
     let flags = ["--edge-threads=1"];

@@ -84,6 +84,7 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
     let mut cluster = Cluster::prepare("peers-lines", 2);
     cluster.start_missing();
@@ -112,6 +113,7 @@ async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
 
 /// A start script waits for one of these lines, and takes [`ESTABLISHED`] for a proof of membership.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_its_peer_refuses_logs_the_reason_and_no_connection() {
     let mut cluster = Cluster::prepare("peers-refused", 2);
     cluster.start(0);
@@ -127,6 +129,7 @@ async fn a_member_that_its_peer_refuses_logs_the_reason_and_no_connection() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_http_answer_at_a_peers_address_is_logged_once() {
     let mut cluster = Cluster::prepare("peers-http", 2);
     let proxy = TcpListener::bind(("127.0.0.1", cluster.layout.ports[1].1)).expect("it is free");
@@ -148,6 +151,7 @@ async fn an_http_answer_at_a_peers_address_is_logged_once() {
 
 /// Linux dials 127.0.0.2 from 127.0.0.1, for which the certificate is not valid.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_dials_from_its_advertised_address_if_its_certificate_needs_that() {
     let mut cluster = Cluster::prepare("peers-source", 2);
     let (dir, authority) = (cluster.layout.dir.clone(), Authority::new("ca"));

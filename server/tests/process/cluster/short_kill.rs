@@ -31,6 +31,7 @@ async fn survive(name: &str, members: usize, rounds: u64, edges: usize) -> Repor
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_members_keep_what_they_acknowledged_through_kills() {
     let report = survive("kill-3", 3, holdfast_storage::test_aids::repetitions(10, 30), 0).await;
     assert!(report.rounds >= 10 && report.kills > report.rounds, "{report}");
@@ -46,6 +47,7 @@ async fn a_member_alone_keeps_what_it_acknowledged_through_kills() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_with_edges_on_other_threads_keep_what_they_acknowledged_through_kills() {
     let report = survive("kill-edges", 3, 10, 2).await;
     assert!(report.rounds >= 5 && report.kills > report.rounds, "{report}");

@@ -39,6 +39,7 @@ async fn bounds(server: &Server, bytes: usize, ops: usize) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn requests_and_transactions_have_the_configured_limits() {
     let server = Server::start("bounds", &["--max-request-bytes=1000", "--max-txn-ops=3"]).await;
     bounds(&server, 1000, 3).await;
@@ -51,6 +52,7 @@ async fn a_bound_of_0_operations_leaves_only_empty_transactions() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn flags_take_one_or_two_dashes_and_equals_or_a_space_and_the_last_value_wins() {
     let given = ["-max-request-bytes", "10", "--max-txn-ops=9", "-max-txn-ops=3"];
     let server =
@@ -59,6 +61,7 @@ async fn flags_take_one_or_two_dashes_and_equals_or_a_space_and_the_last_value_w
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn variables_set_flags_and_unknown_ones_cause_a_warning() {
     let mut server = Server::prepare("variables", &[]);
     let data = server.layout.dir.join("elsewhere");
@@ -87,6 +90,7 @@ async fn variables_set_flags_and_unknown_ones_cause_a_warning() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn flags_without_effect_are_accepted_with_one_warning_each() {
     let accepted = [("--pre-vote=false", "--pre-vote is accepted")];
     let server = Server::start("accepted", &accepted.map(|(flag, _)| flag)).await;
@@ -99,6 +103,7 @@ async fn flags_without_effect_are_accepted_with_one_warning_each() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_start_with_a_threshold_skips_the_defragmentation() {
     let server = Server::start("defrag", &["--bootstrap-defrag-threshold-megabytes=1"]).await;
     server.says(r#""msg":"Skipping defragmentation""#).await;
@@ -150,6 +155,7 @@ fn last_words(output: &Output) -> String {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_invalid_command_line_ends_with_a_message_and_an_exit_code() {
     for (args, variables, code, sentence) in REFUSALS {
         let output = run(args, variables);
@@ -208,6 +214,7 @@ fn a_command_line_tool_never_starts_a_server() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_cluster_token_determines_the_cluster_id_and_the_member_id() {
     let mut server = Server::prepare("token", &[]);
     let mut seen = Vec::new();
@@ -225,6 +232,7 @@ async fn the_cluster_token_determines_the_cluster_id_and_the_member_id() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn checkpoints_come_after_the_configured_number_of_entries() {
     let server = Server::start("snapshot-count", &["--snapshot-count=10"]).await;
     let usual = Server::start("snapshot-usual", &[]).await;
@@ -239,6 +247,7 @@ async fn checkpoints_come_after_the_configured_number_of_entries() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn idle_watches_report_progress_at_the_configured_interval() {
     let server = Server::start("progress", &["--watch-progress-notify-interval=100ms"]).await;
     let (requests, receiver) = mpsc::channel(1);
@@ -260,6 +269,7 @@ async fn idle_watches_report_progress_at_the_configured_interval() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn metrics_and_health_are_served_at_more_addresses() {
     // A free port from the layout of a member that does not run.
     let spare = Server::prepare("metrics-port", &[]).layout.ports[0].0;
@@ -300,6 +310,7 @@ async fn logged(level: &str) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_has_the_configured_output_and_level() {
     let levels = ["debug", "info", "warn", "error"];
     let [debug, info, warn, error] = levels.map(logged);
@@ -315,6 +326,7 @@ async fn the_log_has_the_configured_output_and_level() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_never_syncs_says_so() {
     let mut server = Server::start("no-fsync", &["--unsafe-no-fsync"]).await;
     let warning = "--unsafe-no-fsync: acknowledged writes are lost when the machine loses power";
@@ -334,6 +346,7 @@ fn sleeps(server: &Server) -> u64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_idle_member_wakes_for_every_heartbeat() {
     let mut woken = Vec::new();
     for (name, flag) in [("fast", "--heartbeat-interval=10"), ("slow", "--heartbeat-interval=500")]
@@ -358,6 +371,7 @@ async fn elected(name: &str, flags: &[&str]) -> Duration {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn elections_wait_for_the_timeout_that_is_set() {
     let fast = elected("elections-fast", &FAST).await;
     let slow = elected("elections-slow", &["--election-timeout=4000"]).await;
@@ -395,6 +409,7 @@ async fn caught_up(name: &str, catchup: &str) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn old_revisions_are_compacted_after_the_retention() {
     let server = Server::start("auto-compaction", &["--auto-compaction-retention=500ms"]).await;
     let mut kv = server.kv().await;
@@ -415,6 +430,7 @@ async fn old_revisions_are_compacted_after_the_retention() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn snapshot_catchup_entries_let_a_returning_member_catch_up_without_a_snapshot() {
     let (entries, snapshot) = tokio::join!(
         caught_up("catchup-all", "--snapshot-catchup-entries=5000"),

@@ -51,6 +51,7 @@ async fn a_file_in_the_data_directory_starts_a_member() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn wal_dir_puts_the_log_in_a_directory_of_its_own() {
     let mut server = Server::prepare("wal-dir", &[]);
     let log = server.layout.dir.join("fast/wal");
@@ -89,6 +90,7 @@ fn a_log_directory_that_cannot_be_used_is_not_blamed_on_the_data_directory() {
 
 /// The log is first moved out of the data directory, and then moved a second time.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_log_can_be_moved_while_the_member_is_stopped() {
     let mut server = Server::start("wal-moved", &[]).await;
     server.kv().await.put(put("a", "1")).await.expect("is put");
@@ -117,6 +119,7 @@ async fn by_socket(file: &Path) -> Channel {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_may_connect_through_a_unix_socket() {
     let mut server = Server::prepare("unix", &["--edge-threads=1"]);
     let urls = format!("--listen-client-urls={},unix://client.sock", server.layout.client_url(0));
@@ -135,6 +138,7 @@ async fn clients_may_connect_through_a_unix_socket() {
 
 /// The first member is reached only by its socket, also by the member that joins.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_may_connect_to_each_other_through_unix_sockets() {
     let mut cluster = Cluster::with_flags("unix-peers", 2, &[]);
     let dir = cluster.layout.dir.clone();
@@ -160,6 +164,7 @@ async fn members_may_connect_to_each_other_through_unix_sockets() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_log_in_console_format_goes_to_a_file_that_rotates() {
     let mut server = Server::prepare("console", &[]);
     let file = server.layout.dir.join("etcd.log");

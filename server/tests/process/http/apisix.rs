@@ -141,6 +141,7 @@ async fn apisix_reads_its_routes_and_follows_them() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn apisix_registers_itself_with_a_lease() {
     let server = Server::start("apisix-lease", &[]).await;
     let mut worker = Worker::connect(server.layout.ports[0].0);

@@ -33,6 +33,7 @@ fn run_all(server: &Server, lines: &[&str]) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_console_is_on_for_loopback_and_behind_its_flag_elsewhere() {
     for (host, flag, status) in [
         ("127.0.0.1", None, 200),
@@ -100,6 +101,7 @@ async fn the_console_refuses_other_origins_and_invalid_requests() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_user_sees_only_what_the_user_may_read() {
     let server = Server::start("console-users", &["--bcrypt-cost=4"]).await;
     run_all(
@@ -150,6 +152,7 @@ async fn a_user_sees_only_what_the_user_may_read() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_version_list_ends_at_a_compaction_and_too_many_events_end_a_watch() {
     let server = Server::start("console-versions", &[]).await;
     let mut kv = server.kv().await;
@@ -178,6 +181,7 @@ async fn the_version_list_ends_at_a_compaction_and_too_many_events_end_a_watch()
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() {
     let server = Server::start("console-treemap", &[]).await;
     let (mut kv, large) = (server.kv().await, "x".repeat(20_000));
@@ -203,6 +207,7 @@ async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn searches_old_versions_and_downloads_keep_permissions_and_secrets() {
     let flags = ["--bcrypt-cost=4", "--metrics-key-names=false"];
     let server = Server::start("console-search", &flags).await;

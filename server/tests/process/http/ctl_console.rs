@@ -53,6 +53,7 @@ impl Drop for Console {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_console_answers_only_its_own_web_pages() {
     let server = Server::start("ctl-console", &["--enable-console=false"]).await;
     let endpoints = format!("--endpoints={}", server.layout.client_url(0));
@@ -92,6 +93,7 @@ async fn ctl_console_answers_only_its_own_web_pages() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that_path() {
     let port = free_port().expect("there is one");
     let http = format!("--listen-client-http-urls=http://127.0.0.1:{port}");
@@ -114,6 +116,7 @@ async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_console_uses_the_certificate_of_its_command_line() {
     let mut server = Server::prepare("ctl-console-tls", &["--client-cert-auth", "--bcrypt-cost=4"]);
     let (flags, tls) = mutual_tls(&server);
@@ -171,6 +174,7 @@ async fn ctl_console_logs_in_again_and_lets_the_web_page_log_in() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_console_fails_over_to_another_endpoint_and_says_why_none_answers() {
     let mut cluster = Cluster::prepare("ctl-console-three", 3);
     cluster.start_missing();

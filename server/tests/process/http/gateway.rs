@@ -27,6 +27,7 @@ fn refused(port: u16, path: &str, body: &str) -> (u16, Value) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn every_route_leads_to_a_call() {
     let server = Server::start("routes", &[]).await;
     let port = server.layout.ports[0].0;
@@ -59,6 +60,7 @@ async fn every_route_leads_to_a_call() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn answers_and_errors_have_etcds_form() {
     let server = Server::start("json", &[]).await;
     let port = server.layout.ports[0].0;
@@ -122,6 +124,7 @@ async fn answers_and_errors_have_etcds_form() {
 
 /// Patroni first reads the version, splits it at the dots, and gives up if a part is not a number.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_new_cluster_has_its_version_when_it_serves() {
     let mut server = Server::prepare("version", &[]);
     let port = server.layout.ports[0].0;
@@ -140,6 +143,7 @@ async fn a_new_cluster_has_its_version_when_it_serves() {
 
 /// A key with a lease that is renewed as Patroni does it.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn leases_are_granted_and_renewed() {
     let server = Server::start("patroni", &[]).await;
     let port = server.layout.ports[0].0;
@@ -191,6 +195,7 @@ pub async fn until_watches(port: u16, count: usize) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_watch_goes_on_until_its_client_disconnects() {
     let mut server = Server::start("watch", &[]).await;
     let port = server.layout.ports[0].0;
@@ -217,6 +222,7 @@ async fn a_watch_goes_on_until_its_client_disconnects() {
 
 /// The request's body stays open as long as the client has more to ask.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn requests_may_follow_each_other_on_one_stream() {
     let server = Server::start("chunks", &[]).await;
     let port = server.layout.ports[0].0;
@@ -239,6 +245,7 @@ async fn requests_may_follow_each_other_on_one_stream() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_snapshot_comes_in_pieces() {
     let server = Server::start("pieces", &[]).await;
     let port = server.layout.ports[0].0;
@@ -252,6 +259,7 @@ async fn a_snapshot_comes_in_pieces() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_gateway_checks_permissions_as_grpc_does() {
     let server = Server::start("rights", &[]).await;
     let port = server.layout.ports[0].0;
@@ -284,6 +292,7 @@ async fn the_gateway_checks_permissions_as_grpc_does() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn oversized_and_malformed_requests_are_refused_without_harm() {
     let server = Server::start("odd", &[]).await;
     let port = server.layout.ports[0].0;
@@ -314,6 +323,7 @@ async fn oversized_and_malformed_requests_are_refused_without_harm() {
 
 /// The results are those of etcd 3.7.1. A log entry holds at most 64 levels of nesting.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn transactions_are_nested_as_deep_as_over_grpc() {
     let server = Server::start("deep", &[]).await;
     let nested = |levels: usize| {
@@ -331,6 +341,7 @@ async fn transactions_are_nested_as_deep_as_over_grpc() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn hosts_and_origins_can_be_limited() {
     let flags = ["--host-whitelist=127.0.0.1,db", "--cors=http://page:80"];
     let server = Server::start("access", &flags).await;
@@ -349,6 +360,7 @@ async fn hosts_and_origins_can_be_limited() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn http_may_have_ports_of_its_own_and_no_gateway() {
     let mut server = Server::prepare("split", &[]);
     let spare = Server::prepare("split-ports", &[]);

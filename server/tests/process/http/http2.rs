@@ -134,6 +134,7 @@ const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
 const WATCH: &[u8] = br#"{"create_request":{"key":"YQ=="}}"#;
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn one_connection_serves_grpc_and_http_on_every_edge() {
     let cluster = started("h2-mixed", 1, &[]);
     cluster.says(0, "serving client traffic securely").await;
@@ -169,6 +170,7 @@ async fn one_connection_serves_grpc_and_http_on_every_edge() {
 
 /// A client that never reads must not hold the memory of many answers.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_connection_has_few_http_requests_served_at_a_time() {
     let cluster = started("h2-turns", 1, &["--enable-pprof"]);
     cluster.says(0, "serving client traffic securely").await;
@@ -188,6 +190,7 @@ async fn a_connection_has_few_http_requests_served_at_a_time() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_without_a_quorum_serves_probes_and_no_grpc_call() {
     let mut cluster = started("h2-early", 2, &[]);
     let client = Client::of(&cluster, cluster.layout.ports[0].0).await;
@@ -227,6 +230,7 @@ async fn separate_ports_for_grpc_http_and_metrics_serve_nothing_else() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_proxy_serves_grpc_and_http_on_one_connection() {
     let server = Server::start("h2-proxy", &[]).await;
     let mut proxy = Proxy::prepare("h2-proxy-front");

@@ -89,6 +89,7 @@ async fn check(secure: &Secure, url: &str, line: &str, status: u16, is_named: bo
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_web_page_of_another_origin_cannot_use_a_client_certificate() {
     // `--trusted-ca-file` alone demands certificates, too.
     for (flag, has_own_port) in [("--client-cert-auth", false), ("--cors=*", true), (LIST, false)] {
@@ -121,6 +122,7 @@ async fn a_web_page_of_another_origin_cannot_use_a_client_certificate() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_web_page_of_another_origin_cannot_use_a_client_certificate_at_a_proxy() {
     let server = Server::start("origins-behind", &[]).await;
     let mut proxy = Proxy::prepare("origins-proxy");

@@ -16,6 +16,7 @@ fn get(port: u16, path: &str) -> Response {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_peer_port_has_etcds_http_endpoints() {
     let server = Server::start("peer-pages", &[]).await;
     let (client, peer) = server.layout.ports[0];
@@ -74,6 +75,7 @@ async fn the_peer_port_answers_no_web_page_of_another_origin() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_peer_ports_http_endpoints_need_a_peer_certificate_and_no_quorum() {
     let mut cluster = Cluster::prepare("peer-pages-tls", 3);
     let (dir, authority) = (cluster.layout.dir.clone(), Authority::new("ca"));

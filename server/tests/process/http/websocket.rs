@@ -55,6 +55,7 @@ async fn send(socket: &mut Socket, value: Value) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_websocket_client_watches_and_renews_a_lease() {
     let server = Server::start("ws", &[]).await;
     let port = server.layout.ports[0].0;
@@ -81,6 +82,7 @@ async fn a_websocket_client_watches_and_renews_a_lease() {
 
 /// Calls with one answer work on every route, and the connection ends with the answer.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_call_with_one_answer_ends_its_connection() {
     let server = Server::start("ws-one", &[]).await;
     let port = server.layout.ports[0].0;
@@ -107,6 +109,7 @@ async fn a_call_with_one_answer_ends_its_connection() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_token_is_accepted_as_a_websocket_protocol_or_as_a_cookie() {
     let server = Server::start("ws-token", &[]).await;
     let port = server.layout.ports[0].0;

@@ -41,7 +41,7 @@ struct Case {
 }
 
 #[test]
-fn data_from_random_workloads_on_real_etcds_is_migrated_completely() {
+fn random_histories_of_real_etcds_are_imported_completely() {
     for trial in Trial::wanted().inspect_err(|reason| skipped(reason)).unwrap_or_default() {
         println!("{}", trial.name());
         let case = history::run(&trial);
@@ -51,7 +51,8 @@ fn data_from_random_workloads_on_real_etcds_is_migrated_completely() {
 }
 
 #[test]
-fn data_from_recorded_workloads_on_real_etcds_is_migrated_completely() {
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn recorded_histories_of_real_etcds_are_imported_completely() {
     let files = fs::read_dir(records()).expect("the fixtures are there");
     let files: Vec<PathBuf> = files.map(|file| file.expect("is listed").path()).collect();
     assert!(!files.is_empty());
@@ -65,6 +66,7 @@ fn data_from_recorded_workloads_on_real_etcds_is_migrated_completely() {
 /// snapshot to install, and the second has its transaction only in the log. Both must end with the
 /// same state as before.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_older_database_makes_no_difference() {
     let load = |seed: u64| Case::load(&records().join(format!("3.5.16-seed-{seed}.json.gz")));
     let older = load(6).files.0.remove(DATABASE).expect("etcd has a database");

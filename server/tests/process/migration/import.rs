@@ -74,6 +74,7 @@ fn has_hashes(server: &Server, version: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_goes_on_with_the_data_of_etcd() {
     for version in ["3.5", "3.6", "3.7"] {
         let (mut server, data_dir) = etcd("import", version);
@@ -116,6 +117,7 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_interrupted_import_starts_over() {
     let (mut server, data_dir) = etcd("import-again", "3.7");
     let segment = data_dir.join("holdfast/wal/0000000000000001.seg");
@@ -151,6 +153,7 @@ async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_e
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_may_be_in_a_directory_of_its_own() {
     let (mut server, data_dir) = etcd("import-wal-dir", "3.7");
     let wal_dir = data_dir.with_extension("wal");
@@ -199,6 +202,7 @@ fn append(file: &Path, requests: &[Vec<u8>]) {
 /// The user ann may only write the key "blind", and may read and write "own". She asks for the
 /// previous values of both.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_transaction_that_etcd_may_have_refused_is_a_warning() {
     let by = |user: &[u8], auth_revision: u8, request: Vec<u8>| {
         [request, field(100, &[&field(2, &[user]), &[0x18, auth_revision]])].concat()
@@ -259,6 +263,7 @@ fn add_member(file: &Path) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn data_of_an_etcd_with_several_members_is_refused_with_migration_commands() {
     let (mut server, data_dir) = etcd("import-several", "3.7");
     add_member(&data_dir.join(DATABASE));
@@ -285,6 +290,7 @@ async fn data_of_an_etcd_with_several_members_is_refused_with_migration_commands
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn data_that_is_damaged_or_in_use_is_refused_and_left_alone() {
     let (mut server, data_dir) = etcd("import-damaged", "3.7");
     let (database, log) = (data_dir.join(DATABASE), data_dir.join(LOG));

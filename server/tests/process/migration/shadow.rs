@@ -97,6 +97,7 @@ fn hashes(keys: &[u8]) -> Vec<u32> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_shadow_learner_serves_only_hashes_equal_to_etcds_and_reports_the_first_difference() {
     let mut pair = Pair::start("shadow-hashes").await;
     let hash = |revision| {
@@ -127,6 +128,7 @@ async fn a_shadow_learner_serves_only_hashes_equal_to_etcds_and_reports_the_firs
 
 /// etcd's leader raises the cluster's version to the lowest one that its members name.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_shadow_learner_reports_the_release_of_its_etcd() {
     let mut pair = Pair::start("shadow-release").await;
     pair.leader.state().release = "3.6.7";
@@ -147,6 +149,7 @@ async fn a_refused_http_post_does_not_stop_a_shadow_learner() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn answers_at_the_peer_url_cannot_mislead_an_etcd() {
     let mut pair = Pair::start("shadow-pages").await;
     assert_eq!(pair.ask(LEADER, "POST /leases", "\x08\x07").status, 400, "404 would end the lease");
@@ -181,6 +184,7 @@ async fn answers_at_the_peer_url_cannot_mislead_an_etcd() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_shadow_learner_survives_a_kill_and_ends_when_it_is_removed() {
     let mut pair = Pair::start("shadow-ends").await;
     pair.cluster.kill(1);
@@ -192,6 +196,7 @@ async fn a_shadow_learner_survives_a_kill_and_ends_when_it_is_removed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_stalled_member_sends_its_clients_away_and_still_tells_its_status() {
     let mut pair = Pair::start("shadow-stall").await;
     let connect = || {
@@ -228,6 +233,7 @@ async fn a_stalled_member_sends_its_clients_away_and_still_tells_its_status() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_member_refuses_to_join_a_too_old_etcd_or_to_join_twice() {
     let mut pair = Pair::prepare("shadow-refusals");
     pair.leader.state().members[1]["clientURLs"] = json!([pair.cluster.client_url(1)]);

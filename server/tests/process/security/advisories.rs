@@ -106,6 +106,7 @@ async fn cve_2026_33413_members_alarms_leases_and_compaction_need_a_user() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn cve_2026_33343_nested_transactions_need_the_permissions_for_their_keys() {
     let member = Guarded::start("advisory-nested").await;
     let inner = json!({"success": [{"request_put": {"key": key("a")}}]});
@@ -119,6 +120,7 @@ async fn cve_2026_33343_nested_transactions_need_the_permissions_for_their_keys(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn cve_2026_44283_a_put_in_a_transaction_needs_permissions_for_old_values_and_leases() {
     let member = Guarded::start("advisory-puts").await;
     let txn = |put: Value| json!({"success": [{"request_put": put}]});
@@ -128,6 +130,7 @@ async fn cve_2026_44283_a_put_in_a_transaction_needs_permissions_for_old_values_
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn cve_2026_73500_no_port_waits_for_a_handshake_for_ever() {
     let mut cluster = Cluster::prepare("advisory-handshakes", 1);
     cluster.scheme = Scheme::Https;

@@ -80,6 +80,7 @@ fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn garbage_on_either_port_does_not_affect_other_clients() {
     let mut server = Server::start("garbage", &[]).await;
     let mut kv = server.kv().await;
@@ -105,6 +106,7 @@ async fn garbage_on_either_port_does_not_affect_other_clients() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_connection_with_half_an_http2_preface_is_closed() {
     let server = Server::start("half", &[]).await;
     let mut stream = TcpStream::connect(("127.0.0.1", server.layout.ports[0].0)).expect("listens");

@@ -207,6 +207,7 @@ const OTHER_FILES: [(&str, &str); 6] = [
 ];
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn no_error_shows_a_damaged_file() {
     let trial = Trial::new("secrets-files");
     let identities = [&AGE[..70], &format!("# key {AGE}\n{AGE} x")].map(Vec::from);
@@ -222,6 +223,7 @@ fn no_error_shows_a_damaged_file() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn no_error_shows_a_secret_that_is_given_as_a_path() {
     let trial = Trial::new("secrets-paths");
     let key = &trial.key;
@@ -240,6 +242,7 @@ fn no_error_shows_a_secret_that_is_given_as_a_path() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn no_error_shows_a_password_or_a_token() {
     let trial = Trial::new("secrets-passwords");
     let address = trial.endpoint.trim_start_matches("http://");
@@ -280,6 +283,7 @@ fn no_error_shows_a_password_or_a_token() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn no_error_shows_a_line_of_a_configuration_file() {
     let trial = Trial::new("secrets-yaml");
     let layout = &trial.server.layout;

@@ -109,6 +109,7 @@ impl Secured {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_members_go_on_over_tls_when_one_is_killed() {
     let mut cluster = Secured::prepare("tls-three", 3);
     let flags = cluster.mutual();
@@ -135,6 +136,7 @@ async fn a_member_whose_name_is_not_allowed_logs_the_alert() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
     let mut cluster = Secured::prepare("tls-proxy", 1);
     let dir = cluster.members.layout.dir.clone();
@@ -167,6 +169,7 @@ async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
 
 /// The mirror copies from one prefix to another one. Source and destination are the same cluster.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_mirror_has_certificates_of_its_own_for_the_destination() {
     let mut cluster = Secured::prepare("tls-mirror", 1);
     let flags = cluster.mutual();
@@ -188,6 +191,7 @@ fn a_mirror_has_certificates_of_its_own_for_the_destination() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
     let mut cluster = Secured::prepare("tls-refused", 1);
     let crl = cluster.path("revoked.crl");
@@ -222,6 +226,7 @@ async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
 /// The certificates change while a watch is open. The watch goes on, and later clients are checked with
 /// the new certificates. In between, only some of the files are replaced, which must change nothing.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn certificates_change_under_an_open_watch() {
     let mut cluster = Secured::prepare("tls-rotation", 1);
     let flags = cluster.mutual();
@@ -252,6 +257,7 @@ async fn certificates_change_under_an_open_watch() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_port_serves_tls_or_plain_text_as_its_urls_say() {
     let mut cluster = Secured::prepare("tls-plain", 1);
     let port = cluster.members.layout.ports[0].0;
@@ -330,6 +336,7 @@ async fn a_certificate_s_common_name_is_its_user() {
 
 /// gRPC without TLS, and HTTP with TLS on a separate port.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn http_can_have_tls_where_grpc_has_none() {
     let mut cluster = Secured::prepare("tls-http", 1);
     let http = Secured::prepare("tls-http-port", 1);
@@ -351,6 +358,7 @@ async fn http_can_have_tls_where_grpc_has_none() {
 
 /// Members and clients have no certificate files. Each member makes its own certificate.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_make_certificates_of_their_own() {
     let mut cluster = Secured::prepare("tls-auto", 2);
     let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);

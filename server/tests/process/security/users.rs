@@ -128,6 +128,7 @@ async fn a_login_is_needed_and_permissions_are_checked() {
 
 /// Anybody can read the metrics text, even a client that may read no key.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn with_authentication_on_metrics_show_keys_only_to_operators() {
     let spare = Server::prepare("usage-port", &[]).layout.ports[0].0;
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{spare}");
@@ -141,6 +142,7 @@ async fn with_authentication_on_metrics_show_keys_only_to_operators() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn only_root_gets_the_report_of_a_take_over() {
     let server = Server::start("users-report", CHEAP).await;
     let channel = server.channel().await;
@@ -167,6 +169,7 @@ async fn only_root_gets_the_report_of_a_take_over() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     let server = Server::start("users_streams", CHEAP).await;
     let channel = server.channel().await;
@@ -235,6 +238,7 @@ where
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_token_is_valid_on_every_member_until_that_member_restarts() {
     let mut cluster = Cluster::prepare("users_three", 3);
     cluster.layout.flags.extend(CHEAP.iter().map(|flag| flag.to_string()));
@@ -277,6 +281,7 @@ async fn a_token_is_valid_on_every_member_until_that_member_restarts() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn signed_tokens_become_invalid_when_users_change() {
     let key = concat!(env!("CARGO_MANIFEST_DIR"), "/member/src/auth/jwt/testdata/p256.pem");
     let flag = format!("--auth-token=jwt,sign-method=ES256,priv-key={key},ttl=1h");
@@ -305,6 +310,7 @@ async fn signed_tokens_become_invalid_when_users_change() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn no_password_or_token_is_logged_and_no_password_is_stored() {
     let mut server =
         Server::start("users_secrets", &["--bcrypt-cost=4", "--log-level=debug"]).await;

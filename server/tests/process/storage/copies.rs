@@ -68,6 +68,7 @@ async fn copied_while_running(name: &str) -> (Server, Backup) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_copy_of_a_running_member_starts_and_names_its_revision() {
     let (mut server, backup) = copied_while_running("copy-running").await;
     unpack(&backup, false);
@@ -110,6 +111,7 @@ async fn a_log_that_lost_its_end_in_place_starts_only_with_the_operators_flag() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_backup_starts_among_later_files_and_keeps_them() {
     for is_in_place in [false, true] {
         let mut server = Server::start("copy-unpacked", &["--snapshot-count=5"]).await;
@@ -144,6 +146,7 @@ async fn a_backup_starts_among_later_files_and_keeps_them() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_copy_of_a_stopped_member_that_lacks_a_segment_is_refused() {
     let mut server = Server::start("copy-stopped", &[]).await;
     write(&mut server.kv().await, 0..10).await;
@@ -154,6 +157,7 @@ async fn the_copy_of_a_stopped_member_that_lacks_a_segment_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_copy_does_not_hide_a_gap_in_the_log() {
     let mut server = Server::start("copy-gap", &[]).await;
     write(&mut server.kv().await, 0..150).await;
@@ -176,6 +180,7 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_copies_of_running_members_elect_a_leader() {
     let mut cluster = Cluster::with_flags("copy-three", 3, &[]);
     cluster.start_missing();
@@ -199,6 +204,7 @@ async fn three_copies_of_running_members_elect_a_leader() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_log_was_deleted_saves_its_state_when_it_is_stopped() {
     let mut server = Server::start("copy-deleted-log", &[]).await;
     write(&mut server.kv().await, 0..10).await;

@@ -35,6 +35,7 @@ async fn a_limit_that_is_too_low_is_refused_with_the_number_that_suffices() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn floods_of_connections_stop_neither_the_disk_nor_a_peer() {
     let flags = ["--edge-threads=1", "--snapshot-count=5"];
     let mut cluster = Cluster::with_flags("limit-floods", 2, &flags);

@@ -44,6 +44,7 @@ async fn each_driver_goes_on_where_the_other_stopped() {
 
 /// The start's probe of io_uring fails, because the file for the probe cannot be created.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn without_a_working_io_uring_the_thread_pool_is_used() {
     let mut server = Server::start("no-ring", &[]).await;
     server.kill();

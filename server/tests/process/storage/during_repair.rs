@@ -113,6 +113,7 @@ async fn backups_hashes_and_watches_wait_for_the_repair() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_value_that_stays_damaged_cancels_only_the_watchers_that_need_it() {
     let cluster = with_damaged_value("stays-damaged", 1).await;
     let channel = cluster.channel(0).await;
@@ -136,6 +137,7 @@ async fn a_value_that_stays_damaged_cancels_only_the_watchers_that_need_it() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_without_its_key_index_answers_probes_and_lets_calls_wait() {
     let mut cluster = Cluster::with_flags("probes", 3, &["--snapshot-count=5"]);
     cluster.start(0);

@@ -69,6 +69,7 @@ fn place(server: &Server, segment: &Path) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_log_with_a_flipped_bit_in_a_durable_batch_is_refused() {
     let mut server = killed("rot").await;
     let (segment, batches) = batches(&server);
@@ -84,6 +85,7 @@ async fn a_log_with_a_flipped_bit_in_a_durable_batch_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_truncated_log_is_refused() {
     let mut server = killed("truncated").await;
     let (segment, batches) = batches(&server);
@@ -96,6 +98,7 @@ async fn a_truncated_log_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
     let mut server = killed("lost").await;
     let (segment, batches) = batches(&server);
@@ -121,6 +124,7 @@ async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn after_an_orderly_stop_the_loss_of_the_last_write_is_noticed() {
     let mut server = Server::start("stopped-last", &[]).await;
     server.kv().await.put(put("key", "the very last value")).await.expect("is put");
@@ -134,6 +138,7 @@ async fn after_an_orderly_stop_the_loss_of_the_last_write_is_noticed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_torn_last_batch_is_cut_off_and_reported() {
     let mut server = killed("torn").await;
     let (segment, batches) = batches(&server);
@@ -147,6 +152,7 @@ async fn a_torn_last_batch_is_cut_off_and_reported() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_second_process_waits_for_a_data_directory_that_is_in_use() {
     let mut server = Server::start("one-user", &[]).await;
     let data = server.layout.data_dir(0).display().to_string();
@@ -163,6 +169,7 @@ async fn a_second_process_waits_for_a_data_directory_that_is_in_use() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_can_restart_right_after_a_kill() {
     let mut server = Server::start("at-once", &[]).await;
     for round in 0..10 {
@@ -201,6 +208,7 @@ async fn a_directory_of_another_member_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_empty_member_with_the_cluster_state_existing_founds_no_cluster() {
     let mut server = Server::prepare("existing", &["--initial-cluster-state=existing"]);
     let data = server.layout.data_dir(0).display().to_string();

@@ -22,6 +22,7 @@ async fn replace(server: &mut Server, value: &str) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_restore_from_a_copy_reads_the_log_in_the_copy() {
     let mut server = Server::prepare("links-inside", &[]);
     let (data_dir, backup) = (server.layout.data_dir(0), server.layout.dir.join("backup"));

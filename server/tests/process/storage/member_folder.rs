@@ -79,6 +79,7 @@ fn with_wal_dir(name: &str) -> Server {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn moving_the_member_folder_in_restores_and_deleting_it_resets() {
     for mut server in [Server::prepare("runbook", &[]), with_wal_dir("runbook-wal-dir")] {
         let snapshot = backup(&mut server).await;
@@ -95,6 +96,7 @@ async fn moving_the_member_folder_in_restores_and_deleting_it_resets() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_restored_log_directory_may_replace_the_former_one() {
     let mut server = with_wal_dir("runbook-two-folders");
     let snapshot = backup(&mut server).await;
@@ -109,6 +111,7 @@ async fn a_restored_log_directory_may_replace_the_former_one() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_is_moved_back_does_not_get_the_log_of_its_successor() {
     let mut server = with_wal_dir("runbook-moved-back");
     let member = server.layout.member_dir(0);
@@ -132,6 +135,7 @@ async fn a_member_that_is_moved_back_does_not_get_the_log_of_its_successor() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_directory_of_an_earlier_release_is_migrated() {
     let mut server = Server::prepare("earlier", &[]);
     let side = server.layout.data_dir(0).join("holdfast");
@@ -148,6 +152,7 @@ async fn the_directory_of_an_earlier_release_is_migrated() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn files_put_back_from_before_the_upgrade_are_not_silently_ignored() {
     let mut server = Server::prepare("earlier-backup", &[]);
     let side = server.layout.data_dir(0).join("holdfast");
@@ -160,6 +165,7 @@ async fn files_put_back_from_before_the_upgrade_are_not_silently_ignored() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_restore_into_the_directory_of_an_earlier_release_takes_effect() {
     let snapshot = &mut Server::prepare("earlier-source", &[]);
     let snapshot = backup(snapshot).await;
@@ -178,6 +184,7 @@ async fn a_restore_into_the_directory_of_an_earlier_release_takes_effect() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn each_restore_of_etcd_takes_effect_once_and_its_files_may_be_deleted() {
     for mut server in [Server::prepare("by-etcd", &[]), with_wal_dir("by-etcd-wal-dir")] {
         let member = server.layout.member_dir(0);
@@ -201,6 +208,7 @@ async fn each_restore_of_etcd_takes_effect_once_and_its_files_may_be_deleted() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_of_a_cluster_that_etcd_has_restored_is_taken_over() {
     let mut server = Server::prepare("by-etcd-several", &[]);
     unpack("restored-by-etcd/one-of-three", &server.layout.member_dir(0));
@@ -211,6 +219,7 @@ async fn a_member_of_a_cluster_that_etcd_has_restored_is_taken_over() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_tools_read_a_stopped_member_and_change_nothing() {
     let mut server = Server::start("rescue", &["--snapshot-count=1"]).await;
     let (data_dir, member) = (server.layout.data_dir(0), server.layout.member_dir(0));
@@ -280,6 +289,7 @@ async fn a_restore_tells_the_time_of_a_change_that_is_in_the_checkpoint() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn status_refuses_a_snapshot_with_a_wrong_checksum() {
     let mut server = Server::prepare("status-checksum", &[]);
     let snapshot = backup(&mut server).await;

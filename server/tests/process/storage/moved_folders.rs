@@ -70,6 +70,7 @@ async fn moving_a_restore_in_under_a_running_member_damages_neither() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_serves_only_while_none_of_its_folders_is_moved_away() {
     let mut server = Server::prepare("moved-folders", &["--snapshot-count=2"]);
     let (log, aside) = (server.layout.dir.join("log"), server.layout.dir.join("aside"));
@@ -95,6 +96,7 @@ async fn a_member_serves_only_while_none_of_its_folders_is_moved_away() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn fencing_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fencing() {
     let mut server = Server::start("fenced-lock", &[]).await;
     let mut locks = lpb::LockClient::new(server.channel().await);
@@ -115,6 +117,7 @@ async fn fencing_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fen
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn root_rescues_the_data_of_a_member_whose_folder_was_deleted() {
     let mut server = Server::start("deleted-folder", &["--snapshot-count=5"]).await;
     let mut kv = server.kv().await;

@@ -37,6 +37,7 @@ async fn foreign_files_neither_block_a_start_nor_are_removed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_folder_of_an_archive_is_neither_a_new_data_directory_nor_a_snapshot() {
     let mut server = Server::prepare("archive-as-data-dir", &[]);
     let (data_dir, new) = (server.layout.data_dir(0), text(&server.layout.dir.join("new")));

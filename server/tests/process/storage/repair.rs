@@ -191,6 +191,7 @@ async fn a_lone_member_starts_with_a_damaged_entry_that_its_checkpoint_includes(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lone_member_saves_its_data_when_its_log_is_removed_while_it_runs() {
     let mut server = Server::start("repair-unlinked", &[]).await;
     let mut kv = server.kv().await;
@@ -208,6 +209,7 @@ async fn a_lone_member_saves_its_data_when_its_log_is_removed_while_it_runs() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
     let mut damaged = Damaged::start("repair").await;
     let sample = [

@@ -265,6 +265,7 @@ fn name(file: &Path) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn damaged_values_cost_only_their_keys() {
     let lone = Lone::with_history("salvage-values").await;
     let whole = lone.examine(&[], &[]);
@@ -313,6 +314,7 @@ async fn damaged_values_cost_only_their_keys() {
 
 /// Follows the steps of TROUBLESHOOTING.md for a value of which no copy is left.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_heals_when_its_lost_keys_are_written_again() {
     let mut lone = Lone::with_history("salvage-rewrite").await;
     let damage = [Damage::Bit(lone.value(".values", "bulk-2050"))];
@@ -332,6 +334,7 @@ async fn a_member_heals_when_its_lost_keys_are_written_again() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     let mut lone = Lone::with_history("salvage-index").await;
     let [superblock, manifest, pages] =
@@ -371,6 +374,7 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_damaged_log_costs_its_lost_entries() {
     let mut lone = Lone::with_history("salvage-log").await;
     let covered = lone.examine(&[Damage::Bit(lone.value(".seg", "third-000"))], &[]);
@@ -420,6 +424,7 @@ async fn a_log_with_all_entries_makes_up_for_the_whole_checkpoint() {
 
 /// A file in place of a folder causes an I/O error that is not damage, even for root.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_io_error_that_is_not_damage_gets_no_advice_about_damage() {
     let mut lone = Lone::start("salvage-obstacle", &[]).await;
     lone.put(keys("key", 0..1), "kept").await;
@@ -444,6 +449,7 @@ async fn an_io_error_that_is_not_damage_gets_no_advice_about_damage() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn check_and_salvage_explain_why_a_path_is_unsuitable() {
     let (server, place) = (Server::start("salvage-paths", &[]).await, scratch("salvage-places"));
     let [etcd, earlier] = ["etcd", "earlier"].map(|name| place.path().join(name));

@@ -81,6 +81,7 @@ fn was_never_full(cluster: &Cluster) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_cluster_on_64_mib_takes_writes_across_kills() {
     let mut cluster = Cluster::with_flags("small-cluster", 3, &[]);
     let mount = |at| Small::mount(&cluster.layout.data_dir(at), 64);
@@ -103,6 +104,7 @@ async fn a_cluster_on_64_mib_takes_writes_across_kills() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_snapshot_from_a_large_volume_fits_on_a_small_one() {
     let flags = ["--snapshot-count=4", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::with_flags("small-follower", 3, &flags);
@@ -138,6 +140,7 @@ fn checkpoint_index(cluster: &Cluster, at: usize) -> u64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_small_store_takes_large_puts_on_a_nearly_full_volume() {
     let mut server = Server::prepare("nearly-full", &[]);
     let volume = server.layout.data_dir(0);
@@ -150,6 +153,7 @@ async fn a_small_store_takes_large_puts_on_a_nearly_full_volume() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_every_key() {
     let mut cluster = Cluster::with_flags("small-successor", 3, &["--auto-replace"]);
     let (volume, member) = (cluster.layout.data_dir(2), cluster.layout.member_dir(2));
@@ -188,6 +192,7 @@ fn bytes_in(folder: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_adapts_to_the_size_of_its_own_volume() {
     let mut server = Server::prepare("small-log", &[]);
     let log = server.layout.data_dir(0).with_extension("wal");
@@ -222,6 +227,7 @@ async fn a_restore_fits_its_volume_and_a_tiny_one_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_full_disk_refuses_puts_until_keys_are_deleted() {
     let mut server = Server::prepare("full", &["--quota-backend-bytes=1000000000"]);
     let Some(_small) = Small::mount(&server.layout.data_dir(0), 64) else {
@@ -265,6 +271,7 @@ async fn a_full_disk_refuses_puts_until_keys_are_deleted() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn root_writes_into_the_reserved_blocks_of_ext4() {
     let mut server = Server::prepare("reserved-blocks", &[]);
     let (image, at) = (server.layout.dir.join("image"), server.layout.data_dir(0));

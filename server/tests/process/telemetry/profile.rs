@@ -22,6 +22,7 @@ fn has(bytes: &[u8], part: &str) -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_profile_names_what_a_member_is_busy_with() {
     let server = Server::start("profile", &["--enable-pprof"]).await;
     let port = server.layout.ports[0].0;

@@ -88,6 +88,7 @@ async fn slow_calls_are_logged_in_etcd_s_words() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn every_call_is_logged_at_the_level_debug() {
     let server = Server::start("debug-calls", &["--log-level=debug"]).await;
     let kv = server.kv().await;

@@ -122,6 +122,7 @@ async fn calls_have_spans_in_the_trace_of_their_client() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn calls_go_on_without_the_collector() {
     let spare = Server::prepare("spans-port", &[]).layout.ports[0].0;
     let address = format!("--distributed-tracing-address=127.0.0.1:{spare}");

@@ -26,6 +26,7 @@ async fn row(endpoint: &str, list: &str, text: &str, mut work: impl AsyncFnMut()
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
     let server = Server::start("top", &["--bcrypt-cost=4"]).await;
     let (url, port) = (&server.layout.client_url(0), server.layout.ports[0].0);

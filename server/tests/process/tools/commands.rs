@@ -31,6 +31,7 @@ fn ctl(server: &Server, args: &[&str], input: &str) -> (Option<i32>, String, Str
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_prints_the_refusals_of_a_member() {
     let server = Server::start("ctl", &[]).await;
     let many: String = (0..129).map(|at| format!("put k{at} v\n")).collect();
@@ -64,6 +65,7 @@ async fn ctl_prints_the_refusals_of_a_member() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_runs_the_maintenance_commands() {
     let server = Server::start("ctl-maintenance", &[]).await;
     let url = server.layout.client_url(0);
@@ -117,6 +119,7 @@ async fn ctl_runs_the_maintenance_commands() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_holds_a_lock_for_a_command_and_gives_it_back() {
     let server = Server::start("ctl-lock", &[]).await;
     let script = "echo $ETCD_LOCK_KEY; exit 3";
@@ -130,6 +133,7 @@ async fn ctl_holds_a_lock_for_a_command_and_gives_it_back() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_leads_until_a_signal_and_resigns() {
     let server = Server::start("ctl-elect", &[]).await;
     let mut command = Command::new(binary());
@@ -156,6 +160,7 @@ async fn ctl_leads_until_a_signal_and_resigns() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_manages_users_and_roles() {
     let server = Server::start("ctl_users", &["--bcrypt-cost=4"]).await;
     let done = |args: &[&str], printed: &str| done(&server, args, printed);
@@ -257,6 +262,7 @@ fn fails(server: &Server, args: &[&str], code: i32, sentence: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_check_writes_its_keys_and_deletes_them_again() {
     let server = Server::start("ctl-check", &[]).await;
     let url = server.layout.client_url(0);
@@ -288,6 +294,7 @@ async fn ctl_check_writes_its_keys_and_deletes_them_again() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_finds_its_endpoints_by_dns() {
     let server = Server::start("ctl-dns", &[]).await;
     let port = server.layout.ports[0].0;
@@ -317,6 +324,7 @@ async fn ctl_finds_its_endpoints_by_dns() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_check_perf_keeps_to_its_rate_limit() {
     let server = Server::start("ctl-rate", &[]).await;
     let line = ["--endpoints", &server.layout.client_url(0), "check", "perf"];

@@ -53,6 +53,7 @@ fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
     let server = Server::start("proxy-space", &[]).await;
     let mut proxy = started("proxy-space-front", &server, &["--namespace=app/"]).await;
@@ -91,6 +92,7 @@ async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn watches_are_shared_and_outlive_a_member() {
     let mut server = Server::start("proxy-watch", &[]).await;
     let proxy = started("proxy-watch-front", &server, &[]).await;
@@ -161,6 +163,7 @@ impl Relay {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_names_the_endpoints_that_the_members_have_told() {
     let server = Server::start("proxy-sync", &[]).await;
     let relay = Relay::to(server.layout.ports[0].0).await;
@@ -174,6 +177,7 @@ async fn the_log_names_the_endpoints_that_the_members_have_told() {
 /// A client of Kubernetes wants an error if there is no leader. A broken connection that the proxy
 /// replaces must not cause that error, however long it was idle.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_quiet_watch_does_not_notice_a_new_connection() {
     let server = Server::start("proxy-quiet", &[]).await;
     let relay = Relay::to(server.layout.ports[0].0).await;
@@ -190,6 +194,7 @@ async fn a_quiet_watch_does_not_notice_a_new_connection() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
     let server = Server::start("proxy-token", &["--bcrypt-cost=4"]).await;
     let root = |args: &[&str]| rig::ctl(&server, &[args, &["--user=root:pw"]].concat());
@@ -231,6 +236,7 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_checks_the_permission_for_each_new_watch_at_the_proxy() {
     let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
     let proxy = started("proxy-decides-front", &server, &[]).await;
@@ -250,6 +256,7 @@ async fn a_member_checks_the_permission_for_each_new_watch_at_the_proxy() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn new_watches_skip_a_member_that_is_silent() {
     // Without transactions, the proxy checks the permission with a read.
     let server = Server::start("proxy-silent", &["--max-txn-ops=0"]).await;
@@ -275,6 +282,7 @@ async fn new_watches_skip_a_member_that_is_silent() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_thousand_watchers_share_one_watch_at_the_member() {
     let server = Server::start("proxy-thousand", &[]).await;
     let proxy = started("proxy-thousand-front", &server, &[]).await;
@@ -295,6 +303,7 @@ async fn a_thousand_watchers_share_one_watch_at_the_member() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_that_do_not_read_hold_nobody_up() {
     let server = Server::start("proxy-slow", &[]).await;
     let proxy = started("proxy-slow-front", &server, &[]).await;
@@ -321,6 +330,7 @@ async fn clients_that_do_not_read_hold_nobody_up() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn many_renewals_at_once_are_all_answered() {
     let server = Server::start("proxy-renewals", &[]).await;
     let proxy = started("proxy-renewals-front", &server, &[]).await;
@@ -371,6 +381,7 @@ async fn the_proxy_passes_logins_and_leases_through_to_the_cluster() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn proxies_know_each_other_and_speak_tls() {
     let server = Server::start("proxy-tls", &[]).await;
     let mut first = Proxy::prepare("proxy-tls-first");
@@ -408,6 +419,7 @@ async fn proxies_know_each_other_and_speak_tls() {
 /// report as `unexpected EOF`. They reset a running call with CANCEL, which that client reports as
 /// DeadlineExceeded.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_deadline_within_an_answer_resets_its_stream() {
     let server = Server::start("proxy-cut", &[]).await;
     let proxy = started("proxy-cut-front", &server, &[]).await;

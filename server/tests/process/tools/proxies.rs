@@ -94,6 +94,7 @@ async fn a_gateway_leads_to_a_member_that_is_up() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_gateway_skips_a_member_with_tls_that_is_not_ready() {
     let mut lonely = Cluster::prepare("gateway-lonely", 2);
     let mut healthy = Server::prepare("gateway-ready", &[]);
@@ -116,6 +117,7 @@ async fn a_gateway_skips_a_member_with_tls_that_is_not_ready() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_gateway_skips_a_member_that_serves_no_clients() {
     let mut servers = ["gateway-fenced", "gateway-healthy"].map(|name| Server::prepare(name, &[]));
     for server in &mut servers {
@@ -146,6 +148,7 @@ async fn a_gateway_skips_a_member_that_serves_no_clients() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_gateway_finds_members_by_srv_records() {
     let server = Server::start("behind-records", &[]).await;
     let port = server.layout.ports[0].0;

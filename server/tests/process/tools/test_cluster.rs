@@ -51,6 +51,7 @@ impl Run {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_command_gets_the_endpoints_and_its_output_and_exit_code_are_passed_on() {
     let script = r#""$holdfast" ctl member list | grep -c "${ETCD_ENDPOINTS##*,}"; exit 7"#;
     let (code, output, errors) = Run::start(&["--", "sh", "-c", script]).end();
@@ -58,6 +59,7 @@ fn the_command_gets_the_endpoints_and_its_output_and_exit_code_are_passed_on() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn usage_mistakes_are_explained() {
     let mistakes: [(&[&str], i32, &str); 4] = [
         (&["--", "no-such-program"], 127, "cannot run \"no-such-program\""),
@@ -83,6 +85,7 @@ fn without_a_command_the_cluster_serves_until_a_signal() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn lost_answers_are_printed_and_reach_the_command() {
     let script =
         r#"for failure in 1 2 3; do while "$holdfast" ctl put a 1; do :; done; done; exit 3"#;
@@ -91,6 +94,7 @@ fn lost_answers_are_printed_and_reach_the_command() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_environment_variable_that_configures_members_is_refused() {
     let run = |name| {
         let mut command = Command::new(binary());
@@ -105,6 +109,7 @@ fn an_environment_variable_that_configures_members_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_signal_ends_a_pause_and_the_command_can_clean_up() {
     let script = r#"trap 'kill $!; "$holdfast" ctl put a 1; exit 4' TERM
         sleep 100 & echo $!; "$holdfast" ctl lease grant 60 >&2; wait"#;
@@ -120,6 +125,7 @@ fn a_signal_ends_a_pause_and_the_command_can_clean_up() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_crash_kills_the_command_and_its_children_and_starts_it_again() {
     let script = r#"child=$("$holdfast" ctl get child --print-value-only)
         [ -z "$child" ] || exit 5

@@ -28,6 +28,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_was_rolled_back_begins_a_timeline() {
     let place = Place::new("archive-rollback");
     let mut server = place.member("archive-rolled-back").await;
@@ -82,6 +83,7 @@ async fn a_member_that_starts_empty_does_not_hide_the_data() {
 /// The fixture has format 1. Its member wrote `first`, restarted, wrote `undone`, was rolled back to
 /// the restart, and wrote `kept/1` and `kept/2`. The archive lacks `kept/1`.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_archive_of_format_1_is_restored_up_to_where_its_histories_diverge() {
     let place = Place::new("archive-format-1");
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/mixed-archive");

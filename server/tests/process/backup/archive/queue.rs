@@ -82,6 +82,7 @@ async fn put_all(server: &Server, values: impl Iterator<Item = String>) {
 
 /// The puts fill more than one file of the log, and checkpoints contain all of them.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_keeps_what_the_archive_lacks_across_a_restart() {
     let place = Place::new("archive-queue");
     let mut server = place.member("archive-queued").await;
@@ -118,6 +119,7 @@ async fn stop_under_load(cluster: &mut Cluster) -> i64 {
 /// The members archive their remaining entries before they end. If the archive is unavailable, they
 /// do so after their restart.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_that_stop_together_leave_no_gap() {
     for is_away in [false, true] {
         let place = Place::new("archive-all-stop");
@@ -140,6 +142,7 @@ async fn members_that_stop_together_leave_no_gap() {
 
 /// The changes after `--force-new-cluster` reuse the indexes and revisions of the lost ones.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive() {
     let place = Place::new("archive-forced");
     let mut server = place.member("archive-forcing").await;
@@ -166,6 +169,7 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_archive_without_a_snapshot_is_an_error_and_a_failed_delete_a_warning() {
     let place = Place::new("archive-undeleted");
     let mut server = place.member("archive-undeleting").await;

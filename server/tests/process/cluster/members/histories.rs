@@ -31,6 +31,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     let mut cluster = Cluster::begin("old-copy", 2, 1);
     cluster.put(0, "first").await;
@@ -79,6 +80,7 @@ async fn a_founder_keeps_its_keys_when_a_member_of_its_earlier_cluster_returns()
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_from_before_a_restore_stops_and_the_restored_ones_go_on() {
     let mut cluster = Cluster::begin("stale", 3, 3);
     cluster.put(2, "good").await;
@@ -103,6 +105,7 @@ async fn a_member_from_before_a_restore_stops_and_the_restored_ones_go_on() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_forced_cluster_that_has_grown_refuses_a_later_member_of_the_old_one() {
     let mut cluster = Cluster::begin("forced-grown", 5, 3);
     cluster.put(0, "first").await;

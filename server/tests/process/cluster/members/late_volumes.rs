@@ -44,6 +44,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_volume_arrives_while_it_waits_keeps_its_id() {
     let mut cluster = Cluster::quick("volume-waiting", &[AUTO]);
     cluster.fill().await;
@@ -59,6 +60,7 @@ async fn a_member_whose_volume_arrives_while_it_waits_keeps_its_id() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_its_files() {
     let mut cluster = Cluster::quick("volume-replaced", &[AUTO]);
     cluster.fill().await;
@@ -74,6 +76,7 @@ async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_i
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn without_auto_replace_the_advice_for_the_late_volume_of_a_replaced_member_works() {
     let mut cluster = Cluster::quick("volume-advice", &["--strict-reconfig-check=false"]);
     cluster.fill().await;
@@ -109,6 +112,7 @@ async fn without_auto_replace_the_advice_for_the_late_volume_of_a_replaced_membe
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_files_arrive_one_by_one_keeps_its_id() {
     let mut cluster = Cluster::quick("volume-copied", &[AUTO]);
     cluster.fill().await;

@@ -46,6 +46,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_clone_counts_for_no_quorum_until_the_operator_updates_the_peer_url() {
     let mut cluster = Cluster::begin("clone", 4, 3);
     cluster.put(2, "before").await;
@@ -65,6 +66,7 @@ async fn a_clone_counts_for_no_quorum_until_the_operator_updates_the_peer_url() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_names() {
     let mut cluster = Cluster::begin("renamed-majority", 5, 3);
     for at in [0, 1, 2] {
@@ -92,6 +94,7 @@ async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_name
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users() {
     let mut cluster = Cluster::begin("fenced-before-users", 4, 3);
     cluster.put(0, "secret").await;
@@ -111,6 +114,7 @@ async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_new_name() {
     let mut cluster = Cluster::begin("renamed-lost", 3, 3);
     for at in [0, 1, 2] {
@@ -141,6 +145,7 @@ async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_clone_with_the_name_of_its_original_stays_refused_when_it_starts_again() {
     let mut cluster = Cluster::begin("twin", 4, 3);
     cluster.put(2, "before").await;
@@ -158,6 +163,7 @@ async fn a_clone_with_the_name_of_its_original_stays_refused_when_it_starts_agai
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_founder_of_a_grown_cluster_returns_with_the_flags_that_member_replace_prints() {
     let mut cluster = Cluster::begin("founder", 3, 1);
     cluster.put(0, "before").await;
@@ -178,6 +184,7 @@ async fn the_founder_of_a_grown_cluster_returns_with_the_flags_that_member_repla
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_ahead_of_a_rolled_back_majority_is_fenced_and_keeps_its_writes() {
     let mut cluster = Cluster::begin("rollback", 3, 3);
     let saved = |cluster: &Cluster, at| cluster.layout.data_dir(at).with_extension("saved");
@@ -211,6 +218,7 @@ async fn a_member_ahead_of_a_rolled_back_majority_is_fenced_and_keeps_its_writes
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn empty_members_are_fenced_when_the_last_member_with_data_returns() {
     let mut cluster = Cluster::begin("last-copy", 3, 3);
     for at in [0, 1, 2] {

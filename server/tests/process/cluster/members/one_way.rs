@@ -2,6 +2,7 @@
 
 use crate::rig::{Cluster, run};
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_nobody_can_dial_serves_and_leads() {
     let mut cluster = Cluster::begin("peers-one-way", 4, 3);
     cluster.put(2, "before").await;

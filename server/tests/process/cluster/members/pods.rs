@@ -51,6 +51,7 @@ fn interrupt(command: &mut Command, text: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn scaling_continues_after_a_kill_and_keeps_the_quorum() {
     let mut cluster = Cluster::begin("pod-scale", 3, 1);
     cluster.put(0, "before").await;
@@ -78,6 +79,7 @@ async fn scaling_continues_after_a_kill_and_keeps_the_quorum() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_scaling_run_does_not_add_a_member_that_another_run_has_removed() {
     let cluster = Cluster::begin("pod-rollback", 2, 1);
     let mut grow = cluster.scale(&[0, 1], &[]).stderr(Stdio::piped()).spawn().expect("it runs");
@@ -90,6 +92,7 @@ fn a_scaling_run_does_not_add_a_member_that_another_run_has_removed() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn root_gets_its_password_only_while_authentication_is_off() {
     let mut cluster = Cluster::prepare("pod-auth", 1);
     cluster.start_in(0, &[0], "new", &["--bcrypt-cost=4"]);
@@ -106,6 +109,7 @@ fn root_gets_its_password_only_while_authentication_is_off() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn only_the_first_member_of_an_empty_cluster_restores() {
     let mut source = Cluster::begin("pod-source", 1, 1);
     source.put(0, "archived").await;
@@ -150,6 +154,7 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_snapshot_leaves_one_pod_and_enters_another_through_pipes() {
     let source = Cluster::begin("pod-pipe", 1, 1);
     source.put(0, "piped").await;
@@ -190,6 +195,7 @@ async fn a_snapshot_leaves_one_pod_and_enters_another_through_pipes() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn hooks_need_no_cluster_during_an_installation_and_refuse_what_cannot_work() {
     let mut cluster = Cluster::prepare("pod-hooks", 2);
     let mut hook = cluster.scale(&[0, 1], &[]);

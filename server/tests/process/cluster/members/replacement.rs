@@ -55,6 +55,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_ids() {
     let mut cluster = Cluster::quick("auto-replace", &[AUTO]);
     cluster.fill().await;
@@ -82,6 +83,7 @@ async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_id
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files() {
     let mut cluster = Cluster::quick("auto-identity", &[AUTO]);
     cluster.fill().await;
@@ -100,6 +102,7 @@ async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_removed_member_with_its_old_files_returns_only_as_an_added_learner() {
     let mut cluster = Cluster::quick("auto-removed", &[AUTO, "--strict-reconfig-check=false"]);
     cluster.fill().await;
@@ -121,6 +124,7 @@ async fn a_removed_member_with_its_old_files_returns_only_as_an_added_learner() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn two_wiped_members_of_three_create_no_cluster() {
     let mut cluster = Cluster::quick("auto-majority", &[AUTO]);
     cluster.fill().await;
@@ -140,6 +144,7 @@ async fn two_wiped_members_of_three_create_no_cluster() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
     let mut cluster = Cluster::quick("auto-tls", &[AUTO]);
     let folder = cluster.layout.data_dir(0).with_file_name("tls");
@@ -172,6 +177,7 @@ async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_command_replaces_a_stopped_member_and_continues_after_an_interruption() {
     let mut cluster = Cluster::quick("ctl-replace", &["--strict-reconfig-check=false"]);
     cluster.fill().await;

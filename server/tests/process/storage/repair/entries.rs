@@ -90,6 +90,7 @@ async fn run(case: u64, program: Option<&PathBuf>) -> usize {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn one_good_copy_of_each_entry_is_enough() {
     let program = std::env::var_os("DAMAGE_PROGRAM").map(PathBuf::from);
     let count = std::env::var("DAMAGE_SAMPLE").map_or(1, |text| text.parse().expect("is a number"));

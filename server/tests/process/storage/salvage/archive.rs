@@ -21,6 +21,7 @@ async fn archived(url: &str, wanted: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_archive_repairs_entries_and_values() {
     let place = scratch("repair-archive");
     let url = text(place.path());
@@ -52,6 +53,7 @@ async fn the_archive_repairs_entries_and_values() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_archive_of_another_history_repairs_nothing() {
     let place = scratch("repair-other-archive");
     let url = text(place.path());
