@@ -66,7 +66,7 @@ jobs:
             fuzz/artifacts
             target/fuzz/logs
 
-  # The gate runs only the long form of the tests.
+  # `.ci/run` runs only the long form of the tests.
   short-tests:
     runs-on: ubuntu-latest
     timeout-minutes: 60

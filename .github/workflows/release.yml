@@ -28,15 +28,9 @@ jobs:
           path: target/package/*.tgz
           if-no-files-found: error
 
-  gate:
+  checks:
     needs: chart
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
-      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
-      - run: .ci/run
+    uses: ./.github/workflows/checks.yml
 
   programs:
     needs: chart
@@ -68,7 +62,7 @@ jobs:
 
   # Only this job may write. It runs no code of the repository or of its dependencies.
   publish:
-    needs: [gate, programs]
+    needs: [checks, programs]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
