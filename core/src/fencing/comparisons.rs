@@ -26,8 +26,7 @@ use crate::fencing::lineage::Summary;
 use crate::fencing::proofs::Relation;
 use crate::id::{Incarnation, Index, MemberId, Position};
 use crate::message::{Message, RaftMessage};
-use crate::raft::NodeContext;
-use crate::raft::Raft;
+use crate::raft::{NodeContext, Raft};
 use crate::time::Instant;
 
 /// For this many election timeouts after connecting, a member defers to a voter with later commits

@@ -52,9 +52,8 @@ use crate::fencing::standing::{Contents, Introduction, ListedMember};
 use crate::id::{Index, MemberId, Revision};
 use crate::machine;
 use crate::message::{Message, RaftKind};
-use crate::raft::NodeContext;
 use crate::raft::duties::Condition;
-use crate::raft::{Boot, Raft};
+use crate::raft::{Boot, NodeContext, Raft};
 use crate::store::{Fault, FaultKind, Mark, View};
 use crate::time::Instant;
 

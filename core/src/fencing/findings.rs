@@ -21,9 +21,8 @@ use crate::fencing::advice::{self, Consequence, Finding, Remedy};
 use crate::fencing::proofs::Relation;
 use crate::id::{MemberId, Term};
 use crate::message::Route;
-use crate::raft::NodeContext;
-use crate::raft::Raft;
 use crate::raft::duties::Condition;
+use crate::raft::{NodeContext, Raft};
 use crate::store::Mark;
 use crate::time::Instant;
 

@@ -3,7 +3,8 @@
 //! Each put has a unique key and value. So a key that was written after a backup is never mistaken
 //! for one that was written after the restore.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

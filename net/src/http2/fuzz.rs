@@ -15,12 +15,11 @@ use std::time::Duration;
 use holdfast_core::time::Instant;
 
 use super::frame::{self, END_HEADERS, END_STREAM, HEAD, Head, Kind};
-use super::gzip;
 use super::piece::PREFIX;
 use super::slab::STREAM_BYTES;
 use super::tap::{Side, Tap};
 use super::{
-    Connection, Http2Options, HttpMode, HttpPart, HttpStreamId, Names, Rate, Reason, Taken,
+    Connection, Http2Options, HttpMode, HttpPart, HttpStreamId, Names, Rate, Reason, Taken, gzip,
 };
 use crate::call::{Code, FromClient, GrpcStatus, Reply, StreamId};
 use crate::payload::PayloadBuilder;

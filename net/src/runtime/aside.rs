@@ -11,12 +11,11 @@
 //! starts, so the event loop signs the handshake itself. Its other calls wait for that millisecond.
 
 use std::collections::VecDeque;
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use tokio::sync::oneshot;
 

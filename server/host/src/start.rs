@@ -38,9 +38,8 @@ use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
 use holdfast_tls::MemberTls;
 use tracing::{error, info, warn};
 
-use crate::discovery;
 use crate::edge_threads::{chosen, cores};
-use crate::features;
+use crate::{discovery, features};
 use budget::Budget;
 use connection::PeerNetwork;
 use control::{Control, Failure};

@@ -25,8 +25,7 @@ use holdfast_core::store::{Cause, FaultKind};
 
 use crate::disk::{BLOCK, Buffer};
 use crate::numbers::{Reader, put_varint};
-use crate::tree::Tree;
-use crate::tree::row;
+use crate::tree::{Tree, row};
 
 /// The most change files of a state, and the size of the largest one.
 pub(crate) const FILES_MAX: usize = 256;

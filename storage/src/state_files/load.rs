@@ -17,8 +17,7 @@ use crate::data_files::{DataFile, Kind};
 use crate::disk::{BLOCK, Disk, FileName, unreadable};
 use crate::state_files::changes;
 use crate::state_files::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Manifest};
-use crate::tree::row;
-use crate::tree::{Tree, TreeLoader};
+use crate::tree::{Tree, TreeLoader, row};
 use crate::values::sealed::Sealed;
 
 /// The first part of the message when a member cannot use its data.

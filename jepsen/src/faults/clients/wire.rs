@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
-use tonic::codegen::tokio_stream::{self, wrappers::ReceiverStream};
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::tokio_stream::{self};
 use tonic::transport::Channel;
 
 use crate::faults::history::{Answer, Call, Consistency, Guard, Txn, Version, area};
@@ -13,7 +14,8 @@ use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::{
     self as pb, KvClient, LeaseClient, WatchClient, request_op, response_op, watch_request,
 };
-use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
+use crate::proto::mvccpb::event::EventType;
+use crate::proto::mvccpb::{Event, KeyValue};
 use crate::proto::stub::Streaming;
 use crate::proto::v3lockpb::{LockClient, LockRequest, UnlockRequest};
 

@@ -11,9 +11,8 @@ use bytes::{Bytes, BytesMut};
 use holdfast_core::time::Instant;
 
 use super::super::frame::{self, ACK, END_HEADERS, END_STREAM, HEAD, Head, Kind, Reason};
-use super::super::gzip;
 use super::super::hpack::Decoder;
-use super::super::{Connection, End, Http2Options, Names, Rate};
+use super::super::{Connection, End, Http2Options, Names, Rate, gzip};
 use crate::call::{Code, FromClient, GrpcStatus, Reply, StreamId};
 use crate::payload::PayloadBuilder;
 use crate::sniff::PREFACE;

@@ -10,9 +10,8 @@
 //! Worked example: `41 01 78` is `:authority: x`. Its name has the static index 1, and the field
 //! enters the dynamic table.
 
-use super::HpackError;
-use super::huffman;
 use super::table::{OVERHEAD, STATIC, Table, Verdict};
+use super::{HpackError, huffman};
 use crate::http2::field::{Tag, is_name};
 
 /// The default of SETTINGS_HEADER_TABLE_SIZE. This server does not change it.

@@ -32,9 +32,8 @@ use holdfast_core::inspector::{
 };
 use holdfast_core::machine;
 use holdfast_core::message::{HashAnswer, HashAsk, HashOutcome, Message};
-use holdfast_core::mvcc::Budget;
-use holdfast_core::mvcc::ReadError;
 use holdfast_core::mvcc::hash::{HashKv, KvHash};
+use holdfast_core::mvcc::{Budget, ReadError};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 use holdfast_core::takeover::Rules;

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_net::proto::{etcdserverpb as pb, mvccpb::event::EventType};
+use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::mvccpb::event::EventType;
 use holdfast_testkit::{Bytes, Cluster, Keys, Process, simulate};
 use tokio::time::sleep;
 use tonic::codegen::tokio_stream::{StreamExt, once, pending};

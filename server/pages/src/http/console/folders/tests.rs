@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_core::id::RevSub;
-use holdfast_core::id::Revision;
+use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, VisitTable};
 use holdfast_core::support::rng::Rng;
 
