@@ -202,9 +202,6 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. `store` holds the state at the recovered checkpoint.
-    ///
-    /// # Errors
-    /// Consensus cannot start from this log.
     pub fn start(
         config: NodeConfig,
         recovered: Recovered,

@@ -94,9 +94,6 @@ impl PieceRead {
 
     /// Continues until the budget is spent or memory is missing. Returns true when the piece is
     /// complete.
-    ///
-    /// # Errors
-    /// The state cannot be read, or the message would be too long for any client.
     pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> Result<bool, ReadError> {
         let (pairs, hold) = match &mut self.work {
             Work::Scan(scan) => return scan.step(view, budget),

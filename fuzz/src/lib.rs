@@ -164,9 +164,6 @@ fn crc_of(page: &[u8; PAGE]) -> u32 {
 }
 
 /// Runs the inputs in the files that the command line names, to examine a crash without the fuzzer.
-///
-/// # Errors
-/// A file cannot be read.
 pub fn replay(target: fn(&[u8])) -> std::io::Result<()> {
     for path in std::env::args_os().skip(1) {
         target(&std::fs::read(path)?);

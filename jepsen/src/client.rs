@@ -43,9 +43,6 @@ pub struct Found {
 
 impl Client {
     /// Connects to a member.
-    ///
-    /// # Errors
-    /// The member does not answer.
     pub async fn connect(url: &str) -> Result<Client, tonic::transport::Error> {
         let channel = channel(url).await?;
         let kv = KvClient::new(channel);
@@ -145,9 +142,6 @@ impl Client {
 }
 
 /// Connects to a member, and returns the channel.
-///
-/// # Errors
-/// The member does not answer.
 pub async fn channel(url: &str) -> Result<Channel, tonic::transport::Error> {
     endpoint(url.to_owned())?.connect().await
 }

@@ -99,9 +99,6 @@ pub struct Report {
 }
 
 /// Runs the test. `progress` gets a line from time to time.
-///
-/// # Errors
-/// The error that was found, with the members' last log lines.
 pub async fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Report, String> {
     LocalSet::new().run_until(Test::run(options, progress)).await
 }

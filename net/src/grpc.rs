@@ -140,10 +140,6 @@ impl std::error::Error for ServeError {}
 
 /// Serves one connection until it ends. `first` contains the bytes that were already read from it
 /// (see [`crate::sniff`]).
-///
-/// # Errors
-/// The client violated the protocol, or the socket failed. The caller need not do anything about
-/// it.
 pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     io: IO,
     first: Bytes,

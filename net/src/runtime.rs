@@ -51,9 +51,6 @@ pub trait Runtime: Clone + 'static {
     async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
 
     /// Like [`Runtime::connect`], from this address of the machine if the runtime can choose one.
-    ///
-    /// # Errors
-    /// As for `connect`, or the machine does not have the source address.
     #[doc(hidden)]
     async fn connect_from(&self, _source: IpAddr, address: &str) -> io::Result<Self::Stream> {
         self.connect(address).await

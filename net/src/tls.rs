@@ -84,9 +84,6 @@ impl<IO> TlsStream<IO> {
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> TlsStream<IO> {
     /// Performs the handshake, as clients do.
-    ///
-    /// # Errors
-    /// The certificate is not accepted, or the other side does not use TLS or has disconnected.
     pub async fn connect(io: IO, session: Box<Connection>) -> io::Result<TlsStream<IO>> {
         let mut stream = TlsStream::new(io, session);
         std::future::poll_fn(|cx| stream.poll_handshake(cx)).await?;

@@ -225,18 +225,12 @@ fn assemble_answer(origin: Origin, answer: &Answer, out: &mut PayloadBuilder) {
 }
 
 /// Decodes a request that does not become a [`Query`].
-///
-/// # Errors
-/// The bytes are not such a message.
 #[doc(hidden)]
 pub fn decode_request<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
     Ok(decode(message)?)
 }
 
 /// Decodes any message. A field with a wrong wire type is an error here.
-///
-/// # Errors
-/// The bytes are not such a message.
 pub fn decode_message<M: Message + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
     Ok(M::decode(message.clone()).map_err(|_| read::Malformed)?)
 }

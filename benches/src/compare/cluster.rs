@@ -110,9 +110,6 @@ impl Cluster {
 
     /// Starts the processes that do not run, on the existing data. Returns the time from the first
     /// start until each server has answered a linearizable read.
-    ///
-    /// # Errors
-    /// A binary that does not start, or servers that do not answer.
     pub fn restart(&mut self) -> Result<Duration, String> {
         let begun = Instant::now();
         self.members.start_missing()?;
@@ -171,17 +168,11 @@ impl Cluster {
     }
 
     /// Resumes the halted processes.
-    ///
-    /// # Errors
-    /// A process that has ended.
     pub fn go_on(&self) -> Result<(), String> {
         Ok(self.members.signal_all(Signal::CONT)?)
     }
 
     /// Sends a signal to the leader that [`Cluster::find_leader`] last found.
-    ///
-    /// # Errors
-    /// The leader's process has ended.
     pub fn signal_leader(&self, signal: Signal) -> Result<(), String> {
         Ok(self.members.signal(self.leader, signal)?)
     }

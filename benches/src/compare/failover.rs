@@ -57,9 +57,6 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 
 /// Measures both sides, prints a table, and draws the puts around the signal. Returns whether every
 /// round could be measured.
-///
-/// # Errors
-/// The results cannot be written.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut text = String::from(
         "| the leader | server | median pause | longest | failed puts |\n|---|---|---|---|---|\n",

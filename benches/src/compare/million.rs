@@ -78,9 +78,6 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 }
 
 /// Measures both sides and prints the tables. Returns whether every run was right.
-///
-/// # Errors
-/// No row is selected, or the results cannot be written.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let (objects, seconds) = if options.quick { QUICK } else { FULL };
     let (objects, seconds) =

@@ -47,9 +47,6 @@ impl Line {
 
     /// The ratio of a metric. There is none for the throughput of clients with a fixed rate,
     /// because it says nothing about the servers.
-    ///
-    /// # Errors
-    /// The reason why there is no ratio.
     pub fn ratio(&self, metric: Metric, disk: &Disk) -> Result<Summary, Refusal> {
         match self.kind {
             Kind::Row { paced: true, .. } if metric == Metric::Throughput => Err(Refusal::Nothing),

@@ -188,9 +188,6 @@ impl Pairs {
     }
 
     /// Holdfast's value divided by etcd's.
-    ///
-    /// # Errors
-    /// The reason why there is no ratio.
     pub fn ratio(&self, metric: Metric, disk: &Disk) -> Result<Summary, Refusal> {
         self.check(disk)?;
         let pairs = self.etcd.iter().flatten().zip(self.holdfast.iter().flatten());

@@ -45,9 +45,6 @@ pub struct Null {
 
 impl Null {
     /// Starts a server with answers that fit this run.
-    ///
-    /// # Errors
-    /// No socket can be opened.
     pub fn start(config: &Config) -> Result<Null, String> {
         let failed = |error: &dyn std::fmt::Display| format!("null server: {error}");
         let listener = TcpListener::bind("127.0.0.1:0").map_err(|error| failed(&error))?;

@@ -106,18 +106,12 @@ pub struct Writer {
 
 impl Writer {
     /// Connects to a member.
-    ///
-    /// # Errors
-    /// The server cannot be reached.
     pub fn connect(address: SocketAddr, tls: Option<&Tls>) -> Result<Writer, String> {
         let conn = Conn::open(address, tls, 1, 0);
         Ok(Writer { conn: conn.map_err(|error| format!("{address}: {error}"))?, count: 0 })
     }
 
     /// Puts the next key.
-    ///
-    /// # Errors
-    /// The server refuses it, or does not answer in time.
     pub fn put(&mut self, limit: Duration) -> Result<(), String> {
         self.count += 1;
         let value = self.count.to_string();

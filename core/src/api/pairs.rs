@@ -352,9 +352,6 @@ impl<const FIELD: u8> fmt::Debug for Pairs<FIELD> {
 
 impl Hold {
     /// Whether waiting for memory can help.
-    ///
-    /// # Errors
-    /// The answer is too long for any client, or needs too much memory.
     pub fn check(&self) -> Result<(), Rejection> {
         if self.is_too_long() { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
     }

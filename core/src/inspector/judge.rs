@@ -108,9 +108,6 @@ pub(super) fn compaction(
 }
 
 /// The check of a starting member.
-///
-/// # Errors
-/// The data of a peer differ from this member's. The text says which.
 pub(super) fn initial(own: KvHash, answers: &Answers) -> Result<(), String> {
     let hashes = answers.iter().filter_map(|(peer, answer)| Some((peer, comparable(own, answer)?)));
     let unlike = hashes.filter(|(_, hash)| *hash != own.hash);

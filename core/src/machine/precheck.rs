@@ -44,9 +44,6 @@ pub(crate) struct Compared {
 impl Compared {
     /// Evaluates more compares. Returns the path once all results are known. `txn` and the state
     /// must be the same in each call.
-    ///
-    /// # Errors
-    /// A value that cannot be read.
     pub(crate) fn path(
         &mut self,
         view: &dyn View,

@@ -37,9 +37,6 @@ impl TxnTask {
     }
 
     /// Does one step. Returns the result after the last one.
-    ///
-    /// # Errors
-    /// A check fails, before anything is written, or a value cannot be read.
     pub(super) fn step(
         &mut self,
         draft: &mut Draft<'_>,

@@ -73,9 +73,6 @@ enum Stage {
 
 impl HashKv {
     /// Begins the hash; a revision of 0 is the newest.
-    ///
-    /// # Errors
-    /// A revision that is compacted, or in the future.
     pub fn new(view: &dyn View, revision: i64) -> Result<HashKv, Rejection> {
         let mark = view.mark();
         if revision > 0 && revision < mark.compacted.0 {
@@ -214,9 +211,6 @@ pub struct HashAll {
 
 impl HashAll {
     /// Begins the hash at the newest revision.
-    ///
-    /// # Errors
-    /// None: the newest revision can always be read.
     pub fn new(view: &dyn View) -> Result<HashAll, Rejection> {
         let keys = HashKv::new(view, 0)?;
         Ok(HashAll { keys, keys_done: false, table: 0, from: Bytes::new(), crc: 0 })

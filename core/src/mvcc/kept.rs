@@ -80,9 +80,6 @@ impl Kept {
 
     /// Continues until the budget is spent or `visit` breaks. Returns true when every record was
     /// visited. `view` must be the same in each call.
-    ///
-    /// # Errors
-    /// The disk cannot be read.
     pub fn each(
         &mut self,
         view: &dyn View,

@@ -297,9 +297,6 @@ impl DecodedEntry {
     }
 
     /// Applies the next command, or a part of it. Begins no command if the budget is already spent.
-    ///
-    /// # Errors
-    /// The store cannot read its data.
     pub fn advance(
         &mut self,
         machine: &mut Machine,

@@ -477,10 +477,6 @@ impl Members {
 
     /// Once per heartbeat: publishes this member's birth (id of its data directory) and version, if
     /// the replicated table does not have them.
-    ///
-    /// # Errors
-    /// The table has another data directory id for this member. So the member has lost its former
-    /// data directory, with all votes and acknowledgements in it.
     pub(super) fn publish_start(
         &mut self,
         node: &NodeContext<'_>,

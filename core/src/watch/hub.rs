@@ -397,9 +397,6 @@ impl Hub {
     /// `view` may be older than the last publication. If a compaction hid changes that were not
     /// examined yet, they are read from a state of [`Hub::keep`]. Without such a state, all watchers
     /// begin anew.
-    ///
-    /// # Errors
-    /// This member cannot read its own state.
     pub fn announce(&mut self, view: &impl View, budget: &mut Budget) -> Result<(), Fault> {
         let Some(from) = self.announcing else { return Ok(()) };
         self.observe_compaction(view.mark());

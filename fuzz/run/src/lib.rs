@@ -29,9 +29,6 @@ pub struct Options {
 }
 
 /// Builds and runs the targets, and prints a line for each.
-///
-/// # Errors
-/// A target is unknown, cannot be built, or has failed.
 pub fn fuzz(options: &Options) -> Result<(), String> {
     let workspace = workspace();
     let targets = choose(all_targets(&workspace)?, &options.targets)?;

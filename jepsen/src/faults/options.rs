@@ -95,9 +95,6 @@ pub enum Network {
 
 impl Options {
     /// Reads the flags as the command line has them after `faults`.
-    ///
-    /// # Errors
-    /// A flag or its value is invalid.
     pub fn from_flags(flags: impl IntoIterator<Item: Into<OsString>>) -> Result<Options, String> {
         let words = ["faults".into()].into_iter().chain(flags.into_iter().map(Into::into));
         Options::try_parse_from::<_, OsString>(words).map_err(|error| error.to_string())

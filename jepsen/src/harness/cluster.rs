@@ -40,9 +40,6 @@ impl Cluster {
     }
 
     /// Like [`Cluster::new`], with free ports. The folder is dropped with the cluster.
-    ///
-    /// # Errors
-    /// No port is free.
     pub fn in_folder(binary: &Path, folder: Folder, members: usize) -> Result<Cluster, Error> {
         let ports = free_ports(members).map_err(|cause| Error(cause.to_string()))?;
         let (binary, dir) = (binary.to_owned(), folder.path().to_owned());
@@ -153,9 +150,6 @@ impl Cluster {
     }
 
     /// Sends a signal to a member.
-    ///
-    /// # Errors
-    /// The member does not run.
     pub fn signal(&self, at: usize, signal: Signal) -> Result<(), Error> {
         let sent = self.process(at).ok_or_else(|| self.not_started(at))?.signal(signal);
         sent.map_err(|cause| Error(format!("a signal to {}: {cause}", self.layout.name(at))))

@@ -14,18 +14,12 @@ pub struct Folder(TempDir);
 
 impl Folder {
     /// Makes a folder in `parent`. Its name is `name`, a dash, and random letters.
-    ///
-    /// # Errors
-    /// `parent` cannot be written.
     pub fn within(parent: &Path, name: &str) -> Result<Folder, Error> {
         Folder::make(parent, Builder::new().prefix(&format!("{name}-")))
     }
 
     /// Like [`Folder::within`], but in memory if there is enough room. Tests would otherwise wait
     /// for the disk most of the time.
-    ///
-    /// # Errors
-    /// As [`Folder::within`].
     pub fn in_memory_or_within(parent: &Path, name: &str) -> Result<Folder, Error> {
         const ROOM_BYTES: u64 = 8 << 30;
         let memory = Path::new("/dev/shm");
@@ -37,9 +31,6 @@ impl Folder {
     }
 
     /// Makes a folder with exactly this path.
-    ///
-    /// # Errors
-    /// The folder exists already, or cannot be made.
     pub fn at(path: &Path) -> Result<Folder, Error> {
         let parts = path.parent().zip(path.file_name());
         let (parent, name) = parts.ok_or_else(|| Error::at(path, "it names no new folder"))?;
@@ -47,9 +38,6 @@ impl Folder {
     }
 
     /// Like [`Folder::at`], but first removes the folder that an earlier run may have left there.
-    ///
-    /// # Errors
-    /// The folder cannot be removed or made.
     pub fn replacing(path: &Path) -> Result<Folder, Error> {
         if path.exists() {
             fs::remove_dir_all(path).map_err(|cause| Error::at(path, cause))?;

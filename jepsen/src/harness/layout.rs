@@ -136,9 +136,6 @@ pub(super) fn free_ports(members: usize) -> io::Result<Vec<(u16, u16)>> {
 
 /// Finds a free port. It lies below the ports that the kernel uses for outgoing connections,
 /// because such a connection could take the port while its member is down.
-///
-/// # Errors
-/// No port is free.
 pub fn free_port() -> io::Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u32 = 10_000;

@@ -25,9 +25,6 @@ pub struct Process {
 
 impl Process {
     /// Starts a command, and appends its output to a file.
-    ///
-    /// # Errors
-    /// The program cannot be started, or the file cannot be written.
     pub fn spawn(command: &mut Command, log: &Path) -> io::Result<Process> {
         let log = File::options().create(true).append(true).open(log)?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
@@ -37,17 +34,11 @@ impl Process {
     }
 
     /// Starts a member in the directory of its layout. Does not wait until it serves clients.
-    ///
-    /// # Errors
-    /// As [`Process::spawn`].
     pub fn start(layout: &Layout, at: usize) -> io::Result<Process> {
         Process::start_as(layout, at, Command::new(&layout.binary).args(layout.arguments(at)))
     }
 
     /// Like [`Process::start`], with another command.
-    ///
-    /// # Errors
-    /// As [`Process::spawn`].
     pub fn start_as(layout: &Layout, at: usize, command: &mut Command) -> io::Result<Process> {
         Process::spawn(command.current_dir(&layout.dir), &layout.log(at))
     }
@@ -62,9 +53,6 @@ impl Process {
     }
 
     /// Sends a signal.
-    ///
-    /// # Errors
-    /// The process has ended.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         if self.is_reaped {
             return Err(Errno::SRCH.into());
@@ -141,9 +129,6 @@ pub fn kill_all() {
 ///
 /// The kernel's parent-death signal cannot do that. It is sent when the parent *thread* ends, and
 /// members with a namespace or a seccomp filter are started by short-lived threads.
-///
-/// # Errors
-/// `sh` does not start.
 pub fn kill_all_at_exit() -> io::Result<()> {
     // Each input line has the ids of all running programs. The input ends when this process does.
     let script = "trap '' HUP INT TERM; while read -r line; do all=$line; done; kill -KILL $all";

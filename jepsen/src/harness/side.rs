@@ -29,9 +29,6 @@ impl Cluster {
     /// Like [`Cluster::in_folder`], for one side of a comparison. The members log only errors, and
     /// have a quota of 8 GiB. They run in the current directory, because the user's paths may be
     /// relative.
-    ///
-    /// # Errors
-    /// As [`Cluster::in_folder`].
     pub fn for_comparison(binary: &Path, folder: Folder, members: usize) -> Result<Cluster, Error> {
         let mut cluster = Cluster::in_folder(binary, folder, members)?;
         let flags = ["--log-level", "error", "--quota-backend-bytes", "8589934592"];

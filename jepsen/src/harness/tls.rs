@@ -47,9 +47,6 @@ pub struct Tls {
 
 impl Tls {
     /// Reads the certificates of this folder. Makes them first if they are missing.
-    ///
-    /// # Errors
-    /// The folder cannot be written.
     pub fn provide(folder: &Path) -> Result<Tls, String> {
         let there = folder.to_str().ok_or("a folder's name is not text")?;
         if let Ok(tls) = Tls::read(there) {
@@ -59,9 +56,6 @@ impl Tls {
     }
 
     /// Writes new certificates of this authority into a folder.
-    ///
-    /// # Errors
-    /// The folder cannot be written.
     pub fn make(folder: &Path, authority: &Authority) -> Result<Tls, String> {
         Tls::make_for(folder, authority, &["127.0.0.1"])
     }
@@ -85,9 +79,6 @@ impl Tls {
     }
 
     /// Reads the files of a folder.
-    ///
-    /// # Errors
-    /// A file is missing or has the wrong content.
     pub fn read(folder: &str) -> Result<Tls, String> {
         let folder = PathBuf::from(folder);
         let certificate = |name: &str| {
@@ -132,18 +123,12 @@ impl Tls {
     }
 
     /// A new session with the server at an address.
-    ///
-    /// # Errors
-    /// rustls refuses the settings.
     pub fn connect(&self, address: SocketAddr) -> io::Result<ClientConnection> {
         let name = address.ip().into();
         ClientConnection::new(self.client.clone(), name).map_err(io::Error::other)
     }
 
     /// A new session with a client that has connected.
-    ///
-    /// # Errors
-    /// rustls refuses the settings.
     pub fn accept(&self) -> io::Result<ServerConnection> {
         ServerConnection::new(self.server.clone()).map_err(io::Error::other)
     }
@@ -151,9 +136,6 @@ impl Tls {
     /// The number of connections that four clients together open in a second. Each client opens its
     /// connections one at a time, each with a full handshake and the server's first answer. The
     /// clients' own computations take about half of the time.
-    ///
-    /// # Errors
-    /// The server did not accept a connection.
     pub fn connections_per_second(&self, address: SocketAddr, seconds: f64) -> Result<f64, String> {
         let (begun, opened) = (Instant::now(), AtomicU64::new(0));
         let open = || {

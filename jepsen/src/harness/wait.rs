@@ -20,9 +20,6 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Waits until a member accepts a connection, and returns the connection.
-    ///
-    /// # Errors
-    /// The member does not listen in time.
     pub async fn connect(&self, at: usize) -> Result<Channel, Error> {
         let began = Instant::now();
         loop {
@@ -36,9 +33,6 @@ impl Cluster {
 
     /// Waits until every started member answers a linearizable read. Returns the connections on
     /// which they have answered.
-    ///
-    /// # Errors
-    /// A process ends, or a member does not answer in time.
     pub async fn wait_until_ready(&mut self) -> Result<Vec<Channel>, Error> {
         let began = Instant::now();
         let mut channels = Vec::new();
@@ -74,9 +68,6 @@ impl Cluster {
 
     /// Waits until a member's log has `text` after its first `seen` bytes. Returns the log after
     /// these bytes.
-    ///
-    /// # Errors
-    /// The text does not come in time.
     pub async fn wait_for_log(&self, at: usize, seen: usize, text: &str) -> Result<String, Error> {
         let began = Instant::now();
         loop {
@@ -90,9 +81,6 @@ impl Cluster {
     }
 
     /// Waits until a member's process has ended, and removes the process from the cluster.
-    ///
-    /// # Errors
-    /// The member has no process, or the process does not end in time.
     pub async fn wait_for_end(&mut self, at: usize) -> Result<ExitStatus, Error> {
         let began = Instant::now();
         loop {
@@ -104,9 +92,6 @@ impl Cluster {
     }
 
     /// Like [`Cluster::wait_for_end`].
-    ///
-    /// # Errors
-    /// As [`Cluster::wait_for_end`].
     pub fn blocking_wait_for_end(&mut self, at: usize) -> Result<ExitStatus, Error> {
         let began = Instant::now();
         loop {

@@ -27,9 +27,6 @@ pub struct Certificates {
 
 impl Certificates {
     /// Makes new certificates in a folder.
-    ///
-    /// # Errors
-    /// The folder cannot be written.
     pub fn make(folder: &Path) -> Result<Certificates, String> {
         let (authority, hosts) = (Authority::new("holdfast"), ["127.0.0.1"]);
         let members = Tls::make(folder, &authority)?;
@@ -48,9 +45,6 @@ impl Certificates {
 
     /// The TLS settings of a client that shows the certificate of this name. If the name is `none`,
     /// the client shows no certificate.
-    ///
-    /// # Errors
-    /// There is no such certificate.
     pub fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
         let file = |end: &str| self.folder.join(format!("{name}.{end}"));
         let in_file = |error| format!("the certificate of {name}: {error}");

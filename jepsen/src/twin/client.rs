@@ -88,9 +88,6 @@ pub struct ClusterClient {
 impl ClusterClient {
     /// Connects to a cluster's members, and waits until the cluster knows all of them. The leader's
     /// address comes first. Must be called within a tokio runtime.
-    ///
-    /// # Errors
-    /// The members do not answer in time.
     pub async fn connect(
         name: &str,
         members: &[SocketAddr],

@@ -14,17 +14,11 @@ use super::{in_file, prepare, run};
 use crate::harness::{Cluster, Folder, Side};
 
 /// The files with recorded answers, in the order of their names.
-///
-/// # Errors
-/// Their folder cannot be listed.
 pub fn files() -> Result<Vec<PathBuf>, String> {
     files_in("twin")
 }
 
 /// The files whose steps need the proxy, `ctl` or `util`.
-///
-/// # Errors
-/// Their folder cannot be listed.
 #[doc(hidden)]
 pub fn files_with_programs() -> Result<Vec<PathBuf>, String> {
     files_in("twin/programs")
@@ -45,9 +39,6 @@ fn files_in(folder: &str) -> Result<Vec<PathBuf>, String> {
 /// The member's folder is made in `parent`. `start` gets a cluster of one member that is not
 /// running yet, and must start it with the flags [`Cluster::arguments`]. The result of `start` is
 /// dropped after the last answer.
-///
-/// # Errors
-/// The file is invalid or has no answers, or the member does not answer.
 pub async fn differences<Running>(
     file: &Path,
     parent: &Path,
@@ -57,9 +48,6 @@ pub async fn differences<Running>(
 }
 
 /// Like [`differences`]. `binary` also runs the file's proxy and command lines.
-///
-/// # Errors
-/// As [`differences`].
 #[doc(hidden)]
 pub async fn differences_of<Running>(
     binary: &Path,

@@ -12,9 +12,6 @@ use super::script::{Entry, Script};
 const ATTEMPTS: usize = 60;
 
 /// The smaller script. `None` if nothing differs.
-///
-/// # Errors
-/// The comparison cannot run at all.
 pub async fn shrink(twins: &Twins<'_>, mut script: Script) -> Result<Option<Script>, String> {
     let Some(first) = last_difference(twins, &script, &script.entries).await? else {
         return Ok(None);

@@ -157,9 +157,6 @@ impl Next {
 
 impl Client {
     /// A client that connects when it is first needed. Its calls have no time limit.
-    ///
-    /// # Errors
-    /// An endpoint is no address, or a file for TLS cannot be used.
     pub fn new(options: Options) -> Result<Client, Exit> {
         if options.endpoints.is_empty() {
             return Err(Exit::new(Exit::BAD_CONNECTION, "etcdclient: no available endpoints"));
@@ -622,9 +619,6 @@ fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> {
 
 /// Converts bytes for a protobuf `string` field. Invalid UTF-8 is refused with the message of
 /// etcd's client, and not replaced.
-///
-/// # Errors
-/// The bytes are not UTF-8.
 pub fn text(bytes: &[u8]) -> Result<String, Status> {
     String::from_utf8(bytes.to_vec()).map_err(|_| {
         Status::internal("grpc: error while marshaling: string field contains invalid UTF-8")

@@ -116,9 +116,6 @@ fn patience(ttl: Duration, left: Duration) -> Duration {
 }
 
 /// Renews a lease once.
-///
-/// # Errors
-/// The call has failed. A missing lease is no error: the answer says that it is missing.
 pub async fn renew_once(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
     let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
     let mut answers = client.converse(&method::LEASE_KEEP_ALIVE, request).await?;

@@ -59,9 +59,6 @@ pub struct Fault {
 impl Link {
     /// Starts HTTP/2 on a stream, and waits until the server has sent something. Answers have at
     /// most `receive_max` bytes.
-    ///
-    /// # Errors
-    /// The stream ended, or its TLS has failed, before the server sent anything.
     pub async fn open(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         endpoint: &Endpoint,

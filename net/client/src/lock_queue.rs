@@ -91,9 +91,6 @@ impl Place {
 
     /// Waits until this place is the first in the queue. Returns a revision that grows with each
     /// new holder of the lock.
-    ///
-    /// # Errors
-    /// A call failed, or the place was lost in the meantime.
     pub async fn wait(&self) -> Result<i64, WaitError> {
         if self.is_first {
             return Ok(self.revision);

@@ -14,9 +14,6 @@ use crate::http_proxy::{Proxy, in_network, ip, is_loopback};
 
 /// The proxy for `address` (`host:port`), if it has one. `variable` returns the value of a variable
 /// that is set.
-///
-/// # Errors
-/// The variable's value is not a valid proxy. Go would connect directly in this case.
 pub(crate) fn proxy_for(
     address: &str,
     variable: impl Fn(&str) -> Option<String>,

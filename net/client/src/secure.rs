@@ -141,9 +141,6 @@ impl Secure {
     }
 
     /// How to connect to an endpoint.
-    ///
-    /// # Errors
-    /// The endpoint is no address, or a file for TLS cannot be used.
     pub fn route(&self, endpoint: &str) -> Result<Route, Exit> {
         let Target { address, is_unix, is_secure } = Target::of(endpoint)?;
         let config = || self.config().map_err(|why| Exit::new(Exit::BAD_ARGS, why));
@@ -233,9 +230,6 @@ impl Route {
     }
 
     /// Connects, and makes the TLS handshake if the endpoint uses TLS.
-    ///
-    /// # Errors
-    /// The endpoint does not answer, or its certificate is not trusted.
     pub async fn connect(&self) -> io::Result<MaybeTls<Socket>> {
         let stream = match self.is_unix {
             true => Socket::Unix(UnixStream::connect(&self.address).await?),

@@ -44,9 +44,6 @@ pub struct HttpBody(mpsc::Receiver<Option<Bytes>>);
 
 impl HttpBody {
     /// The next bytes; `None` once, at the end.
-    ///
-    /// # Errors
-    /// The stream was closed before the end.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Bytes>>> {
         self.0.poll_recv(cx).map(|next| next.ok_or_else(gone))
     }

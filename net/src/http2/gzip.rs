@@ -85,9 +85,6 @@ impl Flaw {
 
 /// Decompresses a message of a client, if it has at most `bytes_max` bytes. All decompressed bytes
 /// are added to `made`, also those of a refused message.
-///
-/// # Errors
-/// The message is longer, or is not valid gzip. The status is that of etcd's gRPC library.
 pub(super) fn inflate_message(
     compressed: &[u8],
     bytes_max: usize,

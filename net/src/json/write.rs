@@ -9,9 +9,6 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 /// Appends a message of this type to `out` as a JSON object.
-///
-/// # Errors
-/// The bytes are not a message of this type.
 pub fn to_json(
     kind: &MessageDescriptor,
     mut message: &[u8],

@@ -38,9 +38,6 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 
 /// Starts work that must not run on the caller's thread, because it waits for that thread. The work goes
 /// on if the result is dropped.
-///
-/// # Errors
-/// No thread can be created.
 pub fn start_aside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<impl Future<Output = T>> {
@@ -49,9 +46,6 @@ pub fn start_aside<T: Send + 'static>(
 }
 
 /// The addresses of `host:port`.
-///
-/// # Errors
-/// The text is no address, or the name is unknown.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(place) = address.parse() {
         return Ok(vec![place]);

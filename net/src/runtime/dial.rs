@@ -26,9 +26,6 @@ use super::aside::resolve;
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Connects to `host:port`. With a `source`, the connection leaves from that address.
-///
-/// # Errors
-/// The name has no address, or none of them accepts the connection.
 pub async fn tcp(address: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let places = resolve(address).await?;
     race(places, |place| attempt(place, source), tokio::time::sleep).await

@@ -138,9 +138,6 @@ pub fn host_of(address: &str) -> &str {
 }
 
 /// Listens on a unix socket.
-///
-/// # Errors
-/// Another process listens there, the file is no socket, or the system refuses.
 pub fn listen(path: &Path) -> io::Result<Listener> {
     match std::fs::symlink_metadata(path) {
         Ok(meta) if !meta.file_type().is_socket() => {

@@ -24,9 +24,6 @@ pub struct OwnedThread {
 
 impl OwnedThread {
     /// Starts a thread.
-    ///
-    /// # Errors
-    /// The thread cannot be created.
     pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<OwnedThread> {
         let (working, done) = channel();
         let handle = thread::Builder::new().name(name.to_owned()).spawn(move || {
@@ -70,9 +67,6 @@ pub struct PeriodicThread {
 
 impl PeriodicThread {
     /// Starts a thread that calls `work` after each `period`.
-    ///
-    /// # Errors
-    /// The thread cannot be created.
     pub fn spawn(
         name: &str,
         period: Duration,
@@ -85,9 +79,6 @@ impl PeriodicThread {
     }
 
     /// Starts a thread that calls `work` after `pause`. Each call returns the next pause.
-    ///
-    /// # Errors
-    /// The thread cannot be created.
     pub fn with_pauses(
         name: &str,
         mut pause: Duration,

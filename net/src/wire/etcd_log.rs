@@ -38,9 +38,6 @@ pub type LoggedRequest = (Identity, Op);
 /// Decodes the data of an entry. `None` if the request changes nothing that Holdfast stores.
 ///
 /// The logs of old versions contain passwords. `hash` is called to hash them.
-///
-/// # Errors
-/// The entry is damaged, or has a kind that etcd 3.4 to 3.7 do not write.
 pub fn decode_logged(
     data: &Bytes,
     hash: &mut dyn FnMut(Secret) -> Secret,

@@ -73,9 +73,6 @@ struct Header {
 }
 
 /// Translates an entry that an etcd of this release has sent.
-///
-/// # Errors
-/// The entry is too large, or of a kind that makes etcd itself exit.
 pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, String> {
     let (kind, translated) = match entry.kind {
         raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Ok(Bytes::new())),
@@ -97,9 +94,6 @@ pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Resul
 }
 
 /// Translates an entry for an etcd.
-///
-/// # Errors
-/// The entry was written after the switch to Holdfast's own log.
 pub fn to_etcd(entry: &Entry) -> Result<raftpb::Entry, String> {
     let is_normal = entry.kind == EntryKind::Normal;
     let data = match codec::original_of(&entry.data) {

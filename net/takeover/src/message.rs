@@ -54,9 +54,6 @@ impl Inbound {
     }
 
     /// Translates a message that an etcd of this release has sent.
-    ///
-    /// # Errors
-    /// No etcd sends such a message, or one of its entries cannot be translated.
     pub fn translate(
         &mut self,
         message: raftpb::Message,
@@ -106,9 +103,6 @@ impl Inbound {
 }
 
 /// Translates a message for an etcd.
-///
-/// # Errors
-/// etcd has no form for the message or for one of its entries.
 pub fn to_etcd(message: &RaftMessage) -> Result<raftpb::Message, String> {
     let kind = KINDS.iter().find(|(kind, _)| *kind == message.kind);
     let with_data = |data| raftpb::Entry { data, ..raftpb::Entry::default() };

@@ -147,9 +147,6 @@ impl Seen {
 impl Survey {
     /// The next step towards a cluster in which all members run `goal`. `chosen` is the operator's
     /// choice: the member to remove, the next leader, or a learner that is about to start.
-    ///
-    /// # Errors
-    /// No step is possible now. The text says why, and what to do.
     pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         if self.members.iter().filter_map(Seen::report).any(|report| !report.is_mixed) {
             return if goal == Program::Holdfast { Ok(Step::Done) } else { Err(SWITCHED.into()) };

@@ -16,9 +16,6 @@ use crate::Credentials;
 use crate::handshake::{Failure, Handshake, Role};
 
 /// Makes the handshake as a client, on a connection to `address` (`host:port`).
-///
-/// # Errors
-/// The handshake failed; the text is the reason.
 pub async fn dial<R: Runtime>(
     runtime: &R,
     credentials: &Arc<Credentials>,

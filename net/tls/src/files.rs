@@ -85,9 +85,6 @@ pub struct Identity {
 
 impl Material {
     /// Reads all files of the options.
-    ///
-    /// # Errors
-    /// A file is unusable. The error names the file, its flag, and what it must hold (law 2).
     pub fn read(options: &TlsOptions) -> Result<Material, String> {
         let flag = |name: &str| options.side.flag(name);
         let own = options.own.as_ref();
@@ -207,9 +204,6 @@ pub(crate) struct Revoked {
 
 impl Revoked {
     /// Collects the serial numbers of these revocation lists.
-    ///
-    /// # Errors
-    /// One of the lists is damaged.
     pub fn of(lists: Vec<Vec<u8>>, flag: &str) -> Result<Revoked, String> {
         let (serials, damage) = all_serials(&lists, flag);
         damage.map(|()| Revoked { serials: Arc::new(serials), lists, has_more: false })

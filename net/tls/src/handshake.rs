@@ -150,9 +150,6 @@ fn begin(credentials: &Credentials, role: Role, came: &[u8]) -> Result<Box<Conne
 impl Credentials {
     /// A new session as a server. `came` holds the client's first bytes, which select the
     /// configuration. Blocks while it reads files, so it must not run on the driver's thread.
-    ///
-    /// # Errors
-    /// This member has no certificate for this port.
     pub fn accepted(&self, came: &[u8]) -> Result<ServerConnection, String> {
         let configs = self.look().server;
         let configs = configs.ok_or("this member has no certificate for this port")?;

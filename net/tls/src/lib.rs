@@ -343,9 +343,6 @@ impl Credentials {
 
     /// Starts a thread that checks the files regularly. So the log and the metrics report a failed
     /// rotation before anybody connects. The thread ends when the credentials are dropped.
-    ///
-    /// # Errors
-    /// The system cannot start a thread.
     pub fn watch(self: &Arc<Credentials>) -> std::io::Result<()> {
         Credentials::watch_all(&[self])
     }

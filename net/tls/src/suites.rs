@@ -50,9 +50,6 @@ impl Protocol {
     }
 
     /// Like `parse`, but takes the suites as a list.
-    ///
-    /// # Errors
-    /// etcd's message, with the valid names.
     #[doc(hidden)]
     pub fn of(
         oldest: &str,

@@ -170,9 +170,6 @@ impl Trusted {
     }
 
     /// The certificates that the system trusts. Damaged ones are skipped.
-    ///
-    /// # Errors
-    /// The system has none.
     pub fn by_the_system() -> Result<Trusted, String> {
         files::of_the_system().map(Trusted::usable)
     }
@@ -262,9 +259,6 @@ fn server(
 }
 
 /// The configuration of a client that sends the certificate `shown` if the server asks for one.
-///
-/// # Errors
-/// rustls cannot use the certificate, its key or the protocol.
 pub fn client(
     trust: Trust,
     shown: Option<&Identity>,

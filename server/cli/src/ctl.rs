@@ -166,9 +166,6 @@ async fn perform_async(session: Session) -> Result<(), Exit> {
 }
 
 /// Writes to the standard output at once, because a script may read line by line.
-///
-/// # Errors
-/// The output cannot be written, for instance because the disk is full.
 pub fn say(bytes: &[u8]) -> Result<(), Exit> {
     let mut out = std::io::stdout().lock();
     let written = out.write_all(bytes).and_then(|()| out.flush());

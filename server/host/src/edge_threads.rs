@@ -96,9 +96,6 @@ pub struct EdgeThreads {
 
 impl EdgeThreads {
     /// Starts a thread for each `EdgeSeed`. `runtime` has the member's clock.
-    ///
-    /// # Errors
-    /// A thread cannot be started.
     pub fn start(seeds: Vec<EdgeSeed>, runtime: TokioRuntime) -> Result<EdgeThreads, Fault> {
         let mut all = EdgeThreads::new(seeds.len(), runtime);
         for seed in seeds {

@@ -84,9 +84,6 @@ pub struct Hosting {
 }
 
 /// Locks the memory if `config` asks for that, and raises the limit of open files.
-///
-/// # Errors
-/// The memory cannot be locked.
 #[doc(hidden)]
 pub fn prepare_process(config: &Config) -> Result<(), Fault> {
     descriptors::raise_limit();
@@ -97,9 +94,6 @@ pub fn prepare_process(config: &Config) -> Result<(), Fault> {
 /// All tasks of the member have ended when the future completes.
 ///
 /// The future is boxed, because each crate that polled it would compile the whole member again.
-///
-/// # Errors
-/// The member cannot start, or a fault has halted it.
 #[doc(hidden)]
 pub fn run<'a>(
     config: &'a Config,
@@ -116,9 +110,6 @@ pub fn run<'a>(
 
 /// Runs the member on a machine, and once more under a new id if it has lost its identity. The start
 /// begins again if the data directory changes before the member is ready.
-///
-/// # Errors
-/// The member cannot start, or a fault has halted it.
 #[doc(hidden)]
 pub async fn run_on(
     machine: impl Machine,

@@ -120,9 +120,6 @@ impl Backup {
     }
 
     /// The next message, and whether it is the last. `None` if there is none yet.
-    ///
-    /// # Errors
-    /// This member cannot read its own state.
     pub fn next(&mut self, budget: &mut Budget) -> Result<Option<(Bytes, bool)>, Rejection> {
         match self {
             Backup::OnEdge(making) => Ok(making.next(budget)?.map(message)),

@@ -85,9 +85,6 @@ pub fn install(options: &LogOptions) -> Result<Logging, String> {
 }
 
 /// Makes a layer that logs to `sinks`, and the handle that flushes it.
-///
-/// # Errors
-/// The thread cannot be spawned.
 pub fn start(level: Level, format: Format, sinks: Vec<Sink>) -> io::Result<(LineLayer, Logging)> {
     let (queue, lines) = sync_channel(QUEUE_LINES);
     let dropped = Arc::new(AtomicU64::new(0));

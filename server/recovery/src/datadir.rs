@@ -123,9 +123,6 @@ impl DataDir {
     /// Marks the data in the directory as unusable, with the reason. This is for a member that has lost
     /// its data and has started again empty. Its peers refuse it. But without the mark, a member that
     /// founded its cluster alone would serve clients after each start until a peer refuses it.
-    ///
-    /// # Errors
-    /// The system cannot write the mark.
     pub fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
         mark_unusable(&self.holdfast(), why)
     }

@@ -26,9 +26,6 @@ impl Page {
     }
 
     /// Writes the HTML page to a file, and creates the file's folder if it is missing.
-    ///
-    /// # Errors
-    /// If the file cannot be written. The error names the path.
     pub fn write(&self, path: &std::path::Path) -> std::io::Result<()> {
         let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         folder.and_then(|()| std::fs::write(path, self.html())).map_err(|cause| {

@@ -20,9 +20,6 @@ impl<S: ReadAt> Reader<S> {
     }
 
     /// The bucket of that name, if there is one.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket<'_, S>>, Error> {
         self.root().bucket(name)
     }
@@ -35,17 +32,11 @@ impl<'r, S: ReadAt> Bucket<'r, S> {
     }
 
     /// Reads the bucket from its first key on.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
     pub fn cursor(&self) -> Result<Cursor<'r, S>, Error> {
         Cursor::open(self.reader, self.root.clone(), &mut unnoticed)
     }
 
     /// The value of a key. `None` if the key does not exist or is the name of a bucket.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let mut cursor = self.cursor()?;
         let found = cursor.find(key)?.filter(|(page, element)| !page.is_bucket(*element));
@@ -53,9 +44,6 @@ impl<'r, S: ReadAt> Bucket<'r, S> {
     }
 
     /// The bucket of that name within this one, if there is one.
-    ///
-    /// # Errors
-    /// The source cannot be read or is damaged.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Self>, Error> {
         let mut cursor = self.cursor()?;
         let found = cursor.find(name)?.filter(|(page, element)| page.is_bucket(*element));

@@ -13,9 +13,6 @@ pub trait ReadAt {
     fn fill(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Length of the source in bytes.
-    ///
-    /// # Errors
-    /// The source does not know its length.
     fn size(&self) -> io::Result<u64>;
 }
 

@@ -42,9 +42,6 @@ struct OpenTree {
 
 impl<W: Write> Writer<W> {
     /// Writes the meta pages and the list of free pages.
-    ///
-    /// # Errors
-    /// Writing to the sink fails.
     pub fn new(layout: Layout, sink: W) -> Result<Self, WriteError> {
         let Layout { buckets, root, pages } = layout;
         let written = Vec::with_capacity(buckets.len());

@@ -43,25 +43,16 @@ impl<S: ReadAt> Database<S> {
     }
 
     /// Reads everything in the database except the keys.
-    ///
-    /// # Errors
-    /// The file cannot be read or is damaged.
     pub fn state(&self) -> Result<State, Error> {
         State::read(&self.reader)
     }
 
     /// The index of the last log entry that was applied to the database.
-    ///
-    /// # Errors
-    /// The file cannot be read or is damaged.
     pub fn consistent_index(&self) -> Result<u64, Error> {
         State::consistent_index(&self.reader)
     }
 
     /// The records from revision `from` on. 0 means all records.
-    ///
-    /// # Errors
-    /// The file cannot be read or is damaged.
     pub fn records(&self, from: i64) -> Result<Records<'_, S>, Error> {
         let mut records = self.open_records()?;
         let (key, length) = RecordKey { main: from, sub: 0, deleted: false }.encode();
@@ -70,9 +61,6 @@ impl<S: ReadAt> Database<S> {
     }
 
     /// The revision that the cluster had reached. It is 1 if no key was ever written.
-    ///
-    /// # Errors
-    /// The file cannot be read or is damaged.
     pub fn newest_revision(&self, state: &State) -> Result<i64, Error> {
         let mut records = self.open_records()?;
         records.cursor.seek_last()?;
@@ -90,9 +78,6 @@ impl<S: ReadAt> Database<S> {
 
 impl<S: ReadAt> Records<'_, S> {
     /// The next record, or `None` after the last one.
-    ///
-    /// # Errors
-    /// The file cannot be read or is damaged.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, Error> {
         let Some((key, value)) = self.cursor.next_pair()? else { return Ok(None) };
         Ok(Some(Record { key: RecordKey::decode(key)?, value }))

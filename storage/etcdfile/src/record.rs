@@ -78,9 +78,6 @@ impl fmt::Display for RecordKey {
 
 impl Record<'_> {
     /// The key with its value. It is empty if the record only raises the revision.
-    ///
-    /// # Errors
-    /// The value is not an encoded `KeyValue`.
     pub fn key_value(&self) -> Result<KeyValue, Error> {
         KeyValue::decode(self.value).map_err(|cause| {
             let (key, length) = self.key.encode();

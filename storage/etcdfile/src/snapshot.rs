@@ -88,9 +88,6 @@ impl<W: Write> Summed<W> {
     }
 
     /// Appends the checksum, and returns the sink.
-    ///
-    /// # Errors
-    /// Writing to the sink fails.
     pub fn finish(mut self) -> io::Result<W> {
         self.sink.write_all(self.sum.finish().as_ref())?;
         Ok(self.sink)

@@ -83,9 +83,6 @@ impl Layout {
 
 impl<W: Write> Writer<W> {
     /// Writes everything that comes before the records.
-    ///
-    /// # Errors
-    /// Writing to the sink fails.
     pub fn new(layout: Layout, sink: W) -> Result<Self, WriteError> {
         let Layout { layout, rows } = layout;
         let mut writer = Self { writer: holdfast_bolt::Writer::new(layout, sink)?, rows };

@@ -85,9 +85,6 @@ impl Uring {
 
     /// The eventfd that announces completions of the ring. An edge-triggered waiter need not read
     /// it.
-    ///
-    /// # Errors
-    /// If no file descriptor is left.
     pub fn event(&self) -> io::Result<OwnedFd> {
         self.event.try_clone()
     }

@@ -85,9 +85,6 @@ impl CopiedStates {
     }
 
     /// Writes a superblock that names the chosen state.
-    ///
-    /// # Errors
-    /// The superblock cannot be written.
     pub fn save_choice(&mut self) -> Result<(), Fault> {
         let Some(loaded) = self.chosen.take() else { return Ok(()) };
         write_new_superblock(&self.superblock, Pair::Low, &loaded)
@@ -95,9 +92,6 @@ impl CopiedStates {
 
     /// Removes the manifests of the other states, so that no start mistakes them for a partly
     /// received snapshot.
-    ///
-    /// # Errors
-    /// A file cannot be removed.
     pub fn forget_others(&self) -> Result<(), Fault> {
         let own = Kind::Manifest.file(self.superblock.manifest.id);
         let mut others = self.sealed_files().filter(|file| is_manifest(file) && *file != own);

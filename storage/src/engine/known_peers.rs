@@ -56,9 +56,6 @@ impl KnownPeers {
 
     /// Writes the file, unless it is up to date or no peer is known. Returns whether a damaged file
     /// was replaced.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn keep(&self, disk: &dyn Disk) -> io::Result<bool> {
         if self.births.is_empty() {
             return Ok(false);

@@ -52,9 +52,6 @@ impl Salvage {
     }
 
     /// Writes `tail` to the file `data/lost-tail`.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     #[doc(hidden)]
     pub fn save_named_tail(disk: &dyn Disk, tail: Position) -> Result<(), Fault> {
         let content =
@@ -63,9 +60,6 @@ impl Salvage {
     }
 
     /// Saves the salvage as `data/new-log` (step 1), for the log that continues the checkpoint at `after`.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn save(&self, disk: &dyn Disk, after: Position) -> Result<(), Fault> {
         replace_file(disk, Salvage::unfinished_file(), self.encode(after))
     }

@@ -349,9 +349,6 @@ impl Wal {
 
     /// Records the birth (id of the data directory) and the file ids of witness and superblock in
     /// the witness file. Blocks if that needs a write.
-    ///
-    /// # Errors
-    /// The disk fails.
     #[doc(hidden)]
     pub fn keep_birth(&mut self, disk: &dyn Disk, birth: u64) -> Result<(), Fault> {
         let mut ops = Vec::new();

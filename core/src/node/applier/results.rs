@@ -103,9 +103,6 @@ impl Node {
     }
 
     /// Applies the commands of an entry until the budget is spent. Returns whether all are applied.
-    ///
-    /// # Errors
-    /// The store cannot read its data.
     pub(in crate::node) fn apply_commands(
         &mut self,
         entry: &mut DecodedEntry,

@@ -44,9 +44,6 @@ pub(super) struct Checks<'a> {
 
 impl Checks<'_> {
     /// Checks that enough voters are started and connected to add another one.
-    ///
-    /// # Errors
-    /// Too few voters are started or connected.
     pub fn add_voter(&self) -> Result<(), ChangeError> {
         let (voters, started) = (self.known.voters().count(), started(self.known.voters()));
         // A single started voter may always get a second one, so that a cluster can be restored

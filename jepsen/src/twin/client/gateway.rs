@@ -55,9 +55,6 @@ pub struct GatewayRequest {
 }
 
 /// A message as the JSON of a request.
-///
-/// # Errors
-/// The bytes are not a message of type `kind`.
 pub fn to_json(message: Bytes, kind: &MessageDescriptor) -> Result<String, String> {
     let message = DynamicMessage::decode(kind.clone(), message);
     let message = message.map_err(|cause| format!("{}: {cause}", kind.name()))?;

@@ -131,9 +131,6 @@ fn unescape(text: &str) -> Option<Bytes> {
 }
 
 /// Decodes a message.
-///
-/// # Errors
-/// The bytes are not a message of this type.
 pub fn decode(bytes: &Bytes, message: &MessageDescriptor) -> Result<DynamicMessage, String> {
     DynamicMessage::decode(message.clone(), bytes.clone())
         .map_err(|cause| format!("{}: {cause}: {bytes:?}", message.name()))

@@ -119,9 +119,6 @@ impl Code {
 }
 
 /// Appends the decoded string to `out`.
-///
-/// # Errors
-/// The bits are not a valid string.
 pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> {
     let (mut bits, mut count) = (0_u64, 0_u32);
     let mut rest = coded.iter();

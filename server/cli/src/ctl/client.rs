@@ -24,9 +24,6 @@ pub struct Client {
 
 impl Client {
     /// A client for a command, with the settings of its flags.
-    ///
-    /// # Errors
-    /// As [`Settings::of`], and [`Client::new`].
     pub async fn of(session: &mut Session) -> Result<Client, Exit> {
         Client::new(Settings::of(session).await?)
     }

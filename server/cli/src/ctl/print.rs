@@ -117,9 +117,6 @@ pub struct Printer {
 
 impl Printer {
     /// Reads the flags.
-    ///
-    /// # Errors
-    /// There is no such format.
     pub fn of(flags: &Flags) -> Result<Printer, Exit> {
         let name = flags.text("write-out");
         let format = Format::ALL.iter().find(|(known, _)| *known == name);

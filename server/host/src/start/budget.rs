@@ -121,17 +121,11 @@ impl Budget {
     }
 
     /// Starts the thread that drops unused values from a cache of fixed size.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
     pub fn age(cache: Arc<ValueCache>) -> std::io::Result<PeriodicThread> {
         PeriodicThread::spawn("holdfast-memory", ValueCache::AGEING_PERIOD, move || cache.age())
     }
 
     /// The cache of a member that owns its process, and the thread that adjusts the cache's limit.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
     pub fn adjusted_cache(
         self,
         answers: AnswerMemory,

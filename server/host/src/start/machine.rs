@@ -49,9 +49,6 @@ pub trait Machine: Copy + Send + 'static {
 
     /// Does `work`, which may block, away from the member's event loop. `None` if the member is told
     /// to stop meanwhile.
-    ///
-    /// # Errors
-    /// A thread or an event loop cannot be created.
     async fn apart<T: Send + 'static>(
         self,
         config: &Config,
@@ -68,9 +65,6 @@ pub trait Machine: Copy + Send + 'static {
     }
 
     /// Opens and locks the data directory. It may block.
-    ///
-    /// # Errors
-    /// The directory cannot be used.
     fn open_directory(self, config: &Config) -> Result<Self::Directory, Failure>;
 
     /// Reads the certificates and keys that the flags name.
@@ -80,9 +74,6 @@ pub trait Machine: Copy + Send + 'static {
     fn open_tls(self, config: &Config) -> Result<MemberTls, Fault>;
 
     /// Runs the member until an order or a fault ends it. All its tasks have ended afterwards.
-    ///
-    /// # Errors
-    /// The member cannot start, or a fault has halted it.
     async fn serve(
         self,
         config: &Config,
@@ -106,15 +97,9 @@ pub trait Directory: Send + 'static {
     fn can_give_up_files(&self) -> bool;
 
     /// Closes the directory. It is empty when it is next opened.
-    ///
-    /// # Errors
-    /// The decision cannot be written to the disk.
     fn give_up_files(self) -> Result<(), Fault>;
 
     /// Makes each later opening fail with this reason.
-    ///
-    /// # Errors
-    /// The system cannot write the mark.
     fn mark_unusable(&self, why: &Fault) -> io::Result<()>;
 }
 

@@ -42,9 +42,6 @@ pub trait FurtherEdges {
 
 /// Serves clients until an order or a fault ends the member. `serving` is the future of
 /// [`Member::serve_clients`]. `on_ready` is called when the member begins to answer calls.
-///
-/// # Errors
-/// The member cannot serve, or a fault has halted it.
 pub async fn serve_until_stopped<R: Runtime>(
     member: &Member<R>,
     serving: impl Future<Output = Result<(), Fault>>,

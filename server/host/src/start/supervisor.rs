@@ -69,9 +69,6 @@ pub fn run(task: impl AsyncFnOnce(Signals) -> Result<Ended, Fault>) -> Result<En
 }
 
 /// The event loop for the thread of a member's driver.
-///
-/// # Errors
-/// The event loop cannot be created.
 #[doc(hidden)]
 pub fn event_loop() -> Result<Runtime, Fault> {
     crate::event_loop::new()
@@ -212,9 +209,6 @@ pub struct Signals {
 
 impl Signals {
     /// Takes SIGTERM and SIGINT for the rest of the process's life.
-    ///
-    /// # Errors
-    /// The system does not deliver signals.
     #[doc(hidden)]
     pub fn listen() -> Result<Signals, Fault> {
         let listen = |kind| {

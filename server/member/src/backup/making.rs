@@ -121,9 +121,6 @@ impl Making {
 
     /// The next piece. `None` if the budget was spent before one was complete, and while the
     /// snapshot waits for a repair.
-    ///
-    /// # Errors
-    /// This member cannot read its own state.
     pub fn next(&mut self, budget: &mut Budget) -> Result<Option<Piece>, Rejection> {
         while self.retry_at <= self.now {
             let stage = std::mem::replace(&mut self.stage, Stage::Failed);

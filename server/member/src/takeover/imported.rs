@@ -92,9 +92,6 @@ impl Imported {
     }
 
     /// Reads the chunk that the member has asked for. `None` at the end of a file.
-    ///
-    /// # Errors
-    /// The scratch disk fails.
     pub fn chunk(&self, number: u64, file: u32, offset: u64) -> Result<Option<Transfer>, String> {
         let Some((name, len)) = self.files.get(file as usize).filter(|(_, len)| offset < *len)
         else {

@@ -53,9 +53,6 @@ pub struct Exporter {
 
 impl Exporter {
     /// Starts the thread. The collector need not be running yet.
-    ///
-    /// # Errors
-    /// The thread or its event loop cannot be created, or the address is invalid.
     pub fn start(flags: &TracingFlags) -> io::Result<Exporter> {
         let (sink, spans) = Sink::new(flags.rate);
         let (stop, stopped) = oneshot::channel();

@@ -103,9 +103,6 @@ impl ArchiveLocation {
 
     /// The clusters that have an archive at this URL. The URL may also name the folder of one
     /// cluster.
-    ///
-    /// # Errors
-    /// The directory or bucket cannot be read.
     pub async fn clusters(&self) -> Result<Vec<(ClusterId, Folder)>, String> {
         let listed = self.store.list_with_delimiter(Some(&self.folder)).await;
         let listed = listed.map_err(|error| self.failed(&error))?;
@@ -157,9 +154,6 @@ pub struct Folder {
 
 impl Folder {
     /// Lists all objects, or only the log objects of one timeline that end after an entry.
-    ///
-    /// # Errors
-    /// The directory or bucket cannot be read.
     pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, String> {
         let store = &self.place.store;
         let listed = match after {
@@ -226,9 +220,6 @@ impl Folder {
     }
 
     /// Removes objects. An object that does not exist is not an error.
-    ///
-    /// # Errors
-    /// An object was not removed.
     pub async fn remove(&self, names: &[Name]) -> Result<(), String> {
         let paths: Vec<_> = names
             .iter()

@@ -68,9 +68,6 @@ pub struct Uploader {
 
 impl Uploader {
     /// Starts the thread. It calls `open` until that succeeds, and calls `wake` after each order.
-    ///
-    /// # Errors
-    /// The thread or its event loop cannot be created.
     pub fn start(
         open: impl Fn() -> Result<Folder, String> + Send + 'static,
         keys: Option<PublicKeys>,

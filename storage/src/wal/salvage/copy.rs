@@ -78,9 +78,6 @@ impl<'a> CopiedLog<'a> {
     }
 
     /// The files of all segments.
-    ///
-    /// # Errors
-    /// The folder cannot be listed.
     pub fn segments(&self) -> Result<Vec<(FileName, u64)>, Fault> {
         let mut files = list(self.disk)?;
         files.retain(|(file, _)| sequence_of(file).is_some());

@@ -58,18 +58,12 @@ pub struct Stats {
 }
 
 /// The workload with this name.
-///
-/// # Errors
-/// No workload has this name.
 pub fn rate(name: &str) -> Result<Rate, Exit> {
     let (limit, clients) = of_size(name, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)])?;
     Ok(Rate { limit, clients, time: Duration::from_secs(60) })
 }
 
 /// The workload with this name.
-///
-/// # Errors
-/// No workload has this name.
 pub fn scale(name: &str) -> Result<Scale, Exit> {
     let sizes = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
     let (limit, clients) = of_size(name, sizes)?;

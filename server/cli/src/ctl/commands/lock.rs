@@ -115,9 +115,6 @@ async fn first_in_line(
 }
 
 /// The name of the election, and the proposal; `None` if the command only listens.
-///
-/// # Errors
-/// The operands do not fit.
 pub fn election(operands: &[Vec<u8>], listen: bool) -> Result<(Vec<u8>, Option<Vec<u8>>), Exit> {
     let bad = |text: &str| Err(Exit::new(Exit::BAD_ARGS, text));
     match (operands, listen) {

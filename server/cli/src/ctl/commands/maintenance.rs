@@ -125,9 +125,6 @@ async fn find_leader(settings: &Settings) -> Result<(Client, u64), Exit> {
 }
 
 /// Parses the id of the new leader from the operands of `move-leader`.
-///
-/// # Errors
-/// There is not exactly one operand, or it is no hexadecimal number.
 pub fn transferee(operands: &[Vec<u8>]) -> Result<u64, Exit> {
     let [id] = operands else {
         return Err(Exit::new(Exit::BAD_ARGS, "move-leader command needs 1 argument"));

@@ -81,9 +81,6 @@ pub(super) fn changed(
 }
 
 /// The name of a new member.
-///
-/// # Errors
-/// There is not exactly one operand.
 pub fn name_of(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
     match operands {
         [] => Err(Exit::new(Exit::BAD_ARGS, "member name not provided")),
@@ -101,9 +98,6 @@ pub fn name_of(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
 }
 
 /// A member's id, in hexadecimal.
-///
-/// # Errors
-/// There is not exactly one operand, or it is no hexadecimal number.
 pub fn id_of(operands: &[Vec<u8>]) -> Result<u64, Exit> {
     let [operand] = operands else {
         return Err(Exit::new(Exit::BAD_ARGS, "member ID is not provided"));

@@ -73,9 +73,6 @@ impl Space {
     }
 
     /// Converts a member's answer for the client.
-    ///
-    /// # Errors
-    /// The message is malformed.
     pub fn answer(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
         if self.is_everything() {
             return Ok(message);

@@ -248,9 +248,6 @@ impl Upstream {
     }
 
     /// Refuses a request that is too large, with the message of etcd's client.
-    ///
-    /// # Errors
-    /// The request is too large.
     pub fn check(&self, message: &Bytes) -> Result<(), Status> {
         let (bytes, max) = (message.len(), self.options.send_max);
         match bytes > max {

@@ -14,9 +14,6 @@ use super::{Contents, Folder};
 
 impl Folder {
     /// Lists what [`Listing::surveyed`] selects.
-    ///
-    /// # Errors
-    /// The directory or bucket cannot be read.
     pub(crate) async fn survey(&self, scope: Option<(Timeline, Index)>) -> Result<Listing, String> {
         let timelines = match scope {
             Some((timeline, _)) => vec![timeline],
