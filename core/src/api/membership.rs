@@ -171,14 +171,12 @@ pub struct Membership {
     pub removed: BTreeSet<MemberId>,
     /// The birth (random id of the data directory) that each started member has announced.
     pub births: BTreeMap<MemberId, u64>,
-    /// The markers among the ids of `removed`.
-    pub markers: BTreeSet<Marker>,
     /// The peer URLs that each member with [pending](PeerUrl::Pending) URLs waits for.
     pub pending_urls: BTreeMap<MemberId, Vec<String>>,
 }
 
 impl Membership {
-    /// Reads the stored rows. They have markers as removed ids, and pending URLs as text.
+    /// Reads the stored rows, which have pending URLs as text.
     #[doc(hidden)]
     pub fn decode(members: Vec<Member>, removed: BTreeSet<MemberId>) -> Membership {
         let pending_urls = members.iter().filter_map(|member| {
@@ -188,7 +186,6 @@ impl Membership {
         });
         Membership {
             pending_urls: pending_urls.collect(),
-            markers: removed.iter().filter_map(|id| Marker::decode(id.0)).collect(),
             members: members.into_iter().map(|member| (member.id, member)).collect(),
             removed,
             births: BTreeMap::new(),
@@ -200,11 +197,11 @@ impl Membership {
     }
 
     pub fn history(&self) -> History {
-        History::of_markers(&self.markers)
+        History::of_markers(self.removed.iter().filter_map(|id| Marker::decode(id.0)))
     }
 
     pub fn removed_members(&self) -> impl Iterator<Item = MemberId> {
-        self.removed.iter().copied().filter(|id| self.markers.iter().all(|one| one.id() != *id))
+        self.removed.iter().copied().filter(|id| Marker::decode(id.0).is_none())
     }
 
     /// Whether the cluster has ever removed a member, was restored, or was forced to start.

@@ -15,8 +15,6 @@
 //! Worked example: n1 and n2 restore revision 7, and get the marker `ffffff0100000007`. n3 still has
 //! its data from before, without a marker. n1 and n2 refuse n3.
 
-use std::collections::BTreeSet;
-
 use crate::id::{Incarnation, MemberId, Revision};
 
 /// The upper 32 bits of the ids that record a restore and a forced start. The id of a member is a
@@ -66,7 +64,7 @@ pub struct History {
 }
 
 impl History {
-    pub(crate) fn of_markers(markers: &BTreeSet<Marker>) -> History {
+    pub(crate) fn of_markers(markers: impl Iterator<Item = Marker>) -> History {
         let mut history = History::default();
         for marker in markers {
             let sum = match marker {
