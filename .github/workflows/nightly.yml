@@ -72,7 +72,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo test
+      - run: cargo test --workspace
 
   outside:
     runs-on: ubuntu-latest

@@ -2,7 +2,7 @@
 //! send false messages, and the state machine in comparison with the simulator's reference model.
 //!
 //! Each target takes any bytes, and panics only if a law is broken. libFuzzer runs them through
-//! `fuzz_targets/`. In plain `cargo test`, `src/tests.rs` runs the committed corpus and some
+//! `fuzz_targets/`. In plain `cargo test`, `run/tests/corpus.rs` runs the committed corpus and some
 //! thousands of mutations of it. `fuzz/README.md` has the commands.
 //!
 //! A fuzzer does not find correct checksums by chance. So for formats with checksums, an input is a

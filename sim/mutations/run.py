@@ -73,7 +73,7 @@ class Test:
 
 
 def build_tests() -> Iterator[Test]:
-    messages = cargo("test", "--no-run")
+    messages = cargo("test", "--workspace", "--no-run")
     for error in errors(messages):
         sys.exit(error["rendered"])
     for built in messages:

@@ -1,6 +1,6 @@
 //! Tests that a cluster of real processes repairs a damaged file of one member, without an operator.
 //!
-//! `cargo test` runs a sample of the matrix. With `DAMAGE_MATRIX=1` it runs all of it: each kind of
+//! The long tests run a sample of the matrix. With `DAMAGE_MATRIX=1` they run all of it: each kind of
 //! file and of damage, on a leader and a follower, stopped and running.
 
 mod entries;

@@ -2,7 +2,7 @@
 //! (FAST 2018), with real processes. The simulator runs all 4,096 cases.
 //!
 //! Three members have four committed entries. The bits of a case say which of the twelve copies are
-//! damaged. `cargo test` runs one case. `DAMAGE_SAMPLE=40` runs so many, and `DAMAGE_PROGRAM=etcd` runs
+//! damaged. The long tests run one case. `DAMAGE_SAMPLE=40` runs 40, and `DAMAGE_PROGRAM=etcd` runs
 //! them with another program. Only Holdfast must recover, and no program may serve a wrong answer.
 
 use std::fs;
