@@ -18,7 +18,7 @@ fn main() {
         println!("cargo::rustc-cfg=long_tests");
     }
     println!("cargo::rerun-if-env-changed={VARIABLE}");
-    // A copy of the source may lie in the repository of another project.
+    // Without its own `.git`, this source may lie inside another project's repository.
     if std::env::var_os(VARIABLE).is_some_and(|given| !given.is_empty())
         || !Path::new("../.git").exists()
     {

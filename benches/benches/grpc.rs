@@ -61,8 +61,8 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts")
 }
 
-/// Serves one connection. First sends the server's address, and the path of the file with its
-/// thread's CPU time, to `tell`.
+/// Serves one connection. First sends to `tell` the server's address, and the path of the file that
+/// reports this thread's CPU time.
 fn server(tell: &mpsc::Sender<(SocketAddr, String)>) {
     LocalSet::new().block_on(&runtime(), async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

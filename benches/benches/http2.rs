@@ -25,7 +25,7 @@ use holdfast_net::http2::{Connection, Http2Options, Names};
 use http::{HeaderMap, HeaderValue, Response};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The size of a request's message, and the message of an answer.
+/// The size of a request's message. `ANSWER` is the message of every answer.
 const REQUEST_BYTES: usize = 280;
 const ANSWER: Bytes =
     Bytes::from_static(&[10, 4, 8, 1, 16, 2, 24, 7, 32, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
@@ -103,7 +103,8 @@ struct Ours {
     events: Vec<FromClient>,
 }
 
-/// Uses slot numbers as stream ids. They are unique, because every call is answered before the next read.
+/// Uses slot numbers as stream ids. No two open streams share an id, because every call is answered
+/// before the next read.
 struct Slots;
 
 impl Names for Slots {

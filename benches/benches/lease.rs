@@ -74,7 +74,7 @@ fn expire(rig: &mut Rig, leases: usize) {
     println!("  puts meanwhile, median / p99 / longest: {}", puts.show());
 }
 
-/// The number of leases in the published state. It is only read after all expiries were reported.
+/// The number of leases in the published state. Read only after all expiries were reported.
 fn left(rig: &Rig) -> usize {
     holdfast_core::machine::leases(rig.edge.snapshot()).len()
 }

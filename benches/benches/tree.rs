@@ -58,7 +58,7 @@ impl Rig {
         took
     }
 
-    /// Times the first write to a tree whose pages are all held by a snapshot.
+    /// Times the first write to a tree that shares all its pages with a snapshot.
     fn first_write(&mut self) -> Duration {
         self.publish();
         let key = key(self.rng.below(self.keys));

@@ -50,7 +50,7 @@ use trials::{backup, benchmark, cliffs, idle, overload, replace, soak};
 
 use crate::loadgen::Tls;
 
-/// The results of the command.
+/// What the command measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum What {
     /// A table of costs.
@@ -61,17 +61,17 @@ pub enum What {
     Failover,
     /// Tables of costs with a million Kubernetes pods, and with a tenth of them.
     Million,
-    /// What floods of one client do to a quiet one.
+    /// How floods from one client affect a quiet client.
     Overload,
     /// How long a snapshot takes to save and to restore.
     Backup,
-    /// What one idle cluster costs, and a hundred.
+    /// The cost of one idle cluster, and of a hundred.
     Idle,
     /// How long a large cluster under load needs to replace a member that has lost its disk.
     Replace,
     /// The results of etcd's own program `benchmark`.
     Benchmark,
-    /// What a cluster holds during 80 minutes at an equal rate of calls.
+    /// The resources that a cluster uses during 80 minutes, at the same call rate on both sides.
     Soak,
     /// The CPU time of single reads whose cost can grow with the store.
     Cliffs,
@@ -79,27 +79,27 @@ pub enum What {
     ControlPlane,
 }
 
-/// A comparison.
+/// The settings of a comparison.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "compare", about = "Real etcd beside Holdfast, on this machine")]
 pub struct Options {
     /// What to measure.
     #[arg(value_enum, default_value = "table")]
     pub what: What,
-    /// Smaller, one round, within three minutes.
+    /// Run one smaller round, which ends within three minutes.
     #[arg(long)]
     pub quick: bool,
-    /// Only these rows: names, or their parts up to a dash, as put, get-64, restart.
+    /// Only these rows. A name's prefix up to a dash selects several: put, get-64, restart.
     #[arg(long, value_delimiter = ',')]
     pub rows: Vec<String>,
     /// Only clusters of this size.
     #[arg(long, value_parser = ["1", "3"])]
     pub members: Option<String>,
-    /// Rounds of each row; three, or one with --quick and for million.
+    /// Rounds of each row; 3 by default, 1 with --quick and in `compare million`.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: Option<u32>,
-    /// Times that a row runs on each side in a round, in turn; two, or one with --quick and for
-    /// million.
+    /// How often a row runs on each side in a round; the sides alternate. 2 by default, 1 with
+    /// --quick and in `compare million`.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub turns: Option<u32>,
     /// Seconds that a row is measured, after a warm-up of a third of this time.
@@ -117,7 +117,7 @@ pub struct Options {
     // The values are written 25 at a time, and etcd refuses a request above 1.5 MiB.
     #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u16).range(100..=50_000))]
     pub value_bytes: u16,
-    /// Clusters in the row many of idle; 100, or 10 with --quick.
+    /// Clusters in the row `many` of `compare idle`; 100, or 10 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub clusters: Option<u32>,
     /// Folder for the results.
@@ -132,13 +132,13 @@ pub struct Options {
     /// A binary of etcd, instead of building one.
     #[arg(long)]
     pub etcd: Option<PathBuf>,
-    /// The program of etcd's tools/benchmark.
+    /// The binary built from etcd's tools/benchmark.
     #[arg(long, required_if_eq("what", "benchmark"))]
     pub benchmark: Option<PathBuf>,
     /// Measure only Holdfast.
     #[arg(long)]
     pub no_etcd: bool,
-    /// Holdfast gets as many calls a second as etcd has answered in each row. Use it to compare memory.
+    /// Send Holdfast only the call rate that etcd reached in each row. Use it to compare memory.
     #[arg(long, conflicts_with = "no_etcd")]
     pub equal_rate: bool,
     /// In `compare soak`, clients and members speak TLS.
@@ -150,8 +150,8 @@ pub struct Options {
     /// In `compare soak`, Holdfast keeps an archive.
     #[arg(long)]
     pub archive: bool,
-    /// `compare overload` moves the leader into this control group, and runs all floods at once.
-    /// `compare control-plane` makes a group with a memory limit in it for each member of Holdfast.
+    /// A cgroup. `compare overload` moves the leader into it, and runs all floods at once.
+    /// `compare control-plane` creates a child with a memory limit for each Holdfast member.
     #[arg(long, value_name = "FOLDER")]
     pub control_group: Option<PathBuf>,
 }
@@ -238,7 +238,7 @@ pub struct Setting {
     pub sides: Vec<(Side, PathBuf)>,
     /// The folder for the servers' data.
     pub data: PathBuf,
-    /// The disk below that folder.
+    /// The disk that holds `data`.
     pub disk: Disk,
     /// The folder for the certificates, which are made when a stage needs them.
     pub certificates: PathBuf,
@@ -309,7 +309,7 @@ fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
     Ok(built)
 }
 
-/// Runs the command. Returns whether every run was right.
+/// Runs the command. Returns whether every run was free of errors.
 pub fn run(options: &Options) -> Result<bool, String> {
     let setting = Setting::of(options)?;
     if setting.disk.is_memory {
@@ -367,7 +367,7 @@ fn write(options: &Options, name: &str, text: &str) -> Result<(), String> {
     fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The rows and facts of a stage, for clusters of one size.
+/// The rows and facts (single numbers) to measure on one prepared database and cluster size.
 struct Plan {
     members: usize,
     stage: Stage,
@@ -460,7 +460,7 @@ impl Plan {
             .collect()
     }
 
-    /// The title of a row, with the limit of its median if it has one.
+    /// The title of a row, with the lower bound for its median latency if it has one.
     fn title(&self, row: &Row, setting: &Setting) -> String {
         match limit::of_row(row.id, self.members, &setting.data) {
             None => row.title.to_owned(),
@@ -469,8 +469,8 @@ impl Plan {
         }
     }
 
-    /// Measures the facts of one side in a round. Every line gets exactly one result, even after a
-    /// failure, so that pairs stay pairs.
+    /// Measures the facts of one side in a round. Every fact gets exactly one result, even after a
+    /// failure, so that the runs of the two sides stay paired.
     fn run_facts(
         &self,
         setting: &Setting,

@@ -52,8 +52,8 @@ pub use tally::{Cell, Kind, Tally};
 use values::Pattern;
 use worker::Shared;
 
-/// How long the preparation may go without progress. It creates the watches, and reads the keys'
-/// revisions page by page.
+/// How long the preparation (creating the watches, and reading the keys' revisions page by page)
+/// may go without progress.
 const PREPARATION: Duration = Duration::from_secs(60);
 
 /// What the clients do.
@@ -69,9 +69,9 @@ pub enum Op {
     RangeStream,
     /// Compare a key's revision and put it, as Kubernetes does.
     Cas,
-    /// Reads and puts, `read-percent` of them reads.
+    /// Reads and puts; `read-percent` is the share of reads.
     Mixed,
-    /// Swaps, reads, creations and deletions, lists, in the shares of `mix`.
+    /// Compare-and-swaps, reads, creations and deletions, and lists, in the shares of `mix`.
     Kubernetes,
     /// Delete keys.
     Delete,
@@ -105,7 +105,7 @@ pub struct Config {
     /// Calls under way on each connection.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub inflight: u16,
-    /// Threads of the generator; at most one a connection.
+    /// Threads of the generator; at most one per connection.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub threads: u16,
     /// Seconds that are measured.
@@ -130,10 +130,10 @@ pub struct Config {
     /// Bytes of a value.
     #[arg(long, default_value_t = 256)]
     pub val_size: usize,
-    /// Values have from `val-size` to this many bytes, if it is more.
+    /// If above `val-size`, value sizes vary from `val-size` up to this many bytes.
     #[arg(long, default_value_t = 0)]
     pub val_max: usize,
-    /// Values share their bytes, so that blocks of them compress about as well as pods.
+    /// Make the values similar, so that blocks of them compress about as well as pods.
     #[arg(long)]
     pub alike: bool,
     /// Prefix of the keys.
@@ -148,7 +148,7 @@ pub struct Config {
     /// Keys that a range covers.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub span: u64,
-    /// A range only counts.
+    /// Ranges ask only for the count.
     #[arg(long)]
     pub count_only: bool,
     /// Share of reads in `mixed`.
@@ -160,10 +160,10 @@ pub struct Config {
     /// Watches that are open during the calls.
     #[arg(long, default_value_t = 0)]
     pub watchers: usize,
-    /// Connections for the watches; 0 is one for each hundred.
+    /// Connections for the watches; 0 means one per hundred watches.
     #[arg(long, default_value_t = 0)]
     pub watch_conns: usize,
-    /// Watch another prefix than the keys have.
+    /// Watch this prefix instead of the prefix of the keys.
     #[arg(long)]
     pub watch_prefix: Option<String>,
     /// Watches ask for the previous pair.
@@ -175,13 +175,13 @@ pub struct Config {
     /// Keys in a transaction of `load`.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     pub batch: u64,
-    /// Seconds of a lease.
+    /// The TTL of each lease, in seconds.
     #[arg(long, default_value_t = 3600)]
     pub ttl: u64,
     /// Revision at which `compact` compacts.
     #[arg(long, default_value_t = 0)]
     pub revision: i64,
-    /// `compact` waits until it is done.
+    /// Make `compact` wait until the old revisions are physically removed.
     #[arg(long)]
     pub physical: bool,
     /// Seed for the random choice of keys.
@@ -285,12 +285,11 @@ pub fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Result<Repo
     })
 }
 
-/// The start of the measured time, and the resources that were used until its start and until its
-/// end.
+/// The start of the measured time, and the resource counters at its start and at its end.
 struct Timed {
     begin: u64,
     usage: Usage,
-    /// `None` if a number of calls ends the run.
+    /// `None` if the run ends after a number of calls instead of a duration.
     after: Option<Usage>,
     threads: BTreeMap<String, f64>,
 }
@@ -347,7 +346,7 @@ fn wait_prepared(config: &Config, shared: &Shared, threads: usize) -> Result<(),
     Ok(())
 }
 
-/// The nth of `parts` shares of `whole`.
+/// The size of share `nth` when `whole` is divided into `parts` shares.
 fn share(whole: usize, (nth, parts): (usize, usize)) -> usize {
     whole / parts + usize::from(nth < whole % parts)
 }

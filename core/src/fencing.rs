@@ -52,7 +52,7 @@ use placement::Placement;
 use routes::Routes;
 use standing::Introduction;
 
-/// The evidence that a member has about itself and its peers, and its conclusion.
+/// The evidence that a member has about itself and its peers, and the decision to fence or halt.
 pub(crate) struct Fencing {
     pub disputes: Disputes,
     pub findings: Findings,
@@ -78,9 +78,8 @@ impl Fencing {
         self.fence().is_none() && !self.comparisons.is_contradicted_by(peer)
     }
 
-    /// Whether root may save a snapshot of this fenced member. A snapshot of an empty or partial
-    /// state could overwrite a good backup. Such a state may also lack the entry that has enabled
-    /// authentication.
+    /// Whether root may save a snapshot of this fenced member. An empty or partial state is refused: its
+    /// snapshot could overwrite a good backup, and it may lack the entry that enabled authentication.
     pub fn offers_rescue(&self, state: Mark, raft: &Raft) -> bool {
         self.fence().is_some_and(|finding| finding != Finding::Empty)
             && !raft.lacks_state()
@@ -98,15 +97,15 @@ impl Fencing {
         self.findings.is_due = true;
     }
 
-    /// Notes that a peer has seen another process with this member's id. The connections must learn
-    /// of that in this turn, so that they accept no further messages.
+    /// Notes that a peer has seen another process with this member's id. The connections must be
+    /// told in this turn, so that they accept no further messages.
     pub fn meet_clone(&mut self, now: Instant) {
         self.placement.meet_clone(now);
         self.findings.is_due = true;
     }
 
-    /// Notes a message from a peer. If the peer dialled the connection, this process is reachable
-    /// as its member.
+    /// Notes a message from a peer. If the peer dialled the connection, it has reached this process
+    /// at the member's address, which ends any suspicion of being a clone.
     pub fn note_arrival(&mut self, from: MemberId) {
         if self.routes.of(from) != Route::Shared {
             self.placement.confirm();

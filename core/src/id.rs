@@ -82,7 +82,7 @@ impl Revision {
         Revision(self.0 + 1)
     }
 
-    /// The bound of a read at this revision: it sees every change strictly below it.
+    /// The exclusive bound for a read at this revision: the first position of the next revision.
     pub fn after(self) -> RevSub {
         RevSub { main: self.next(), sub: 0 }
     }

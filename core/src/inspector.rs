@@ -94,7 +94,7 @@ pub struct Inspector {
     finished: Option<Finished>,
 }
 
-/// A check that the leader has ended, and how much it has compared.
+/// A check that the leader has completed, and how much it has compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finished {
     /// The periodic check, with the number of peers that have answered.
@@ -114,8 +114,8 @@ enum Kind {
 struct Round {
     kind: Kind,
     others: BTreeSet<MemberId>,
-    /// Older compactions, ascending. The last of them is compared next if not all peers answer for
-    /// the present one.
+    /// Older compactions, ascending. If a peer gives no hash for the present compaction, the newest
+    /// of these is compared next.
     older: Vec<KvHash>,
     stage: Stage,
 }
@@ -297,11 +297,11 @@ impl Inspector {
         out.push(InspectorOrder::Hash);
     }
 
-    /// Asks the other members of a round for the hashes that `own` is compared with.
+    /// Asks the round's other members for their hashes, to compare them with `own`.
     fn ask(&mut self, now: Instant, own: KvHash, round: Round, out: &mut Vec<InspectorOrder>) {
         self.number += 1;
         let timeout = match (round.kind, self.rules.every) {
-            // Hashing much data takes long, and the next check comes only after this one.
+            // Hashing much data is slow. A long wait is harmless, because checks never overlap.
             (Kind::Periodic, Some(every)) => self.rules.patience.max((every / 2).min(TIMEOUT_MAX)),
             _ => self.rules.patience,
         };

@@ -19,12 +19,12 @@ pub struct Limits {
     /// The longest time that a leader collects commands between two log batches, provided that
     /// [`Limits::batches_in_flight_max`] allows another batch. If a batch commits sooner, the next
     /// one leaves after that commit, and is as large as possible. Otherwise several batches are in
-    /// flight at a time. Compared with three batches in flight at any time, this gave 64 clients 10
-    /// to 14 % more puts, and 256 clients 7 to 10 %.
+    /// flight. Compared with always having three in flight, this gave 10 to 14 % more puts with 64
+    /// clients, and 7 to 10 % more with 256.
     pub batch_spacing: Duration,
-    /// A log batch with at least this many commands is large. After a large batch, the next one
-    /// waits for its commit, and for nearly as many new commands. After a smaller batch, the next
-    /// one waits only for the leader's own disk.
+    /// A log batch with at least this many commands is large. The next batch waits until a large
+    /// batch is committed and nearly as many new commands have arrived. After a smaller batch, it
+    /// waits only for the leader's own disk.
     pub large_batch_commands: usize,
     /// Commands admitted and not yet answered, beyond which requests are refused.
     pub pending_commands_max: usize,
@@ -43,26 +43,25 @@ pub struct Limits {
     pub request_bytes_max: usize,
     /// Operations in one transaction (`--max-txn-ops`). With 0 only empty transactions pass.
     pub txn_ops_max: usize,
-    /// Entries applied between two checkpoints (`--snapshot-count`). The interval is longer if each
-    /// checkpoint writes the whole index, and that costs more than logging this many entries.
+    /// Entries applied between two checkpoints (`--snapshot-count`). If a checkpoint must rewrite
+    /// the whole index, the interval grows until logging the entries costs as much as that.
     pub checkpoint_entries: u64,
-    /// A checkpoint is made after this many bytes of applied entries, or of the records that they
-    /// store, even if the entries are few. These bytes stay in memory until the checkpoint, and a
-    /// restart replays them. If each checkpoint writes the whole index, and the index is larger,
-    /// its size is the threshold instead.
+    /// A checkpoint follows once the applied entries, or the records that they store, reach this
+    /// many bytes. These bytes stay in memory until then, and a restart replays them. If a
+    /// checkpoint must rewrite the whole index, the threshold is at least the index size.
     pub checkpoint_bytes: u64,
     /// The maximum bytes of records that are in no checkpoint yet. At this limit a member applies
     /// no further entry until a checkpoint has freed them. Writers wait at three quarters of it.
     pub unsaved_bytes_max: u64,
-    /// Values that are unsaved for this period cause a checkpoint. Log entries and events leave
-    /// memory within half of this period, and unused pieces of cached lists within a fifth.
+    /// Values that stay unsaved for this long trigger a checkpoint. Log entries and events are dropped
+    /// from memory within half of this time, and unused pieces of cached lists within a fifth.
     #[doc(hidden)]
     pub ageing_period: Duration,
     /// The minimum unsaved bytes for a checkpoint after `ageing_period`. Fewer are not worth a checkpoint.
     #[doc(hidden)]
     pub aged_unsaved_bytes: u64,
-    /// The maximum bytes of unreadable records that stay on disk, or a third of the stored bytes if
-    /// that is more. A checkpoint frees them when they exceed this.
+    /// A checkpoint frees unreadable records once they take this many bytes on disk, or a third of
+    /// the stored bytes if that is more.
     pub garbage_bytes: u64,
     /// Caps `garbage_bytes` after a failed snapshot transfer, until a transfer succeeds. A snapshot
     /// includes the unreadable records, and the receiver may have a smaller disk.
@@ -71,8 +70,8 @@ pub struct Limits {
     /// (`--snapshot-catchup-entries`). A single member keeps none, nor does a member with a full
     /// disk.
     pub catchup_entries: u64,
-    /// The log keeps fewer than `catchup_entries` if they and the later entries take more bytes
-    /// than this on the disk. `None` without a limit.
+    /// The log keeps fewer than `catchup_entries` old entries if it would otherwise take more than
+    /// this many bytes on disk. `None` means no limit.
     pub catchup_bytes: Option<u64>,
     /// The maximum bytes of log that a leader keeps on disk for a follower that gets a snapshot.
     pub snapshot_log_bytes: u64,
@@ -83,23 +82,23 @@ pub struct Limits {
     pub scrub_bytes_per_second: u64,
     /// Bytes of log entries kept in memory for other members. Older entries are read from the disk.
     pub log_cache_bytes: usize,
-    /// Keys that the state machine may process in one turn. A deletion counts as four, of a leased
-    /// key as eight. Later turns apply the rest of an entry, and only a whole entry is published.
-    /// Together with `apply_slice_bytes` this is about a millisecond (`benches/benches/slice.rs`).
+    /// Keys that the state machine may process in one turn. A deletion counts as four keys, or eight if
+    /// the key has a lease. Later turns apply the rest of an entry; only whole entries are published.
+    /// With `apply_slice_bytes`, a turn takes about a millisecond (`benches/benches/slice.rs`).
     pub apply_slice_keys: usize,
     /// Bytes of keys and values that the state machine may process in one turn.
     pub apply_slice_bytes: usize,
-    /// Most events of one entry that watchers get with the new state. If there are more, watchers
-    /// read them from the store.
+    /// The most events of one entry that are passed to watchers directly. If there are more,
+    /// watchers read them from the store.
     pub publication_events_max: usize,
     /// Steps of a physical compaction in one turn (`--compaction-batch-limit`). A step examines one
     /// deleted key, or one page of the index without deleted keys.
     pub compaction_batch: usize,
-    /// The maximum number of expired leases whose revocation is proposed and not yet applied. They
-    /// are proposed together, many in an entry. The next ones follow when half of them are revoked.
+    /// The maximum number of expired leases whose revocation is proposed and not yet applied. One
+    /// entry revokes many leases. More are proposed once half of the revocations are applied.
     pub lease_revoke_batch: usize,
-    /// The interval at which the leader logs a lease's remaining time, if that time exceeds the interval.
-    /// So the next leader does not give the lease its whole TTL again. `None` means never.
+    /// The interval at which the leader logs a lease's remaining time, so that the next leader does
+    /// not restart the TTL. Leases with less time left are skipped. `None` means never.
     pub lease_checkpoint_interval: Option<Duration>,
     /// The maximum number of leases whose remaining time is logged in one command, and in one tick.
     pub lease_checkpoint_batch: usize,
@@ -195,9 +194,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Largest command of a client in the log, in bytes. The edge has checked the size as etcd
-    /// counts it. Holdfast's encoding of an operation takes some bytes more, and a command also
-    /// contains the user.
+    /// The largest client command in the log, in bytes. The edge checks the size as etcd counts it.
+    /// This limit adds room for Holdfast's longer encoding, and for the command's user.
     pub fn command_bytes_max(&self) -> usize {
         let overhead = self.txn_ops_max.saturating_mul(64).saturating_add(1024);
         self.request_bytes_max.saturating_add(overhead)

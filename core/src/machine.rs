@@ -126,8 +126,8 @@ pub enum LeaseChange {
     Revoked { id: LeaseId },
 }
 
-/// The state machine. Its state is in the store. The fields are copies of parts of it, for speed,
-/// and the command in progress.
+/// The state machine. Its state is in the store. The fields only cache parts of that state, and
+/// hold the command in progress.
 #[derive(Clone, Debug)]
 pub struct Machine {
     compaction_batch: usize,
@@ -141,7 +141,7 @@ pub struct Machine {
     /// A replacement for the command in progress, if a cluster on etcd's log must apply it in
     /// another form.
     substitute: Option<takeover::Substitute>,
-    /// All alarms that are up, and whether the member concerned raised it itself.
+    /// All active alarms, each with whether it was raised automatically.
     alarms: Vec<ActiveAlarm>,
     raised: Raised,
 }
@@ -170,7 +170,7 @@ impl Machine {
         self.ledger.stored()
     }
 
-    /// Bytes of all values that were ever replaced or deleted.
+    /// The bytes of all records that were ever replaced or deleted, as the quota counts them.
     pub(crate) fn replaced_bytes(&self) -> u64 {
         self.ledger.garbage
     }
@@ -294,9 +294,9 @@ impl Machine {
         }
     }
 
-    /// Before a compaction, deletes old samples of the count of garbage bytes (`ledger.rs`). There may
-    /// be tens of thousands, so this takes several slices. The digest does not include samples.
-    /// Returns true if the budget was spent, so that samples may be left.
+    /// Before a compaction, deletes old samples of the garbage counter (`ledger.rs`). There may be
+    /// tens of thousands, so this takes several slices. Samples do not affect the digest. Returns
+    /// true if the budget ran out, so that samples may remain.
     fn drops_samples(&mut self, op: &Op, store: &mut impl Store, budget: &mut Budget) -> bool {
         let Op::Compact { revision } = *op else { return false };
         if compact::check(store.mark(), revision).is_err() {

@@ -32,7 +32,7 @@ pub enum RaftKind {
     /// RequestVote (thesis 3.4).
     RequestVote = 4,
     RequestVoteResponse = 5,
-    /// Installs a snapshot. It is not sent: a member makes it when it has received all files.
+    /// Installs a snapshot. Never sent: the receiver creates it once it has all the files.
     Snapshot = 6,
     Heartbeat = 7,
     HeartbeatResponse = 8,
@@ -197,7 +197,8 @@ pub struct PeerHello {
 /// How the messages between this member and a peer travel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Route {
-    /// The peer sends over a connection that it has dialled, and this member can answer. Or neither can send.
+    /// The peer sends over a connection that it has dialled, and this member can send, too. Also
+    /// used if neither can send.
     #[default]
     Usual,
     /// Both send over the connection that this member has dialled.
@@ -221,7 +222,7 @@ pub enum Message {
     HashAnswer(HashAnswer),
     /// A member fetches from its peers what its disk has lost.
     Repair(Repair),
-    /// A member with a full disk asks its leader whether the majority needs it.
+    /// A member reports its full disk, or the leader answers whether the majority needs that member.
     #[doc(hidden)]
     Space(SpaceNote),
     /// A member describes its log, so that the receiver can compare it with its own.
@@ -239,8 +240,8 @@ pub struct HashAsk {
     pub number: u64,
     /// The last revision whose records are hashed.
     pub revision: Revision,
-    /// The compacted revision under which the asker's own hash was made. A remembered hash must
-    /// have been made under the same one.
+    /// The compacted revision at the time of the asker's own hash. The receiver may answer with a
+    /// remembered hash only if that has the same compacted revision.
     pub compacted: Revision,
 }
 
@@ -334,7 +335,7 @@ pub enum Transfer {
         number: u64,
         /// The index of the file that the receiver needs next.
         file: u32,
-        /// The offset in that file. `file` is the number of files once the snapshot is verified.
+        /// The offset in that file. Once the snapshot is verified, `file` equals the number of files.
         offset: u64,
     },
     /// The sender has heard nothing for a while, and asks for a `Have`.

@@ -77,8 +77,8 @@ impl fmt::Display for ReadError {
 
 impl std::error::Error for ReadError {}
 
-/// In a transaction a negative revision is not the newest one, as it is in other ranges. It is
-/// refused if it is below the compacted revision, which is -1 before the first compaction.
+/// Checks the revision of a range in a transaction. There, a negative revision does not mean the newest.
+/// It is refused if it is below the compacted revision, which is -1 before the first compaction.
 pub(crate) fn check_range(view: &dyn View, range: &Range) -> Result<(), Rejection> {
     let mark = view.mark();
     match range.revision {

@@ -124,7 +124,7 @@ pub struct NodeConfig {
     pub started: Option<Started>,
     /// Adds each applied entry to [`Output::applied`], for the archive.
     pub tells_entries: bool,
-    /// The name and the URLs of this process. Without them, it is never taken for a clone.
+    /// The name and URLs from this process's flags. If `None`, they cannot mark it as a clone.
     pub advertised: Option<Advertised>,
 }
 
@@ -132,8 +132,8 @@ pub struct Recovered {
     pub boot: Boot,
     pub losses: Losses,
     pub kept: KeptLog,
-    /// The log has begun after a checkpoint, as it does after a restore. A restore by a build with a
-    /// peer protocol below 5 leaves no other sign.
+    /// The log begins after a checkpoint, as it does after a restore. In releases before peer
+    /// protocol 5, this is the only sign of a restore.
     pub log_began_late: bool,
     /// The births (ids of data directories) and the removed ids of a state that cannot be loaded.
     pub lost_membership: Option<Membership>,
@@ -154,7 +154,7 @@ enum IndexWaiter {
     Write(RequestId),
     /// The archive ([`Input::Confirm`]).
     Archive,
-    /// A lease question of this member, or one that another member has forwarded.
+    /// A lease renewal or time-to-live request, from this member's client or forwarded by a peer.
     Lease(WaitingQuestion),
 }
 
@@ -188,11 +188,11 @@ pub struct Node {
     health: Health,
     auditor: Auditor,
     repairs: Repairs,
-    /// The last entry that this process found in its log at the start, and has not replaced since.
-    /// Login tokens of entries up to here are dropped: simple tokens are only in memory, so they
-    /// ended with the process that kept them.
+    /// The last entry that was in the log at startup, and has not been overwritten since. Logins up
+    /// to this entry yield no tokens: simple tokens live only in memory, so they ended with the
+    /// previous process.
     replayed: Index,
-    /// The last entry that the node has examined before its commit.
+    /// The last entry that the node has considered applying before its commit.
     tried_ahead: Index,
     next_tick: Instant,
     last_turn: LastTurn,
@@ -287,8 +287,8 @@ impl Node {
             Input::Connected { peer, hello } => self.connected(now, peer, &hello, out),
             Input::Routed { peer, route } => self.fencing.routes.set(peer, route),
             Input::Ended { peer } => self.leadership.peer_ended(&node, peer, &mut self.raft),
-            // The only voter ignores removal notices, because nobody else can have removed it. They
-            // come from a cluster that an operator has abandoned with `--force-new-cluster`.
+            // The sole voter ignores removal notices, because nobody else can have removed it. Such
+            // notices come from a cluster that an operator has abandoned with `--force-new-cluster`.
             Input::Removed if self.members.is_alone() => {}
             Input::Removed => self.members.leave(&node),
             Input::Disconnected { peer } => {
@@ -366,14 +366,14 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.members.table_changed(&node, at, store, &mut self.raft);
         self.fencing.disputes.set_membership(machine::membership(store));
-        // Messages of a removed leader are dropped, so its TimeoutNow would be lost.
+        // Treat a removed leader as ended: its messages are dropped, so its TimeoutNow would be lost.
         let is_gone = |id: &MemberId| *id != node.member && self.members.is_removed(*id);
         if let Some(leader) = node.leader.filter(is_gone) {
             self.leadership.peer_ended(&node, leader, &mut self.raft);
         }
     }
 
-    /// Acts on what the peers have said about this member.
+    /// Halts this member, or lets it leave, if its peers' reports require that.
     ///
     /// # Errors
     /// The member must halt.
@@ -423,8 +423,8 @@ impl Node {
         self.members_changed(now, meta.at, store);
     }
 
-    /// Lets each part forget what it knew of the state that a snapshot has replaced. The pattern has
-    /// no `..`, so a new part does not compile until it is put into one of these groups.
+    /// Resets what each part knew of the state that a snapshot has replaced. The pattern below has
+    /// no `..`, so a new field of the node does not compile until it is handled here.
     fn state_replaced(&mut self, at: Position, mark: Mark) {
         #[rustfmt::skip]
         let Node {
@@ -462,7 +462,7 @@ impl Node {
 
     fn shipped(&mut self, to: MemberId, is_complete: bool) {
         self.repairs.set_shipping(to, false);
-        // A follower may acknowledge the snapshot to Raft, and then decline the repeated last chunk.
+        // A transfer can look incomplete after the follower has acknowledged the snapshot, so ask Raft.
         if !is_complete && self.raft.needs_snapshot(to) {
             self.checkpoints.receivers.forget(to);
         }
@@ -515,7 +515,7 @@ impl Node {
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
         self.replacements.heard(from);
         self.fencing.note_arrival(from);
-        // The entries that add a peer may be among those that this member has lost.
+        // Accept repair messages from unknown peers: the entries that added them may be lost.
         let is_repair =
             matches!(message, Message::Repair(_)) && self.repairs.lost_tail(&self.raft).is_some();
         let is_ignored =
@@ -596,8 +596,8 @@ impl Node {
             }
             return;
         }
-        // Only a leader can use these. A follower would forward them in their sender's name, and
-        // the leader would drop them.
+        // Only a leader can use these messages. A follower would forward them under the original
+        // sender's id, and the leader would drop them.
         let for_leaders = matches!(
             received.kind,
             RaftKind::Propose | RaftKind::ReadIndex | RaftKind::TransferLeader
@@ -622,10 +622,11 @@ impl Node {
     fn send(&self, messages: Vec<RaftMessage>, out: &mut Output) {
         let send =
             |message: RaftMessage| Effect::Send { to: message.to, message: Message::Raft(message) };
-        // A leader resends the missing entries for each heartbeat response, and each of its reads causes a
-        // heartbeat. A member with a full disk would cause an etcd leader that work for nothing.
+        // A leader resends missing entries after each heartbeat response, and each read causes a
+        // heartbeat. A member with a full disk would drop those entries, so beside etcd it does not
+        // respond.
         let is_in_vain = |kind| kind == RaftKind::HeartbeatResponse && self.is_full_beside_etcd();
-        // A leader that is being fenced still hands over.
+        // A fenced member sends only TimeoutNow, so that a leader can still hand over.
         let may_leave = |it: &RaftMessage| {
             (self.fencing.fence().is_none() || it.kind == RaftKind::TimeoutNow)
                 && !is_in_vain(it.kind)

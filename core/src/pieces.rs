@@ -58,8 +58,8 @@ pub struct Piece {
 }
 
 impl PieceRead {
-    /// Begins a piece of about `bytes_max`. A piece of several events never has more. `view` must have
-    /// the content ([`Unread::revision`]), and must be the same in each step.
+    /// Starts reading a piece of about `bytes_max`. A piece of several events never exceeds that.
+    /// `view` must have the content ([`Unread::revision`]), and must be the same in each step.
     pub fn new(
         view: &dyn View,
         rest: Unread,
@@ -84,7 +84,7 @@ impl PieceRead {
         PieceRead { rest, bytes_max, work }
     }
 
-    /// The ticket (place in the queue for memory), if the last step has stopped for lack of memory.
+    /// This read's ticket (place in the queue for memory), if its last step lacked memory.
     pub fn starved(&self) -> Option<u64> {
         match &self.work {
             Work::Scan(scan) => scan.starved(),

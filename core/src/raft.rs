@@ -85,8 +85,8 @@ pub struct Boot {
     pub force_new: bool,
 }
 
-/// A `Ready` whose log batch `seq` is not durable yet. Once that batch is durable, so is `term`,
-/// and `messages` may be sent.
+/// A `Ready` whose log batch `seq` is not durable yet. Once that batch is durable, `term` is
+/// durable too, and `messages` may be sent.
 #[derive(Debug)]
 struct UnsyncedReady {
     number: u64,
@@ -222,8 +222,7 @@ impl Raft {
         }
     }
 
-    /// Whether there are entries that the next log batch will write. Further entries can join that
-    /// batch.
+    /// Whether entries wait for the next log batch, so that further entries can join that batch.
     pub fn is_appending(&self) -> bool {
         !self.raw.new_entries().is_empty()
     }
@@ -427,8 +426,8 @@ impl Raft {
         self.log_mut().forget_fetched();
     }
 
-    /// Transfers the leadership to the working voter that has acknowledged most of the log, at
-    /// least up to `least`. Returns that voter. Picks a voter in `tried` only if there is no other.
+    /// Transfers the leadership to the working voter with the highest match index, which must be at
+    /// least `least`. Returns that voter. Picks a voter in `tried` only if there is no other.
     pub(crate) fn hand_over(&mut self, least: Index, tried: &[MemberId]) -> Option<MemberId> {
         let heirs = self.heirs(least).into_iter().filter(|id| self.works(*id));
         let heir = heirs.max_by_key(|id| (!tried.contains(id), self.matched(*id), *id))?;
@@ -449,7 +448,7 @@ impl Raft {
         })
     }
 
-    /// The other voters whose logs reach `least`. Only a leader knows any.
+    /// The other voters whose logs reach `least`. Empty unless this member leads.
     pub(crate) fn heirs(&self, least: Index) -> Vec<MemberId> {
         let mut voters = self.voters();
         voters.retain(|id| *id != self.raw.id() && self.matched(*id) >= Some(least));
@@ -586,8 +585,8 @@ impl Raft {
         let timeout = match follows {
             true if self.conditions.has(Condition::Yields) => 2 * low - 1,
             // The shortest timeout is one tick longer than the time for which the peers refuse
-            // votes, because the ticks of two members are not in phase. Each earlier voter gets two
-            // ticks for its election.
+            // votes, because members do not tick in phase. Each follower with a lower id adds two
+            // ticks, so that it can campaign first.
             true => {
                 let voters = self.voters();
                 let before =

@@ -72,8 +72,8 @@ pub struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Table {
-    /// Lease id (8 bytes big-endian, sign bit flipped) → granted TTL, granting entry, noted time
-    /// left.
+    /// Lease id (8 bytes big-endian, sign bit flipped) → granted TTL, index of the granting entry,
+    /// last recorded remaining TTL.
     Leases = 2,
     /// Lease id followed by an attached key → nothing.
     LeaseKeys = 3,
@@ -198,7 +198,7 @@ pub trait View {
         0
     }
 
-    /// The change from which on all records are in memory.
+    /// The records of this change and of all later ones are in memory.
     fn resident(&self) -> RevSub {
         RevSub { main: Revision(i64::MAX), sub: u32::MAX }
     }
@@ -223,8 +223,8 @@ pub trait View {
         Ok(())
     }
 
-    /// Like [`View::pairs`], for a caller that keeps the pairs that it reads. So a cache need not
-    /// keep them.
+    /// Like [`View::pairs`], for a caller that retains the pairs itself, so that the store need not
+    /// cache them.
     #[doc(hidden)]
     fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
         self.pairs(at, visit)
@@ -267,8 +267,8 @@ pub trait Store: View {
     /// them.
     fn absorb(&mut self, batch: &mut Batch);
 
-    /// Bytes of the index that every checkpoint writes, however little has changed. 0 if checkpoints
-    /// write only its changes.
+    /// Bytes of the index that every checkpoint writes, however little has changed. 0 if
+    /// checkpoints write only the changed parts of the index.
     fn index_bytes(&self) -> u64;
 
     /// Logical bytes of all stored records, including those that nobody can read any more. A
@@ -319,7 +319,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty batch that leads to `mark`.
+    /// An empty batch. `mark` describes the state after it.
     pub fn new(mark: Mark) -> Batch {
         Batch { mark, changes: Vec::new() }
     }

@@ -57,13 +57,13 @@ impl Rules {
         Mixed::of(view).map_or(Rules::Holdfast, Rules::Etcd)
     }
 
-    /// The rules after further entries. Only etcd's rules are read again, because Holdfast's are
-    /// final (law 4).
+    /// Returns the rules after more entries were applied. Reads `view` only under etcd's rules,
+    /// because Holdfast's rules are final (law 4).
     pub fn advanced(self, view: &dyn View) -> Rules {
         if self == Rules::Holdfast { self } else { Rules::of(view) }
     }
 
-    /// The distance from the log index in a simple token to the later index of its login.
+    /// A simple token names the log index of its login minus this lag: 1 with etcds, otherwise 0.
     pub fn token_lag(self) -> u64 {
         u64::from(self != Rules::Holdfast)
     }
@@ -78,7 +78,7 @@ impl Rules {
         if self == Rules::Holdfast { granted } else { Index(0) }
     }
 
-    /// Whether a command must be refused before it is proposed, because members of etcd might apply it.
+    /// Whether an invalid command must be refused before it is proposed, since etcds might apply it.
     pub(crate) fn refuses_before_log(self) -> bool {
         self != Rules::Holdfast
     }

@@ -156,7 +156,7 @@ impl Runner {
         }
     }
 
-    /// Finds watchers for a part of the changes that were published without their events.
+    /// Matches watchers to some of the changes that were published without their events.
     fn announce(&mut self) -> String {
         let mut budget = self.budget;
         self.hub.announce(&self.store, &mut budget).expect("the store is healthy");
@@ -240,7 +240,7 @@ fn show(kv: &Bytes) -> String {
     }
 }
 
-/// `a=1`, or `a=*1000` for a value of so many bytes.
+/// Parses `a=1`, or `a=*1000` for a value of 1000 bytes.
 fn change(word: &str) -> Write {
     if word.contains('=') { put(word) } else { Write::Delete(range(word)) }
 }
@@ -304,7 +304,7 @@ fn watch_scripts_print_their_expected_output() {
         let mut runner = Runner::new(HubOptions::default());
         move |command: &str| {
             if let Some(words) = command.strip_prefix("options ") {
-                // This command comes first, so the replaced runner has no state yet.
+                // `options` is a script's first command, so the replaced runner has no state yet.
                 runner = Runner::new(options(words));
                 return Ok(Vec::new());
             }

@@ -46,7 +46,7 @@ fn count_pairs<S: ReadAt>(bucket: &Bucket<'_, S>, depth_left: u32) -> Result<u64
     Ok(pairs)
 }
 
-/// Two buckets, one of them with several pages.
+/// A generated database with two buckets, one of which has several pages.
 fn ours() -> Vec<u8> {
     let pairs = || (0..9_u8).map(|number| ([number], vec![number; 9000]));
     let mut plan = Plan::new();

@@ -35,7 +35,7 @@ pub fn checkpoint(data: &[u8]) {
     assert_eq!(again.map(|engine| engine.mark()), Ok(mark), "opened once, opened again");
 }
 
-/// Reads everything in a view. Damage in values is found only then.
+/// Reads everything in a view, because damaged values are detected only when they are read.
 pub(crate) fn read_all(view: &impl View) {
     let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
     let mut rows = Vec::new();

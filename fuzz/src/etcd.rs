@@ -17,7 +17,8 @@ use prost::{Message, encoding};
 
 use crate::patch::patched;
 
-/// A byte that never occurs in UTF-8, and that even the largest protobuf varints can avoid.
+/// Separates the parts of an input. UTF-8 never has this byte, and even the largest protobuf
+/// varints can be written without it.
 pub const SEPARATOR: u8 = 0xfe;
 
 const NAME: &str = "0000000000000000-0000000000000000.wal";

@@ -145,7 +145,7 @@ pub fn page(data: &[u8]) {
     assert_eq!(keys, tree.stats().keys, "every key is found");
 }
 
-/// Corrects the checksum of page `number`, and its copies in pages that refer to this one.
+/// Corrects the checksum of page `number`, also where other pages store it in a reference.
 fn seal(pages: &mut [[u8; PAGE]], good: &[[u8; PAGE]], number: usize) {
     let crc = crc32fast::hash(&pages[number][4..]).to_le_bytes();
     pages[number][..4].copy_from_slice(&crc);

@@ -82,7 +82,7 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
         "bolt" => vec![
             ("made_by_bbolt", vec![0]),
             ("ours", vec![1]),
-            // The root page of the bucket that holds all others, and the number of pages.
+            // These patches damage the page number of the root bucket, and the number of pages.
             ("root", vec![0, 0, 32, 0, 0, 1, 9, 0, 32, 4, 0, 1, 9]),
             ("pages", vec![1, 0, 56, 0, 0, 5, 9, 0, 56, 16, 0, 5, 9]),
         ],
@@ -113,8 +113,8 @@ pub fn corpus(target: &str) -> Vec<(&'static str, Vec<u8>)> {
     }
 }
 
-/// A file in PEM, a key of each kind in DER, and two alternative names. The other chains in the
-/// corpus, which have name constraints and policies, were made with OpenSSL.
+/// Seeds: a PEM file, a key of each kind in DER, and two subject alternative names. The corpus also
+/// has chains with name constraints and policies, which were made with OpenSSL.
 fn certificates() -> Vec<(&'static str, Vec<u8>)> {
     let der = |file: &[u8]| holdfast_tls::pem::Blocks::of(file).whole[0].contents().to_vec();
     vec![
@@ -208,7 +208,7 @@ fn etcd_logs() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Programs for the target `node_inputs`.
 fn nodes() -> Vec<(&'static str, Vec<u8>)> {
-    // A turn counts at most one tick. This many turns take two election timeouts.
+    // Lets two election timeouts pass. That takes many turns, because a turn counts at most one tick.
     let wait = [4, 20].repeat(22);
     // The bytes choose kind, sender, term, name, log, commit, its term, reject, hint, snapshot,
     // priority, context and entries.

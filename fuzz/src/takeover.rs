@@ -156,7 +156,7 @@ fn append(kind: i32, all: impl IntoIterator<Item = Bytes>) -> Message {
     }
 }
 
-/// The seed inputs. They have each command as a request of Holdfast, and as a request of etcd.
+/// The seed inputs. They contain each command twice: in Holdfast's encoding and in etcd's.
 pub(crate) fn seeds(commands: &[Command]) -> Vec<(&'static str, Vec<u8>)> {
     let sent = |command| {
         let data = codec::encode_entry(&[command]);

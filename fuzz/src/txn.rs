@@ -48,7 +48,7 @@ mod draw;
 
 const STEPS_MAX: usize = 200;
 
-/// A command with its revision, its result and the model's answer, until its entry is published.
+/// A command, its revision, its result and the model's answer. Kept until its entry is published.
 type Due = (Op, Revision, Result<Body, Rejection>, Verdict);
 
 /// The state machine with its engine, and the model.

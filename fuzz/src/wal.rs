@@ -16,7 +16,7 @@ use crate::patch::patched;
 
 /// If an input begins with this byte, its other bytes are used as a segment.
 pub const RAW: u8 = 0xff;
-/// With this bit, patches change batches instead of files, and the checksums are corrected.
+/// This bit of the first byte makes patches change batches, not files, and corrects the checksums.
 const FORGES: u8 = 2;
 /// The bit that selects the reader of `util check` instead of recovery.
 const INSPECTS: u8 = 4;
@@ -26,8 +26,8 @@ const FIRST_BATCH: usize = 6 * BLOCK;
 const HEADER: usize = 128;
 const RECORD: usize = 32;
 
-/// Damages a valid log, or takes the input as a segment. A log that is accepted must be accepted again
-/// with the same content. Without forged checksums, it has no entry that was not written.
+/// Damages a valid log, or takes the input as a segment. If recovery accepts a log, a second recovery
+/// must find the same content. Unless checksums were forged, all its entries were really written.
 pub fn wal_replay(data: &[u8]) {
     match data.split_first() {
         Some((&RAW, segment)) => fuzz_recover(&[segment.to_vec()]),
@@ -78,7 +78,7 @@ fn forge(files: &mut [Vec<u8>], patches: &[u8]) {
         seal(&mut batch);
         chain.copy_from_slice(&batch[4..8]);
         let (directory, data) = files[nth].split_at_mut(at.start);
-        // A segment of these logs uses only the first descriptor of each block.
+        // In these test logs, a segment's directory uses only the first descriptor of each block.
         for block in directory.chunks_mut(BLOCK).filter(|block| block[..HEADER] == data[..HEADER]) {
             block[..HEADER].copy_from_slice(&batch[..HEADER]);
         }
@@ -150,7 +150,7 @@ fn options() -> WalOptions {
 mod tests {
     use super::*;
 
-    /// A target that refuses every log would pass, and test nothing.
+    /// Guards the target itself: if it refused every log, it would pass and test nothing.
     #[test]
     fn intact_logs_and_logs_with_corrected_checksums_are_accepted() {
         let counts = [0, 1, 2, 3].map(|mode| replay(mode, &[]).map(|entries| entries.len()));

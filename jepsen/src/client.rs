@@ -42,7 +42,6 @@ pub struct Found {
 }
 
 impl Client {
-    /// Connects to a member.
     pub async fn connect(url: &str) -> Result<Client, tonic::transport::Error> {
         let channel = channel(url).await?;
         let kv = KvClient::new(channel);
@@ -110,8 +109,7 @@ impl Client {
         self.kv.compact(CompactionRequest { revision, physical: false }).await.map(drop)
     }
 
-    /// Passes every pair that exists at a revision to `each`, in the order of the keys. The member
-    /// reads its own state.
+    /// Passes every pair that exists at a revision to `each`, in key order. The read is serializable.
     ///
     /// # Errors
     /// The call has failed, or the member has not reached this revision yet.
@@ -141,7 +139,6 @@ impl Client {
     }
 }
 
-/// Connects to a member, and returns the channel.
 pub async fn channel(url: &str) -> Result<Channel, tonic::transport::Error> {
     endpoint(url.to_owned())?.connect().await
 }

@@ -77,7 +77,7 @@ pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary,
         if record.breakdown.is_none() {
             record.missed(&plan.faults).for_each(|fault| summary.miss(fault));
         }
-        // If the first cluster does not even start, later rounds would only repeat that.
+        // Ignores `--keep-going` while no fault was injected: later clusters would fail to start, too.
         let goes_on = options.keep_going && summary.injected() > 0;
         if (has_failed && !goes_on) || began.elapsed().as_secs() / 60 >= minutes.into() {
             break;

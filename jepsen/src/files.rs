@@ -65,7 +65,7 @@ enum Verdict {
 
 /// Runs the procedures, and prints the result of each.
 pub fn main(options: &Options) -> ExitCode {
-    // The exit code has the verdict even if nobody reads the output.
+    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
     let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
     let procedures = match prepare(options) {
         Ok(procedures) => procedures,
@@ -144,7 +144,7 @@ fn compare(procedure: &Procedure, options: &Options) -> Result<(Verdict, String)
     Ok((verdict, text))
 }
 
-/// Applies the laws to the result of one side. The text continues the line about that result.
+/// Judges one side's result by this module's laws. Also returns a text to append to its result line.
 fn verdict_on(
     procedure: &Procedure,
     side: Side,

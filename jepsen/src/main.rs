@@ -34,7 +34,8 @@ enum Test {
     Files(files::Options),
     /// Takes over a running cluster of etcd under load and kills, and checks what clients have seen.
     Takeover(takeover::Options),
-    /// Lets Holdfast join three etcds, then another etcd, and compares the pauses of the etcds' clients.
+    /// Adds Holdfast to three etcds, repeats that with a new etcd instead, and compares the pauses
+    /// that the etcds' clients see.
     TakeoverControl(takeover::control::Options),
 }
 
@@ -130,7 +131,7 @@ fn run_kill_test(options: &Options, temporary: bool) -> ExitCode {
         Some(Ok(report)) => {
             println!("{report}");
             if temporary {
-                // Files that remain do no harm.
+                // Errors are ignored, because leftover files do no harm.
                 let _ = std::fs::remove_dir_all(&options.dir);
             }
             ExitCode::SUCCESS

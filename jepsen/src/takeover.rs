@@ -60,7 +60,8 @@ pub struct Options {
     /// Kubernetes' API server. Its workload is skipped without it.
     #[arg(long, value_name = "PATH")]
     kube_apiserver: Option<PathBuf>,
-    /// Seed of the first run; later runs count up. It selects the etcd, the way and authentication.
+    /// Seed of the first run; later runs count up. A seed selects the etcd release, whether the run
+    /// switches to Holdfast's log or returns to etcd, and whether authentication is on.
     #[arg(long, default_value_t = 0)]
     seed: u32,
     /// Number of runs.
@@ -77,7 +78,7 @@ pub struct Options {
     keep: bool,
 }
 
-/// What the seed selects.
+/// The settings of a run, which its seed selects.
 struct Plan {
     seed: u64,
     etcd: PathBuf,
@@ -126,7 +127,7 @@ impl Plan {
     }
 }
 
-/// One run. Both results are its report.
+/// Performs one run. Returns its report, as `Err` if the run has failed.
 fn run(plan: &Plan, options: &Options) -> Result<String, String> {
     check_built(&options.binary)?;
     let out = &options.out;

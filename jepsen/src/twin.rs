@@ -37,7 +37,7 @@ use restored::Target;
 use run::{Outcome, Source};
 use script::{Script, Setting};
 
-/// A comparison of answers.
+/// The options of a comparison between etcd and Holdfast.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "twin", about = "The same requests to a real etcd and to Holdfast")]
 pub struct Options {
@@ -50,10 +50,10 @@ pub struct Options {
     /// Number of members of each cluster.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub members: u8,
-    /// Send the calls through the JSON gateway where it has them.
+    /// Send calls through the JSON gateway if it supports their methods.
     #[arg(long)]
     pub json: bool,
-    /// Members and clients show each other certificates, which may name users.
+    /// Use mutual TLS. The clients' certificates may name users.
     #[arg(long)]
     pub tls: bool,
     /// Only these areas.
@@ -71,8 +71,8 @@ pub struct Options {
     /// Write etcd's answers into the file, and compare nothing.
     #[arg(long)]
     pub record: bool,
-    /// Afterwards restore the snapshot of each server for the other one, and compare their answers
-    /// at every revision.
+    /// Afterwards restore each server's snapshot on the other server, and compare their answers at
+    /// every revision.
     #[arg(long, conflicts_with_all = ["tls", "script"])]
     pub restore: bool,
     /// End an area after this number of differences.
@@ -92,8 +92,8 @@ pub struct Options {
 /// Flags for every member on both sides. They make hashing passwords cheap.
 pub const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
 
-/// Runs the command as a program. The exit code is 1 if a difference is not listed, and 2 if nothing
-/// could be compared.
+/// Runs the comparison. The exit code is 1 if a difference is not listed as intended, and 2 if
+/// nothing could be compared.
 pub fn main(options: &Options) -> ExitCode {
     match run(options) {
         Ok(true) => ExitCode::SUCCESS,
@@ -105,7 +105,7 @@ pub fn main(options: &Options) -> ExitCode {
     }
 }
 
-/// Runs the command. Returns whether all differences are listed ones.
+/// Runs the comparison. Returns whether all differences are listed as intended.
 pub fn run(options: &Options) -> Result<bool, String> {
     fs::create_dir_all(&options.out).map_err(|cause| in_file(&options.out, &cause))?;
     let Some(etcd) = find_etcd(options)? else {
@@ -275,7 +275,7 @@ impl Twins<'_> {
     }
 }
 
-/// The cluster for a setting, in which no member runs yet, and the way in which clients reach it.
+/// Prepares a cluster for a setting, and starts no member. Also returns how clients connect to it.
 fn prepare(
     binary: &Path,
     folder: Folder,

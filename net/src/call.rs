@@ -17,7 +17,8 @@ use crate::trace::TraceParent;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// A client's connection, unique within its worker. The default stands for the member itself.
+/// Identifies a client's connection within its worker thread. The default value stands for calls
+/// that the member itself makes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[doc(hidden)]
 pub struct ConnectionId {
@@ -171,7 +172,7 @@ impl Method {
         matches!(self, Method::Watch | Method::LeaseKeepAlive)
     }
 
-    /// Whether no part of the request is kept after the call. The request may then share a buffer
+    /// Whether no part of the request is kept after the call. Such a request may share a buffer
     /// with other requests.
     pub fn request_ends_with_call(self) -> bool {
         matches!(self, Method::Range | Method::Put | Method::DeleteRange | Method::Txn)
@@ -263,7 +264,7 @@ pub enum Reply {
 pub enum Code {
     Ok = 0,
     Canceled = 1,
-    /// An error that no other code fits. etcd also uses it where another code would fit.
+    /// An error that no other code fits. etcd also uses it for some errors that have a better code.
     Unknown = 2,
     InvalidArgument = 3,
     DeadlineExceeded = 4,

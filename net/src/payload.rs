@@ -18,16 +18,16 @@ use std::ops::{Deref, DerefMut};
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_core::api::unread::Unread;
 
-/// Smaller parts are copied, because each piece costs a buffer in a write and a reference count.
-/// Measured with events and pairs of 1 to 4 KiB: 8 % less CPU than with a limit of 4 KiB, 12 % less
-/// than with copies of everything.
+/// Parts smaller than this are copied, because each shared piece costs a buffer in a write and a
+/// reference count. Measured with events and pairs of 1 to 4 KiB: 8 % less CPU than with a limit of
+/// 4 KiB, and 12 % less than copying everything.
 pub(crate) const SHARED_BYTES: usize = 1 << 10;
 
 /// Messages of less than `SMALL_BYTES` are cut from chunks of `CHUNK_BYTES`.
 const SMALL_BYTES: usize = 4 << 10;
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// The bytes of a message, without those that were taken from its front.
+/// The remaining bytes of a message. Sending takes bytes from the front.
 #[derive(Clone, Debug, Default)]
 pub struct Payload {
     first: Bytes,
@@ -58,8 +58,8 @@ impl Payload {
         (self.next == self.rest.len()).then_some(&self.first)
     }
 
-    /// Copies the small pieces, so that the payload does not keep the chunk that they were cut from
-    /// (law 3). Large pieces stay shared.
+    /// Copies the small pieces, so that the payload does not keep their whole chunk in memory (law
+    /// 3). Large pieces stay shared.
     pub fn detach(&mut self) {
         let small = if self.rest.is_empty() { SMALL_BYTES } else { SHARED_BYTES };
         let own = self.pieces().map(Bytes::len).filter(|len| *len < small).sum();
@@ -96,22 +96,21 @@ impl<B: Into<Bytes>> From<B> for Payload {
 }
 
 impl FromIterator<Bytes> for Payload {
-    /// Shares all pieces.
+    /// Joins the pieces without copying them.
     fn from_iter<I: IntoIterator<Item = Bytes>>(pieces: I) -> Payload {
         let shared = pieces.into_iter().filter(|piece| !piece.is_empty()).map(|piece| (0, piece));
         PayloadBuilder::payload(Bytes::new(), shared.collect())
     }
 }
 
-/// A payload that is being written. It can be used like the [`BytesMut`] that takes the copied
-/// bytes.
+/// A payload that is being written. It dereferences to the [`BytesMut`] that holds its copied bytes.
 #[derive(Debug)]
 pub struct PayloadBuilder {
     bytes: BytesMut,
-    /// Shared pieces, each with the position in `bytes` before which it belongs.
+    /// Shared pieces, each with the offset in `bytes` where it is inserted.
     shared: Vec<(usize, Bytes)>,
     shares: bool,
-    /// The parts of a long message, up to its last field whose data is read later.
+    /// The finished parts of a long message, up to the last call of `leave_unread`.
     earlier: Vec<Part>,
 }
 
@@ -142,7 +141,7 @@ impl PayloadBuilder {
         PayloadBuilder { bytes, shared: Vec::new(), shares: false, earlier: Vec::new() }
     }
 
-    /// Appends bytes. Large ones are not copied if this builder shares.
+    /// Appends bytes. A sharing builder does not copy large ones.
     #[inline]
     pub fn share(&mut self, piece: &Bytes) {
         if self.shared_len(piece) > 0 {
@@ -152,7 +151,7 @@ impl PayloadBuilder {
         }
     }
 
-    /// The number of bytes of a piece that [`PayloadBuilder::share`] does not copy: all or none.
+    /// How many bytes of `piece` [`PayloadBuilder::share`] would not copy: all or none.
     #[inline]
     pub fn shared_len(&self, piece: &Bytes) -> usize {
         if self.shares && piece.len() >= SHARED_BYTES { piece.len() } else { 0 }
@@ -194,8 +193,8 @@ impl PayloadBuilder {
         self.bytes
     }
 
-    /// The written payload, and the rest of the chunk for the next one. After a large message the
-    /// rest is empty.
+    /// Returns the payload, and the chunk's spare capacity for the next one. After a large message,
+    /// no capacity is returned.
     pub fn finish(mut self) -> (Payload, BytesMut) {
         assert!(self.earlier.is_empty(), "a long message is sent in parts");
         let bytes = self.bytes.split().freeze();

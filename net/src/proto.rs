@@ -27,7 +27,7 @@ macro_rules! package {
 }
 
 package!(
-    /// A stored pair and its changes.
+    /// A stored key-value pair, and its events.
     mvccpb,
     "mvccpb"
 );
@@ -42,12 +42,12 @@ package!(
     "etcdserverpb"
 );
 package!(
-    /// Lock.
+    /// The Lock service.
     v3lockpb,
     "v3lockpb"
 );
 package!(
-    /// Election.
+    /// The Election service.
     v3electionpb,
     "v3electionpb"
 );

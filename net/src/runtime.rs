@@ -50,7 +50,7 @@ pub trait Runtime: Clone + 'static {
     /// An error of the system: nobody listens there, or nobody answers.
     async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
 
-    /// Like [`Runtime::connect`], from this address of the machine if the runtime can choose one.
+    /// Like [`Runtime::connect`], but from the local address `_source` if the runtime supports that.
     #[doc(hidden)]
     async fn connect_from(&self, _source: IpAddr, address: &str) -> io::Result<Self::Stream> {
         self.connect(address).await
@@ -61,7 +61,7 @@ pub trait Runtime: Clone + 'static {
         None
     }
 
-    /// Runs `work` that takes long or reads files, on another thread if the runtime has threads.
+    /// Runs slow `work`, such as reading files, on another thread if the runtime has threads.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -32,7 +32,7 @@ pub const PLAIN_MAX: usize = 64_800;
 /// The most bytes that a record can contain.
 const RECORD_MAX: usize = 16 << 10;
 
-/// The most reads of the socket in one poll that yield no data for the caller.
+/// One poll gives up after this many socket reads that yield no data for the caller.
 const READS_MAX: usize = 8;
 
 /// Go's error text for a TLS alert from the other side. Scripts wait for this text, and people
@@ -60,7 +60,7 @@ pub struct TlsStream<IO> {
 }
 
 impl<IO> TlsStream<IO> {
-    /// Continues a session on the connection where it began. A client's session may be new.
+    /// Wraps `io` with the TLS session that began on it. A client's session may not have begun yet.
     pub fn new(io: IO, mut session: Box<Connection>) -> TlsStream<IO> {
         session.set_buffer_limit(Some(PLAIN_MAX));
         TlsStream { io, session, ended: false, closed: false }
@@ -83,7 +83,7 @@ impl<IO> TlsStream<IO> {
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> TlsStream<IO> {
-    /// Performs the handshake, as clients do.
+    /// Performs the handshake as a client.
     pub async fn connect(io: IO, session: Box<Connection>) -> io::Result<TlsStream<IO>> {
         let mut stream = TlsStream::new(io, session);
         std::future::poll_fn(|cx| stream.poll_handshake(cx)).await?;
@@ -167,9 +167,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> TlsStream<IO> {
         Ok(taken)
     }
 
-    /// Reads once from the socket into the back of `buffer`, and decrypts to its front. Decrypted
-    /// bytes never overwrite bytes that are still encrypted: a record that began in an earlier read
-    /// adds at most [`RECORD_MAX`] bytes, and the bytes of the socket begin at that distance.
+    /// Reads once from the socket into `buffer` at offset [`RECORD_MAX`], and decrypts to the
+    /// front. Plaintext never overwrites unread ciphertext, because a record that began in an
+    /// earlier read adds at most that many bytes.
     fn poll_fill(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut into = ReadBuf::new(&mut buffer[RECORD_MAX..]);
         ready!(Pin::new(&mut self.io).poll_read(cx, &mut into))?;

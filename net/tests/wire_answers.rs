@@ -60,7 +60,7 @@ fn kv(bytes: impl AsRef<[u8]>) -> KeyValue {
     KeyValue::decode(bytes.as_ref()).expect("the strategies encoded it")
 }
 
-// The simple model.
+// The reference model: the same answers, built with prost's types.
 
 fn range(header: Option<pb::ResponseHeader>, answer: &RangeAnswer) -> pb::RangeResponse {
     pb::RangeResponse {

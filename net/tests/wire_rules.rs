@@ -502,7 +502,7 @@ const UNAVAILABLE: &[Rejection] = &[
     Rejection::TimeoutWaitAppliedIndex,
 ];
 
-/// Each refusal has etcd's code, including the wrong ones.
+/// Each refusal has etcd's code, even where that code is a poor fit.
 #[test]
 fn refusals_have_etcds_status_codes() {
     use Rejection::*;
@@ -542,7 +542,7 @@ fn refusals_have_etcds_status_codes() {
     assert_eq!(seen, Rejection::ALL, "every refusal has its row");
 }
 
-/// A transaction with a few damaged bytes. It reaches more code than random bytes do.
+/// A transaction with a few damaged bytes, which covers more decoder code than random bytes do.
 fn nearly_a_txn() -> impl Strategy<Value = Vec<u8>> {
     let txn = pb::TxnRequest {
         compare: vec![pb::Compare { key: "k".into(), target: 3, ..Default::default() }],

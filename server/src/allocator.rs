@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_pages::metrics::{HEAP, Heap};
 use mimalloc::MiMalloc;
 
-/// A thread adds its changes to the shared count when they reach this size, and when it ends.
+/// A thread adds its net allocations to the shared count at this size, and when it ends.
 const STEP_BYTES: isize = 64 << 10;
 
 static USED_BYTES: AtomicIsize = AtomicIsize::new(0);
@@ -33,7 +33,7 @@ unsafe extern "C" {
 /// Lets the member measure the heap, and return its free memory.
 pub fn register() {
     let used_bytes = || USED_BYTES.load(Relaxed).max(0) as u64;
-    // mimalloc returns memory only while further memory is freed, so an idle member would keep it.
+    // mimalloc returns memory to the OS only during later frees, so an idle member needs these.
     let (release, collect) = (|| mi_collect(true), || mi_collect(false));
     HEAP.get_or_init(|| Heap { used_bytes, release, collect });
 }
@@ -68,7 +68,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// The changes of a thread that are not in the shared count yet.
+/// A thread's net allocated bytes that are not in the shared count yet.
 struct Uncounted(Cell<isize>);
 
 impl Drop for Uncounted {

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 
-/// Longer than a member's own request timeout, with the default election timeout.
+/// The default timeout of a call. It exceeds a member's request timeout at the default settings.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of a [`Member`](crate::Member) or a [`Cluster`](crate::Cluster) in this process, or of

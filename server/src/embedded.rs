@@ -45,7 +45,7 @@ const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 #[must_use = "dropping the handle stops the member"]
 pub struct Member {
     shared: Arc<Shared>,
-    /// `None` after the join, and in [`Member::run`].
+    /// The member's thread. `None` once it is joined, and with [`Member::run`].
     thread: Mutex<Option<JoinHandle<()>>>,
     data_dir: PathBuf,
     client_urls: Vec<String>,
@@ -103,7 +103,7 @@ impl Member {
 
     /// Runs a member on the calling thread, for a program that does nothing else. `operate` gets
     /// the handle and runs on the member's event loop, so it must not block. Returns the result of
-    /// `operate` when the member has ended, too.
+    /// `operate` once both it and the member have ended.
     ///
     /// The member then behaves as in the program `holdfast`:
     /// - It waits for a data directory that is in use.
@@ -167,8 +167,8 @@ impl Member {
     }
 
     /// Stops the member gracefully. It hands over the leadership, lets open calls end, and saves
-    /// its state. A member that is not ready yet stops at once, but waits for the recovery of the
-    /// data, for an import of etcd's data, and for the lookup of a peer's name.
+    /// its state. A member that is not ready yet stops at once, unless it must first finish
+    /// recovering its data, importing etcd's data, or resolving a peer's name.
     ///
     /// The stop waits for the disk without a limit. It waits five seconds for a helper thread that
     /// hangs, and less for the lookup of a name. A thread that is left behind ends later by itself.
@@ -233,7 +233,7 @@ impl Member {
 
     fn join(&self) {
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            // The thread catches its panics.
+            // The result can be ignored, because the thread catches its own panics.
             drop(thread.join());
         }
     }

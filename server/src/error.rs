@@ -35,7 +35,7 @@ pub enum Error {
     Removed(Fault),
     /// The member cannot start or cannot go on, for example because its disk has failed.
     Fault(Fault),
-    /// The member has stopped. For the client of a cluster, the cluster was dropped.
+    /// The member has stopped. For a `Cluster`'s client, it means that the cluster was dropped.
     Stopped,
     /// The cluster has refused the request, and has changed nothing.
     Rejected(Rejection),

@@ -16,14 +16,14 @@ use holdfast_core::store;
 pub struct Fault {
     /// What could not be done.
     pub what: String,
-    /// The file, and the offset where it matters.
+    /// The file, with the offset if that is relevant.
     pub place: String,
     /// The cause, as the system or the check gave it.
     pub cause: String,
 }
 
 impl Fault {
-    /// `what` at `place` failed for `cause`.
+    /// A fault that says what failed, at which place, and why.
     pub fn new(
         what: impl Into<String>,
         place: impl Into<String>,
@@ -38,7 +38,7 @@ impl Fault {
         store::Fault::damage(place, cause).into()
     }
 
-    /// Whether [`Fault::damage`] has made this fault.
+    /// Whether this fault reports damage, as made by [`Fault::damage`].
     pub fn is_damage(&self) -> bool {
         store::Fault::from(self.clone()).is_damage()
     }
@@ -50,8 +50,7 @@ impl From<store::Fault> for Fault {
     }
 }
 
-/// Recovers the kind from `what`, which is a fixed text for damage and for each finding (a known,
-/// named problem).
+/// Recovers the fault's kind from `what`. Damage and each known problem have a fixed text there.
 impl From<Fault> for store::Fault {
     fn from(Fault { what, place, cause }: Fault) -> store::Fault {
         let damage = store::Fault::damage(&place, &cause);

@@ -93,7 +93,7 @@ async fn operate(member: Member, config: &Config) -> Result<Ended, Error> {
         signal = signals.next() => signal,
         error = failed => return Err(error),
     };
-    // The process ends by the signal, whatever else happens.
+    // An error of the stop is ignored, because the process ends by the signal in any case.
     drop(member.stop().await);
     Ok(Ended::Signal(signal))
 }
@@ -142,7 +142,7 @@ fn die_by(signal: i32) -> i32 {
     if std::process::id() == 1 {
         return 0;
     }
-    // The process's own handlers only record a signal. Its default action ends the process.
+    // The installed handlers only record a signal, so run its default action to end the process.
     drop(signal_hook::low_level::emulate_default_handler(signal));
     1
 }

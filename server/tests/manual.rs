@@ -204,8 +204,8 @@ fn fits(line: &str, expected: &str) -> bool {
     open || rest.is_empty()
 }
 
-/// Three numbers of four digits. The documents use such a number as a port, also with 1, 2 or 3
-/// before it, and with 0 after it. All these ports are free, and no two tests get the same.
+/// Picks three four-digit ports that no other test gets. The documents also use each with a prefix
+/// 1, 2 or 3, and with a suffix 0, so those ports must be free, too.
 fn free_ports() -> Vec<String> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let next = || 1300 + (std::process::id() + TRIED.fetch_add(1, Ordering::Relaxed)) % 800;

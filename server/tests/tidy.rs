@@ -182,8 +182,7 @@ fn a_circle_is_found_among_other_modules() {
 
 type ModuleImports = BTreeMap<String, BTreeSet<String>>;
 
-/// The top-level modules of a package, and the names behind `crate::` in the code of each, without
-/// its tests.
+/// For each top-level module of a package, the names that its non-test code uses after `crate::`.
 fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports {
     let folder = format!("{package}/src/");
     let tests: Vec<String> =
@@ -199,7 +198,7 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
         }
         let module = module_of(path.split('/'));
         let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        // A hidden re-export only keeps a released path, and our code does not use it.
+        // Ignore hidden re-exports: they only keep released paths valid, and are unused here.
         let code = code.replace("#[doc(hidden)]\npub use crate::", "");
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         let names = lines.flat_map(|line| line.split("crate::").skip(1));
@@ -212,8 +211,8 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
     imports
 }
 
-/// The top-level module of a path. The module `fencing` has files in layers both below and above
-/// Raft, so each file counts as a module.
+/// The top-level module of a path. Each file of `fencing` counts as its own module, because some
+/// lie below Raft and some above it.
 fn module_of<'a>(mut path: impl Iterator<Item = &'a str>) -> String {
     match (path.next().unwrap_or_default(), path.next()) {
         ("fencing", Some(file)) if file.starts_with(char::is_lowercase) => {
@@ -340,8 +339,8 @@ fn functions_are_short() {
     assert_none("functions that do more than one thing", &offenders);
 }
 
-/// The lines and lengths of functions that are too long. Relies on rustfmt: a body ends at the
-/// indentation of its `fn`.
+/// The line number and length of each function that is too long. Relies on rustfmt: a body ends at
+/// the indentation of its `fn`.
 fn long_functions(text: &str) -> Vec<(usize, usize)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut long = Vec::new();

@@ -44,7 +44,7 @@ pub(crate) struct Cluster {
     pub takeover: Option<VecDeque<takeover::TakeoverWork>>,
     /// The last time at which a chunk of a snapshot has arrived at any member.
     last_chunk: Option<Moment>,
-    /// The entries that leaders have sent or may lose, and that no member has applied yet.
+    /// Copies of leaders' entries that no member has applied yet, in case a damaged log loses them.
     pub sent_entries: BTreeMap<Position, Entry>,
 }
 
@@ -119,7 +119,7 @@ impl Cluster {
         used.next().unwrap_or(wanted)
     }
 
-    /// Whether a member other than `victim` has lost a log file, and has not saved its entries yet.
+    /// Whether a member other than `victim` has lost a log file, and has not repaired that yet.
     pub(crate) fn other_has_lost_log_file(&self, victim: usize) -> bool {
         self.iter().any(|slot| slot.number != victim && slot.disk.has_unrepaired_log_file())
     }
@@ -155,12 +155,12 @@ impl Cluster {
     pub(crate) fn set_rate(&mut self, member: usize, rate: u64, cx: &mut Context) {
         let now = cx.now();
         self.members[member].clock.set_rate(now, rate);
-        // The timers were set for the old rate, so the member needs a turn soon.
+        // The member's timers were set for the old clock rate. A new turn sets them again.
         self.wake_soon(member, cx);
     }
 
-    /// Checks R13 when the log says that member `id` has removed all others: the operator must have
-    /// forced it.
+    /// Checks R13 when the log says that member `id` has removed all others. That is allowed only
+    /// if the operator has forced a new cluster on this member.
     pub(crate) fn check_forced(&mut self, id: MemberId, cx: &mut Context) {
         let place = place_of(id).filter(|place| *place < self.members.len());
         match place {

@@ -27,10 +27,10 @@ pub mod transport;
 
 use transport::TransportMix;
 
-/// The members of a take-over, including all spares. No other run has as many.
+/// The number of members in a take-over run, spares included. No other run has as many.
 pub(crate) const TAKEOVER_PLACES: usize = 15;
 
-/// The purpose of a random generator. The generator depends on the seed and on this number only.
+/// The purpose of a random generator. Each generator depends only on the seed and its purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum RngPurpose {
@@ -86,7 +86,7 @@ impl RngPurpose {
     }
 }
 
-/// Seeds that differ by a multiple of this have the same settings and faults, but other delays.
+/// Seeds that differ by a multiple of this have the same settings and faults, but different delays.
 pub(crate) const VARIATION: u64 = 1_000_000_000_000;
 
 /// The frequency of faults. All numbers except `every` are relative weights.
@@ -137,11 +137,11 @@ pub struct WorkMix {
     pub users: bool,
     /// Whether clients use a lock.
     pub locks: bool,
-    /// Whether `net/wire` checks the requests first, which is so over HTTP/2.
+    /// Whether requests pass the parser of `net/wire` first, as they do over HTTP/2.
     pub parsed: bool,
-    /// The highest number of members.
+    /// The most members in the run, spares included.
     pub places: usize,
-    /// The simulated time before this run, in a restored cluster.
+    /// For a restored cluster: the simulated time that had passed before this run.
     pub time_before_run: Duration,
 }
 
@@ -149,7 +149,7 @@ pub struct WorkMix {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageMix {
     pub segment_bytes: u64,
-    /// Whether the first segments are smaller, as those of a real member with a large volume are.
+    /// Whether the log begins with smaller segments, as it does on a real member with a large volume.
     pub segments_grow: bool,
     pub chunk_bytes: usize,
     /// The bytes of older values that one checkpoint rewrites.
@@ -160,7 +160,7 @@ pub struct StorageMix {
     pub overwrites: Overwrites,
     /// The bytes that the log reserves on disks that need space to overwrite a block.
     pub reserve_bytes: u64,
-    /// The most bytes that one write of the log joins.
+    /// The most bytes of appends that the log joins into one batch.
     pub group_bytes: usize,
     /// The most bytes of values in the cache.
     pub cache_bytes: usize,
@@ -264,8 +264,8 @@ impl SeedConfig {
             work: WorkMix {
                 users,
                 locks: RngPurpose::Locks.rng(seed).chance(35),
-                // More clients make up for those that talk to missing members, and for the refusals
-                // that users get.
+                // Extra clients make up for requests that go to absent members, or that are refused
+                // for lack of permission.
                 clients: work.clients + spares + 2 * usize::from(users),
                 parsed: transport.is_some(),
                 places: members + spares,
@@ -294,7 +294,7 @@ impl SeedConfig {
     }
 
     /// Draws the limits that a real member derives from the size of its volume. In a quarter of the
-    /// seeds they shorten the log that is kept for followers.
+    /// seeds, these limits shorten the log that is kept for lagging followers.
     fn draw_volume(&mut self) {
         let mut rng = RngPurpose::Memory.rng(self.seed).fork(2);
         let (large, small) = (Some(1 << 30), Some(rng.between(20 << 10, 400 << 10)));
@@ -303,8 +303,8 @@ impl SeedConfig {
         self.limits.snapshot_log_bytes = self.limits.catchup_bytes.unwrap_or(1 << 20);
     }
 
-    /// The pool size for unsent messages, in the half of the seeds whose connections share memory.
-    /// With the smallest pool, a watch gets only messages that can be sent at once.
+    /// The size of the pool for unsent messages. `None` in the half of the seeds whose connections
+    /// share no memory. With a size of 0, a watch gets only messages that can be sent at once.
     pub(crate) fn unsent_pool_bytes(&self) -> Option<usize> {
         *pick(&mut RngPurpose::Memory.rng(self.seed).fork(1), &[None, None, Some(0), Some(8 << 10)])
     }
@@ -314,9 +314,9 @@ impl SeedConfig {
         RngPurpose::BadDisks.rng(self.seed).chance(50)
     }
 
-    /// In a quarter of the seeds, limits the memory for unsaved records to about forty entries,
-    /// fewer than a member may get when it catches up from the log. Writers then wait for
-    /// checkpoints, so checkpoints are set to need few disk operations.
+    /// In a quarter of the seeds, limits the memory for unsaved records to about forty entries. A
+    /// member that catches up from the log may receive more. Writers then wait for checkpoints, so
+    /// these seeds also get checkpoints that need few disk operations.
     fn draw_unsaved(&mut self, rng: &mut Rng) {
         if rng.chance(25) {
             self.limits.unsaved_bytes_max = 5 * self.work.value_bytes_max + 1_200;
@@ -410,9 +410,9 @@ fn draw_slices(rng: &mut Rng, limits: Limits) -> Limits {
     limits
 }
 
-/// Draws how a member applies entries. In most seeds, a delete or revocation of a few keys already
-/// takes several turns, and creates more events than are published. Three of four seeds log the
-/// remaining time of leases.
+/// Draws the limits for applying entries. In most seeds, deleting even a few keys (or revoking
+/// their lease) takes several turns, and creates too many events to publish with the new state. In
+/// three of four seeds, the log records the remaining time of leases.
 fn draw_apply(rng: &mut Rng, limits: Limits) -> Limits {
     let limits = Limits {
         garbage_bytes: *pick(rng, &[64 << 20, 8 << 10, 1, 1]),
@@ -471,8 +471,8 @@ fn draw_hash_checks(rng: &mut Rng) -> HashChecks {
 fn draw_readers(rng: &mut Rng) -> ReadersMix {
     let (piece_keys, longest) =
         (*pick(rng, &[1024, 16, 3, 1]), *pick(rng, &[0, 200, 5_000, 100_000]));
-    // The time for a piece is limited, so that a hash of all records is complete before its request
-    // times out, even if others wait before it.
+    // Caps the time for a piece, so that a hash of all records finishes before its request times
+    // out, even if other reads are queued before it.
     ReadersMix { piece_keys, piece_us_max: longest.min(50 * piece_keys as u64) }
 }
 

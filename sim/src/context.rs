@@ -36,7 +36,7 @@ pub(crate) struct Context {
     pub genesis: Vec<Member>,
     pub verifier: Verifier,
     pub counts: Counts,
-    /// Draws times and choices of the simulator itself.
+    /// The random generator for the simulator's own delays and choices.
     pub chance: Rng,
     now: Moment,
     phase: Phase,

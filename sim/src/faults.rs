@@ -41,7 +41,7 @@ pub(crate) struct Faults {
     schedule: Vec<Fault>,
     /// The faults that last at present, by their index in the schedule.
     active: BTreeMap<usize, Active>,
-    /// The older copy of a member's disk. Only one member has one at a time.
+    /// The older copy of a member's disk. At most one exists at a time.
     older_copy: Option<OlderCopy>,
     /// The fault [`FaultKind::FinalPowerCut`], if the run has it.
     final_power_cut: Option<Fault>,
@@ -67,7 +67,7 @@ struct Active {
     disk: bool,
     /// Whether the rate of the member's clock was changed.
     clock: bool,
-    /// What happens to the member during the snapshot that it needs after this fault.
+    /// What happens to the member while it receives the snapshot that this fault makes necessary.
     then: Option<Then>,
 }
 
@@ -96,8 +96,8 @@ impl Faults {
     fn trouble(&self, cluster: &Cluster, cx: &Context) -> Trouble {
         let mut started = cluster.iter().filter(|slot| slot.started && !slot.over);
         Trouble {
-            // A member that has its turn now has no `process` in its slot, so only `is_down` tells
-            // whether it runs.
+            // A member's `process` is taken out of its slot during its turn, so only `is_down`
+            // tells whether the member runs.
             crash: started.any(|slot| slot.is_down),
             partition: self.active.values().any(|active| !active.cuts.is_empty()),
             pause: cluster.iter().any(|slot| slot.paused_until > cx.now()),
@@ -185,7 +185,7 @@ impl FaultHandler<'_> {
     fn give_order(&mut self, order: MemberOrder) {
         let goal = match order {
             MemberOrder::Replace(target) => Goal::Replace(resolve(target, self.cluster)),
-            // The member may have the only good copy of something.
+            // During damage, the member to be removed may have the only good copy of some data.
             MemberOrder::Remove(_) if self.faults.has_damage() => return,
             MemberOrder::Remove(target) => Goal::Remove(resolve(target, self.cluster)),
             MemberOrder::Move(target) => Goal::Move(resolve(target, self.cluster)),
@@ -286,7 +286,7 @@ impl FaultHandler<'_> {
                 self.cluster.disconnect(*from, *to, self.cx);
             }
         }
-        // Queued messages already have their late arrival times, so closing the connections discards them.
+        // Queued messages would keep their late arrival times. Closing the connections discards them.
         for (from, to) in active.slow_links {
             self.cluster.network.link(from, to).set_quality(self.cx.config.peers.clone());
             self.cluster.disconnect(from, to, self.cx);
@@ -374,7 +374,7 @@ impl FaultHandler<'_> {
         }
     }
 
-    /// Cancels the faults that wait for their moment, and starts all members that can return.
+    /// Cancels the faults that wait for a trigger, and starts all members that can return.
     pub(crate) fn restore_members(&mut self) {
         let new: Vec<usize> =
             self.cx.model().members().keys().filter_map(|id| place_of(*id)).collect();

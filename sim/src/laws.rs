@@ -187,12 +187,12 @@ mod watch;
 
 pub use state_comparison::equals_model;
 
-/// Laws that compare commands with the requests or the clock of this run. They skip commands that a
-/// restored cluster has from its archive.
+/// Laws that compare commands with this run's requests or clock. In a restored cluster, they skip
+/// the commands that come from the archive.
 const OF_THIS_RUN: [&str; 2] = ["L10", "R8"];
 
-/// Laws that read a member's state, which they cannot do while the member is damaged. Its answers
-/// are still checked, and its state is checked again once it has healed.
+/// Laws that read a member's state, and so skip a damaged member. That member's answers are still
+/// checked, and its state is checked again once it has healed.
 const READ_STATES: [&str; 5] = ["R5", "R6", "A2", "A3", "L3"];
 
 /// Laws about what a member does without its peers. They skip a simulated etcd.
@@ -213,7 +213,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// An entry of the committed log, as the first member that applied it had it.
+/// An entry of the committed log, as read from the first member that applied it.
 #[derive(Clone, Debug)]
 pub struct Committed {
     pub at: Position,
@@ -256,7 +256,7 @@ impl Scene<'_> {
 
     /// The digest of the published state. It is kept, because A2 and R5 both use it.
     fn digest(&self, shown: &dyn View) -> Result<u32, String> {
-        // A member that joins after a take-over has switched to Holdfast's log begins with other founders.
+        // A member that joins after a take-over has other founders in its first state.
         if self.model.is_from_etcd() && shown.mark().applied.index.0 == 0 {
             return Ok(0);
         }
@@ -278,7 +278,7 @@ pub trait Terms {
     fn term_at(&self, index: Index) -> Option<Term>;
     /// The last entry that the checkpoint covers.
     fn checkpoint(&self) -> Index;
-    /// Its entries above the checkpoint, each with the CRC-32 of kind and data.
+    /// The log's entries after the checkpoint, each with the CRC-32 of its kind and data.
     fn entries(&self) -> Vec<(Position, u32)>;
 }
 
@@ -310,7 +310,7 @@ pub enum Seen<'a> {
     Damaged {
         member: usize,
     },
-    /// A fault may have destroyed the last good copy of something.
+    /// A fault may have destroyed the last good copy of some data.
     Ruined,
     /// A damaged member has all its data again.
     Healed {
@@ -324,7 +324,7 @@ pub enum Seen<'a> {
     /// A member writes a superblock, or gives a file its final name.
     DurabilityChecked {
         member: usize,
-        /// Whether all data that it refers to were durable. The error names data that were not.
+        /// Whether all data that the file refers to were durable. The error names the rest.
         finding: &'a Result<(), String>,
     },
     /// All other members are lost, and the operator forces this one to continue alone.
@@ -390,13 +390,13 @@ pub enum Seen<'a> {
         /// The term that the answer would have.
         term: Term,
     },
-    /// An edge waits for its next turn, after its member has got a new checkpoint.
+    /// An edge waits for its next turn, after its member has saved or installed a checkpoint.
     EdgeWaits {
         member: usize,
         edge: usize,
         /// The time of that turn, unless a client or the driver wakes the edge before.
         until: Moment,
-        /// The value files of the edge's state.
+        /// The value files that the state held by the edge refers to.
         kept: &'a [FileName],
         /// The value files of the member's newest state.
         used: &'a [FileName],
@@ -460,7 +460,6 @@ pub enum Seen<'a> {
         member: usize,
         /// Calls that wait for their last reply.
         calls: usize,
-        /// Open watch streams.
         watches: usize,
         /// Open connections, or 0 if the member has not been told to end them.
         connections: usize,
@@ -496,12 +495,12 @@ pub trait Checker {
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String>;
 }
 
-/// Returns `id` as a static string, if the table of this module has such a law.
+/// Returns `id` as a static string, if the table in this module's doc comment lists that law.
 pub fn law_named(id: &str) -> Option<&'static str> {
     Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
 }
 
-/// A cell of a law's row in the table of this module. Column 0 follows the id.
+/// A cell from a law's row in this module's doc comment. Column 0 is the one after the id.
 fn cell(id: &str, column: usize) -> &'static str {
     let row =
         |line: &'static str| line.strip_prefix("//! | ")?.strip_prefix(id)?.strip_prefix(" | ");
@@ -631,8 +630,8 @@ impl Checkers {
         self.all.iter().map(|(checker, compared)| (checker.id(), *compared)).collect()
     }
 
-    /// Shows an event to every checker. `is_past` marks an event from before this run: a restored
-    /// cluster does not know its time or its request.
+    /// Shows an event to every checker. `is_past` marks an event from before a restore, whose time
+    /// and client request this run does not know.
     ///
     /// # Errors
     /// The first violation.

@@ -66,7 +66,7 @@ impl Simulator {
         let is_wanted = |number| wanted.as_ref().is_none_or(|wanted| wanted.contains(&number));
         let mutants = Mutex::new(self.mutants().iter().filter(|mutant| is_wanted(mutant.number)));
         let survivors = Mutex::new(Vec::new());
-        // Many bugs are caught at the same seed, which needs only one run without a bug.
+        // Many bugs are caught at the same seed. Each such seed is run without a bug only once.
         let run_without = Mutex::new(BTreeSet::new());
         let next = || mutants.lock().expect("nothing panics here").next();
         let hunt = || {
@@ -94,8 +94,8 @@ impl Simulator {
 }
 
 impl Mutant {
-    /// Searches the first seed that catches the bug, among `most` seeds from `from` on. If `from`
-    /// does not catch it, two threads search.
+    /// Finds the first seed that catches the bug, among `most` seeds starting at `from`. If `from`
+    /// itself does not catch it, two threads search the rest.
     pub fn hunt(&self, from: u64, most: u64) -> Option<Report> {
         self.hunt_in(&Simulator::EVENTS, from, most)
     }
@@ -104,9 +104,9 @@ impl Mutant {
         self.search(world, most, |nth| from + nth)
     }
 
-    /// Searches a seed that catches the bug, beginning with [`Mutant::near`]. A change of the product
-    /// changes all runs, but the settings and faults of that seed still suit the bug. So two of three
-    /// attempts only vary its delays.
+    /// Finds a seed that catches the bug, starting at [`Mutant::near`]. Any change to Holdfast
+    /// changes all runs, but that seed's settings and faults still suit the bug. So two in three
+    /// attempts keep them, and vary only the delays.
     pub fn hunt_near(&self) -> Option<Report> {
         self.hunt_near_in(&Simulator::EVENTS)
     }

@@ -21,7 +21,7 @@ use crate::hardware::clock::Moment;
 use crate::laws::verifier::Verifier;
 use crate::laws::{Violation, statement, title};
 
-/// The most requests that the report of a violation shows beside the one that has broken the law.
+/// The most related requests that a violation's report shows, besides the one that broke the law.
 const RELATED_MAX: usize = 3;
 
 /// The text of a request shows at most this many bytes of a value, and this many pairs of an answer.
@@ -30,7 +30,7 @@ const PAIRS_MAX: usize = 3;
 
 thread_local!(static WANTED: RefCell<Option<PageWanted>> = const { RefCell::new(None) });
 
-/// Receives the HTML page of a seed.
+/// A slot that receives the HTML page of a seed.
 #[derive(Clone, Default)]
 pub struct PageWanted(Arc<Mutex<Option<Page>>>);
 
@@ -169,7 +169,7 @@ fn asked(query: &Query) -> String {
     }
 }
 
-/// The content of an answer. It is empty, or ends with a separator.
+/// Describes the content of an answer. The text is empty, or ends with a separator.
 fn found(body: &AnswerBody) -> String {
     match body {
         AnswerBody::Range(range) => {
@@ -185,12 +185,12 @@ fn found(body: &AnswerBody) -> String {
     }
 }
 
-/// Leaves control characters alone, because the HTML page escapes them.
+/// Converts a key to text. Control characters stay, because the HTML page escapes them.
 fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
-/// A simulated value begins with a unique text, and random bytes follow.
+/// Shows the start of a value. Simulated values are a unique text followed by random bytes.
 fn value(value: &[u8]) -> String {
     let is_text = |byte: &&u8| byte.is_ascii_graphic();
     let text = value.iter().take(VALUE_BYTES_MAX).take_while(is_text);

@@ -49,9 +49,9 @@ struct CommandLine {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum WorldName {
-    /// One queue of events around the shipped driver and edges. It is the faster world.
+    /// An event loop around the real driver and edges. This is the faster world.
     Events,
-    /// Whole members, from their command lines on, as tasks of madsim.
+    /// Whole members, started from their command lines, as madsim tasks.
     Madsim,
 }
 
@@ -60,7 +60,7 @@ enum WorldName {
 enum Action {
     /// Runs many seeds, and prints each failure and the totals.
     Run {
-        /// The seeds from A up to B, without B.
+        /// The seeds from A up to B, excluding B.
         #[arg(long, value_name = "A..B", default_value = "0..1000", value_parser = seed_range)]
         seeds: Range<u64>,
         /// The number of seeds that run at the same time.
@@ -155,7 +155,7 @@ fn bug_number(text: &str) -> Result<u16, &'static str> {
     text.parse().map_err(|_| "expected a number")
 }
 
-/// Carries out the command line of this process, which is the program of `world`.
+/// Runs this process's command line. `world` is the simulator that is built into this program.
 pub fn main(world: &Simulator) -> ExitCode {
     let CommandLine { world: wanted, out, action } = CommandLine::parse();
     let done = match wanted {
@@ -275,8 +275,8 @@ fn plant(mutant: u16) {
 #[cfg(not(feature = "mutants"))]
 fn plant(_mutant: u16) {}
 
-/// Prints for each bug the number of seeds until its checker catches it, the other laws that it
-/// breaks at the last of these seeds, and that seed.
+/// Prints a row for each bug: how many seeds its checker needs to catch it, the seed that does, and
+/// the other laws that the bug breaks at that seed.
 #[cfg(feature = "mutants")]
 fn matrix(world: &Simulator, wanted: u16, most: Option<u64>) -> Result<ExitCode, String> {
     use crate::mutants::{SEEDS_MAX, SEEDS_MOST};
@@ -352,7 +352,7 @@ fn write_page(world: &Simulator, seed: &Seed, out: &Path) -> Result<(), String> 
 /// A replay prints this before the id of the broken law.
 const VIOLATION: &str = "violation of ";
 
-/// The law that a replay in a child process breaks. A panic counts as a law.
+/// Replays a seed in a child process, and returns the broken law, or `panic` for a panic.
 fn broken(seed: &Seed, mask: &Mask) -> Option<String> {
     let program = std::env::current_exe().expect("the running program has a path");
     let output = Command::new(program).args(seed.replay_arguments(mask)).arg("--no-page").output();
@@ -377,7 +377,7 @@ fn shrink(world: &Simulator, seed: &Seed, out: &Path) -> Result<ExitCode, String
         println!("  {fault}");
     }
     println!("{}", seed.replay_command(world, &shrunk));
-    // The HTML page needs a replay in this process, which a panic could end.
+    // Writing the HTML page needs a replay in this process, and a panic could end the process.
     if law != "panic" {
         write_page(world, &Seed { mask: Some(shrunk), ..*seed }, out)?;
     }
@@ -388,8 +388,8 @@ fn open_ledger(path: &Path) -> io::Result<File> {
     File::options().append(true).create(true).open(path)
 }
 
-/// Writes a row of totals to a file. The ledger has only one total, so there the row replaces the
-/// rows of the last table. Any other file gets the row at its end.
+/// Writes a row of totals to a file. In the ledger, which has only one total, the row replaces the
+/// rows of the last table. To any other file, the row is appended.
 fn write_ledger(path: &Path, row: &str) -> io::Result<()> {
     let mut file = open_ledger(path)?;
     let text = if path.is_file() { fs::read_to_string(path)? } else { String::new() };
@@ -399,8 +399,8 @@ fn write_ledger(path: &Path, row: &str) -> io::Result<()> {
     writeln!(file, "{row}")
 }
 
-/// The heading by which the ledger is known.
+/// A file with this heading is the ledger.
 const TOTAL_HEADING: &str = "\n## Total\n";
 
-/// The end of the line between the head of a table and its rows.
+/// The end of the separator line below the head of a Markdown table.
 const TABLE_RULE: &str = "---|\n";

@@ -8,7 +8,7 @@ use crate::world::{RunOptions, run_with};
 /// One of the two simulators ("worlds"): the event loop, or madsim.
 pub struct Simulator {
     pub is_madsim: bool,
-    /// Runs a seed in a new thread, which first calls the second argument.
+    /// Runs a seed in a new thread. That thread calls the given function first.
     pub run: fn(RunOptions, &(dyn Fn() + Sync)) -> Report,
     /// Describes the faults of a seed, in the order of their numbers.
     pub faults: fn(u64) -> Vec<String>,

@@ -41,7 +41,7 @@ pub(crate) struct Traffic {
     /// The links of clients that call the edges directly.
     links: ClientLinks,
     connections: Connections,
-    /// The number of requests that went through the log and whose clients have got the result.
+    /// The number of answered requests that went through the log.
     writes_answered: u64,
 }
 

@@ -78,7 +78,7 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
         let thread = seed.stack_size(16 << 20).spawn_scoped(scope, || {
             prepare();
             let world = World::new(options.clone());
-            // The main run cannot break these laws.
+            // Only the scripted runs can break these laws. The main run cannot.
             let mut scripted = two_histories::LAWS
                 .iter()
                 .chain(&replacement::LAWS)
@@ -248,7 +248,7 @@ impl World {
 
     fn enter(&mut self, phase: Phase) {
         if phase == Phase::Settle && self.faults.is_ruined() {
-            // The remaining checks need a cluster that recovers.
+            // The other final checks are skipped, because they need a cluster that recovers.
             self.search_registers();
             return self.cx.set_phase(Phase::Over);
         }
@@ -297,8 +297,8 @@ impl World {
         self.cx.after(HEAL, Event::Phase(Phase::Settle));
     }
 
-    /// Whether the run has not tested enough yet: faults have blocked the clients for long, or the final
-    /// power cut is still to come, or was only a short time ago.
+    /// Whether the run has not tested enough yet. That is so if faults have blocked the clients for
+    /// long, or if the final power cut is pending or has only just happened.
     fn needs_more_requests(&self) -> bool {
         let few = (self.cx.history().completed() as u64) < OPERATIONS_MIN;
         let is_healing = self.faults.due_power_cut(&self.cx).is_some()

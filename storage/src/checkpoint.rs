@@ -51,7 +51,7 @@ pub(crate) struct Written {
     pub(crate) value_files: Arc<Vec<Arc<Sealed>>>,
     /// The files that only this checkpoint refers to.
     pub(crate) made: Vec<DataFile>,
-    /// The end of the records that were only in memory.
+    /// Marks the end of the in-memory records that this checkpoint has written.
     pub(crate) run: SealedRun,
     /// The checkpoint may have reclaimed old revisions below this one.
     pub(crate) floor: RevSub,
@@ -61,12 +61,12 @@ pub(crate) struct CheckpointInput {
     pub(crate) meta: SnapshotMeta,
     pub(crate) cluster: ClusterId,
     pub(crate) state: Snapshot,
-    /// The ids of the new value file, the rewritten one, the file of the index and the manifest.
+    /// The ids of four files: the new value file, the rewritten one, the index file and the manifest.
     pub(crate) ids: [u64; 4],
-    /// The files of an earlier key tree, and the changes since. `None` if all pages are written.
+    /// The files of an earlier key tree, and the changes since. `None` if the whole tree must be written.
     pub(crate) earlier: Option<(IndexFiles, Changes)>,
     pub(crate) reclaim: Reclaim,
-    /// A damaged value file that is rewritten with its repaired blocks. No merge happens then.
+    /// A damaged value file to rewrite with its repaired blocks. If it is set, no files are merged.
     pub(crate) damaged: Option<Arc<Sealed>>,
     /// The most bytes of old records that may be rewritten.
     pub(crate) rewrite_bytes: u64,
@@ -76,7 +76,7 @@ pub(crate) struct CheckpointInput {
 }
 
 impl CheckpointInput {
-    /// The input for the first state of a member. The member does not know its peers yet.
+    /// The input for a member's first checkpoint, when the member does not know its peers yet.
     pub(crate) fn first(
         meta: SnapshotMeta,
         cluster: ClusterId,
@@ -238,7 +238,7 @@ impl State {
         output.write(parts, self.finished)
     }
 
-    /// Computes a piece. It is empty if many records were read and few of them are readable.
+    /// Encodes the next piece of the file. It may be empty if most of the records read are reclaimed.
     fn piece(&mut self) -> Result<Buffer, Fault> {
         // The last block of values may extend beyond the piece.
         let Sizes { piece_bytes, value_block_bytes, .. } = self.sizes();
@@ -277,7 +277,7 @@ impl State {
             Phase::Weigh(Box::new(ReclaimSearch::new(&self.input.state, bytes_max, self.sizes())));
     }
 
-    /// Takes the value files that are to be merged out of the list, if there are any.
+    /// Chooses the value files to merge, if any, and moves them from `value_files` into a rewrite.
     fn plan_merge(&mut self) {
         let CheckpointInput { state, ids, rewrite_bytes, formats, sizes, damaged, .. } =
             &self.input;
@@ -299,7 +299,7 @@ impl State {
         self.rewriting = Some(Box::new(rewriting));
     }
 
-    /// Ends the phase and begins the next one. Returns the checkpoint after the last phase.
+    /// Ends the phase and begins the next one. After the last phase, returns the finished checkpoint.
     fn end_phase(&mut self) -> Option<Box<Written>> {
         let [_, rewritten_id, index_id, _] = self.input.ids;
         let written =

@@ -57,7 +57,7 @@ impl Kind {
         FileName::new(FOLDER, &format!("{id:016x}.{}", self.suffix()))
     }
 
-    /// Kind and id of a name without its folder, if it is one that this program makes.
+    /// Parses a file name without its folder into kind and id. `None` for a foreign name.
     pub(crate) fn parse(name: &str) -> Option<(Kind, u64)> {
         let (id, suffix) = name.split_once('.')?;
         let kind = Kind::ALL.into_iter().find(|kind| kind.suffix() == suffix)?;
@@ -66,7 +66,7 @@ impl Kind {
     }
 }
 
-/// A sealed file. Each of its readers holds this object.
+/// A complete, immutable file. Each reader holds a reference to this, which keeps the file on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DataFile {
     pub(crate) name: FileName,
@@ -92,7 +92,7 @@ pub(crate) struct DataFiles {
 }
 
 impl DataFiles {
-    /// Draws names from `rng`, never one of the ids in `taken`.
+    /// New ids are drawn from `rng`, and are never in `taken`.
     pub(crate) fn new(rng: Rng, taken: BTreeSet<u64>) -> DataFiles {
         DataFiles { rng, taken, released: Vec::new() }
     }
@@ -113,7 +113,7 @@ impl DataFiles {
         self.released.retain(|doomed| **doomed != *file);
     }
 
-    /// The files that only readers still use.
+    /// The files that the durable state no longer uses, but that readers may still hold.
     pub(crate) fn released(&self) -> &[Arc<DataFile>] {
         &self.released
     }
@@ -123,7 +123,7 @@ impl DataFiles {
         self.released.push(file);
     }
 
-    /// The operations that remove the unused files without readers.
+    /// Returns the operations that remove the released files that no reader holds.
     pub(crate) fn sweep(&mut self) -> Vec<DiskOp> {
         let (free, held): (Vec<_>, Vec<_>) =
             self.released.drain(..).partition(|file| Arc::strong_count(file) == 1);

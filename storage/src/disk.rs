@@ -69,7 +69,7 @@ pub use uring::Uring;
 /// The unit of alignment of everything this crate writes, in bytes.
 pub const BLOCK: usize = 4096;
 
-/// A file of the member, by its path below the member's directory.
+/// The path of one of the member's files, relative to the member's directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileName(pub Arc<str>);
 
@@ -82,7 +82,7 @@ impl FileName {
         self.0.split_once('/').map_or("", |(folder, _)| folder)
     }
 
-    /// The part after the folder.
+    /// The file name without its folder.
     pub fn name(&self) -> &str {
         self.0.split_once('/').map_or(&self.0, |(_, name)| name)
     }
@@ -104,13 +104,13 @@ pub enum DiskOp {
         /// Its length, a multiple of [`BLOCK`].
         len: u64,
     },
-    /// Writes all parts, in any order. With `sync`, these parts are durable at the completion. Some
-    /// queues do not sync the parts of earlier operations. Offset and length of each part are
-    /// multiples of [`BLOCK`]. A part beyond the end makes the file longer.
+    /// Writes all parts, in any order. With `sync`, these parts are durable at the completion, but
+    /// parts of earlier operations may not be. Offset and length of each part are multiples of
+    /// [`BLOCK`]. A part beyond the end makes the file longer.
     Write {
         /// The file must exist.
         file: FileName,
-        /// Offsets and bytes.
+        /// The offset and the bytes of each part.
         parts: Vec<(u64, Buffer)>,
         /// Whether to sync before the completion.
         sync: bool,
@@ -130,11 +130,10 @@ pub enum DiskOp {
         /// The number of bytes. A shorter file is an error of kind `UnexpectedEof`.
         len: usize,
     },
-    /// Computes an operation on the thread that performs it, and then performs it. For operations
-    /// whose bytes take long to compute.
+    /// Runs a job on the disk's thread, and performs the operation that the job returns. For
+    /// operations whose bytes take long to compute.
     Compute(Job),
-    /// Does nothing. A [`Job`] returns it if its work needs no operation, with the result of that
-    /// work.
+    /// Does nothing, and completes with this result. A [`Job`] returns it if no disk operation is needed.
     Finished(io::Result<()>),
 }
 
@@ -161,7 +160,7 @@ impl DiskOp {
     }
 }
 
-/// Computes an operation on the thread that performs it.
+/// A function that runs on the disk's thread, and returns the operation to perform.
 pub struct Job(Box<dyn FnOnce() -> DiskOp + Send>);
 
 impl Job {
@@ -237,11 +236,11 @@ pub trait Disk: Send + Sync {
         self.read(file, offset, into)
     }
 
-    /// Tells the disk that these bytes will be read soon. A disk that can read many places at a time
-    /// begins at once, and does not wait.
+    /// Advises the disk that these bytes will be read soon. A disk with parallel reads starts
+    /// reading them at once. Does not block.
     fn expect_read(&self, _file: &FileName, _offset: u64, _len: usize) {}
 
-    /// Tells the disk that a reader of the whole file has passed these bytes, so the system need not
+    /// Advises the disk that a sequential reader is done with these bytes, so the system need not
     /// cache them.
     #[doc(hidden)]
     fn expect_no_read(&self, _file: &FileName, _part: std::ops::Range<u64>) {}
@@ -267,8 +266,8 @@ pub trait Disk: Send + Sync {
         false
     }
 
-    /// Returns a message if the path of one of the disk's folders no longer leads to the open folder. The
-    /// next start would then miss what is written meanwhile. Makes system calls, and may block.
+    /// Returns a message if a folder's path no longer leads to the folder that is open. The next
+    /// start would then not find the data written meanwhile. Makes system calls, and may block.
     #[doc(hidden)]
     fn misplacement(&self) -> Option<String> {
         None
@@ -321,13 +320,13 @@ pub fn shows_damage(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(STRUCTURE_NEEDS_CLEANING)
 }
 
-/// The cause of a failed read. It has the kind `damage` if the error [shows damage](shows_damage).
+/// Turns a read error into a cause. Its kind is `damage` if the error [shows damage](shows_damage).
 pub(crate) fn unreadable(error: &io::Error, damage: FaultKind) -> Cause {
     if shows_damage(error) { damage } else { FaultKind::Disk(SystemError::of(error)) }
         .because(error)
 }
 
-/// Whether the error of a write shows a disk that fails, or that may not be written any more.
+/// Whether a write error shows that the disk is failing, or no longer allows writes.
 pub(crate) fn is_failing(error: &io::Error) -> bool {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     error.raw_os_error().is_some()
@@ -346,7 +345,7 @@ pub(crate) fn read_what_is_left(disk: &dyn Disk, file: &FileName, bytes: &mut [u
     }
 }
 
-/// Replaces the content of a file atomically. An error includes the name of the temporary file.
+/// Replaces the content of a file atomically. An error names the temporary file.
 pub(crate) fn replace_file(
     disk: &dyn Disk,
     to: FileName,
@@ -371,6 +370,6 @@ pub trait DiskQueue {
     /// operation at once.
     fn kick(&self) {}
 
-    /// Adds the completions since the last call.
+    /// Appends to `into` the completions that have arrived since the last call.
     fn reap(&self, into: &mut Vec<Completion>);
 }

@@ -90,10 +90,9 @@ pub struct EngineOptions {
     /// The largest piece of a snapshot that is sent to another member, in bytes; rounded down to
     /// whole disk blocks.
     pub chunk_bytes: usize,
-    /// The most bytes of old values that one checkpoint rewrites, to free the space of unreadable
-    /// records beside them, or to merge small files. A single file may have more, up to 256 MiB.
+    /// The most bytes of old values that one checkpoint rewrites, either to reclaim space or to
+    /// merge small files. A single file of up to 256 MiB may exceed this limit.
     pub rewrite_bytes: u64,
-    /// Sizes of the steps of background work.
     pub sizes: Sizes,
     /// Seed of the random names of new files.
     pub seed: u64,
@@ -123,15 +122,15 @@ pub struct Engine {
     formats: Formats,
     /// How many further checkpoints skip merging small files, because a merge may have failed.
     merges_skipped: u32,
-    /// The writes that the disk has failed since the last durable superblock.
+    /// The number of failed disk writes since the last durable superblock.
     failed_writes: u32,
-    /// A write of a checkpoint has failed, and no event has reported that yet. The write of an
-    /// abandoned checkpoint can complete in any phase of the engine.
+    /// Whether a checkpoint write has failed without an event reporting it yet. This is not part of
+    /// the phase, because a write of an abandoned checkpoint can complete in any phase.
     has_unreported_failure: bool,
     sizes: Sizes,
     phase: Phase,
-    /// Files of other states that a power cut may still bring back. They are removed when a later
-    /// superblock is durable.
+    /// The files of other states that may still become the current one after a power cut. They are
+    /// removed when a later superblock is durable.
     retained_files: Vec<Arc<DataFile>>,
     files: DataFiles,
     operations: OperationQueue,
@@ -153,7 +152,7 @@ struct Durable {
     pair: Pair,
     manifest: Arc<DataFile>,
     index: IndexFiles,
-    /// The files of `index`, in its order.
+    /// The files that `index` lists, in the same order.
     index_files: Vec<Arc<DataFile>>,
     value_files: Arc<Vec<Arc<Sealed>>>,
 }
@@ -211,7 +210,6 @@ impl Engine {
         self.published.clone()
     }
 
-    /// The last durable checkpoint.
     pub fn checkpoint(&self) -> (SnapshotMeta, Mark) {
         (self.durable.superblock.meta.clone(), self.durable.superblock.mark)
     }
@@ -221,9 +219,9 @@ impl Engine {
         self.durable.formats()
     }
 
-    /// Sets the formats that later checkpoints may write. An engine begins with those of the state
-    /// that it has opened. With [`Formats::First`], each checkpoint that merges small files
-    /// rewrites some compressed ones instead, until none is left.
+    /// Sets the formats that later checkpoints may write. The default is the formats of the opened
+    /// state. With [`Formats::First`], checkpoints that would merge small files convert compressed
+    /// files instead, until none is left.
     pub fn set_formats(&mut self, formats: Formats) {
         self.formats = formats;
     }
@@ -241,8 +239,8 @@ impl Engine {
         self.durable.superblock.birth
     }
 
-    /// Takes the messages that wait for other members. [`Engine::ship`], [`Engine::transfer`] and
-    /// [`Engine::tick`] take them, too. Call this after [`Engine::completed`].
+    /// Moves the queued messages for other members into `out`. [`Engine::ship`], [`Engine::transfer`] and
+    /// [`Engine::tick`] do that, too. Call this after [`Engine::completed`].
     pub fn outgoing(&mut self, out: &mut Vec<(MemberId, Transfer)>) {
         out.append(&mut self.outbox);
     }
@@ -288,7 +286,7 @@ impl Engine {
     }
 
     /// Counts a failed write of a checkpoint or transfer, which is then retried with new files. Reports a
-    /// disk that keeps failing, because without checkpoints the member could soon apply nothing.
+    /// disk that keeps failing: without checkpoints, the member would soon have to stop applying entries.
     fn count_failure(&mut self, step: Option<Purpose>, error: &io::Error) {
         match step {
             Some(Purpose::Checkpoint(_)) => self.has_unreported_failure = true,
@@ -328,7 +326,7 @@ impl Engine {
         self.fault.get_or_init(|| fault);
     }
 
-    /// Remembers the first fault of a read that no repair can help with.
+    /// Passes `result` on. Records the engine's first read fault that is not repairable damage.
     fn noted<T>(&self, result: Result<T, Fault>) -> Result<T, Fault> {
         result.inspect_err(|fault| {
             if !fault.is_damage() {

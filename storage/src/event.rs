@@ -7,11 +7,10 @@ use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Fault, Mark};
 
-/// An event that the engine reports when a disk operation has completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineEvent {
     Checkpointed {
-        /// The last entry it includes.
+        /// The last entry that the checkpoint includes.
         at: Position,
     },
     /// A checkpoint was abandoned. The state before it is still the durable one. Try again later.
@@ -40,12 +39,12 @@ pub enum EngineEvent {
     Staged {
         from: MemberId,
         term: Term,
-        /// The log position and the members that it contains.
+        /// The snapshot's log position and members.
         meta: SnapshotMeta,
     },
     /// The staged snapshot is now this engine's state, and durable.
     Installed {
-        /// The log position and the members that it contains.
+        /// The snapshot's log position and members.
         meta: SnapshotMeta,
         /// The position and the revisions of the state.
         mark: Mark,
@@ -53,7 +52,7 @@ pub enum EngineEvent {
     /// The transfer of a snapshot to another member has ended.
     Shipped {
         to: MemberId,
-        /// Whether the receiver has all of it.
+        /// Whether the receiver has the whole snapshot.
         complete: bool,
     },
     /// It is unknown which state is on the disk. The member must stop.

@@ -13,7 +13,7 @@
 
 mod old_paths;
 
-// What the tests of all crates share.
+// Helpers for the tests of all crates.
 #[cfg(feature = "test-aids")]
 pub mod test_aids;
 

@@ -9,7 +9,7 @@
 pub(crate) use holdfast_core::support::varint::put_varint;
 use holdfast_core::support::varint::take_varint;
 
-/// A cursor over bytes that may be invalid.
+/// A cursor over untrusted bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],

@@ -60,7 +60,7 @@ pub struct Damage {
 pub(crate) struct Repairs {
     fetcher: Fetcher,
     scrubber: Scrubber,
-    /// The damaged files of the durable state that are no value files, and the places in them.
+    /// The damaged files of the durable state other than value files, each with the place of its damage.
     files: BTreeMap<FileName, String>,
     outcomes: Receiver<Outcome>,
     work: Work,
@@ -76,7 +76,7 @@ pub struct RepairOutput {
     /// Damage that was found or repaired, for the operator.
     pub facts: Vec<Fact>,
     pub messages: Vec<(MemberId, Repair)>,
-    /// Whether values that could not be read can be read now.
+    /// Whether previously unreadable values have become readable.
     pub has_mended: bool,
     /// Whether a checkpoint would replace damaged files.
     pub wants_checkpoint: bool,
@@ -89,7 +89,6 @@ pub(crate) struct Work {
     results: Sender<Outcome>,
 }
 
-/// The result of a disk operation.
 enum Outcome {
     Answered(MemberId, u64, RecordsAnswer),
     Reread(u64, Reread),
@@ -103,7 +102,7 @@ enum Outcome {
 pub(crate) struct Context<'a> {
     /// The published state. It has no keys if the state is lost.
     pub(crate) state: &'a Snapshot,
-    /// The values that peers can get, and the mark of their state.
+    /// The values that peers may fetch, and the position and revisions of their state.
     pub(crate) served: (&'a Values, Mark),
     pub(crate) files: &'a [StateFile],
     pub(crate) superblock: (&'a Superblock, Pair),
@@ -114,7 +113,7 @@ impl Work {
     fn run(&mut self, job: impl FnOnce() -> Outcome + Send + 'static) {
         let results = self.results.clone();
         self.jobs.push(DiskOp::Compute(Job::new(move || {
-            // Nobody takes the result if the engine is gone.
+            // The send fails only if the engine is gone.
             drop(results.send(job()));
             DiskOp::Finished(Ok(()))
         })));
@@ -130,7 +129,7 @@ impl Work {
 }
 
 impl Repairs {
-    /// Request ids are drawn from `numbers`, so that they differ from those of other runs.
+    /// Request ids are drawn from `numbers`, so that they differ from those before a restart.
     pub(crate) fn new(numbers: Rng) -> Repairs {
         let (results, outcomes) = channel();
         Repairs {
@@ -189,8 +188,7 @@ impl Repairs {
         self.is_due = true;
     }
 
-    /// Lets the scrubber read `bytes` bytes. Returns the total that its pass has read, if the pass
-    /// is over.
+    /// Lets the scrubber read `bytes` bytes. Once its pass is over, returns the total bytes of the pass.
     pub(crate) fn allow_scrub(&mut self, bytes: u64) -> Option<u64> {
         self.is_due = true;
         self.scrubber.allow(bytes)
@@ -216,7 +214,7 @@ impl Repairs {
         let places = self.fetcher.damage().places;
         self.fetcher.advance(context, &mut self.work);
         if self.fetcher.damage().places < places {
-            // A checkpoint has replaced a file, so the next file need not wait.
+            // A checkpoint has replaced a damaged file, so reset the backoff for the next one.
             self.checkpoint_pause = (0, 1);
         }
         self.scrubber.advance(self.fetcher.files_to_examine(), context, &mut self.work);
@@ -243,7 +241,8 @@ impl Repairs {
                 self.fetcher.searched(search, &result, &mut self.work)
             }
             Outcome::Scrubbed(reading) => self.scrubber.read(reading),
-            // A later superblock may have been written over the copies while they were read.
+            // Ignore a fault for an older superblock: a newer one may have overwritten it during
+            // the read.
             Outcome::Superblock(sequence, fault) => {
                 if let Some(fault) = fault.filter(|_| sequence == context.superblock.0.sequence) {
                     self.note_file(Superblock::file(), fault);
@@ -252,7 +251,7 @@ impl Repairs {
         }
     }
 
-    /// Notes a damaged file that is no value file.
+    /// Records damage in a file other than a value file.
     pub(crate) fn note_file(&mut self, file: FileName, fault: Fault) {
         if let std::collections::btree_map::Entry::Vacant(unknown) = self.files.entry(file) {
             unknown.insert(fault.place.clone());
@@ -261,7 +260,7 @@ impl Repairs {
         }
     }
 
-    /// Whether a file that is no value file is damaged.
+    /// Whether `file` is known to be damaged. This does not cover value files.
     pub(crate) fn is_damaged(&self, file: &FileName) -> bool {
         self.files.contains_key(file)
     }

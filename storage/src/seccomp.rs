@@ -22,7 +22,8 @@ use std::ffi::{c_int, c_long, c_void};
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io, mem, ptr};
 
-/// The optional calls for which no seccomp filter kills the process. The kernel may still refuse them.
+/// The optional system calls that no seccomp filter kills the process for. The kernel may still
+/// refuse them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Survivable {
     /// `setpriority`
@@ -31,7 +32,8 @@ pub struct Survivable {
     pub io_uring: bool,
 }
 
-/// The calls that the current thread survives. The first use is cheapest while the process is small.
+/// Finds out which calls the current thread survives. The first use forks, so it is cheapest while
+/// the process is small.
 pub fn survivable() -> Survivable {
     static KNOWN: Mutex<Option<(Option<String>, Survivable)>> = Mutex::new(None);
     let filters = filters();
@@ -55,8 +57,8 @@ pub fn lower_priority(nice: i32) {
     }
 }
 
-/// The lines with the thread's seccomp mode and its number of filters. `None` without `/proc`, or
-/// without a free descriptor.
+/// The lines of `/proc` with the thread's seccomp mode and its number of filters. `None` without
+/// `/proc`, or without a free descriptor.
 fn filters() -> Option<String> {
     let status = fs::read("/proc/thread-self/status").ok()?;
     let status = String::from_utf8_lossy(&status);
@@ -85,7 +87,7 @@ fn survives(mut calls: fn()) -> bool {
     let child = unsafe {
         let (mut all, mut before) = (mem::zeroed(), mem::zeroed());
         libc::sigfillset(&raw mut all);
-        // The child inherits the mask. The kernel also kills it for a blocked SIGSYS.
+        // The child inherits this mask. A seccomp filter still kills it, although SIGSYS is blocked.
         libc::pthread_sigmask(libc::SIG_SETMASK, &raw const all, &raw mut before);
         // The flags name no exit signal, so the child sends no SIGCHLD (law 2).
         let child = libc::clone(run_child, top, libc::CLONE_FILES, (&raw mut calls).cast());

@@ -14,9 +14,9 @@ use crate::values::block::{BLOCK_BYTES_MAX, BLOCK_HEADER};
 pub struct Sizes {
     /// Bytes that are written or read at a time: a multiple of the disk's block.
     pub piece_bytes: usize,
-    /// Pieces in one write operation of a checkpoint, 1 to 64. The disk writes them one by one.
-    /// With one piece in an operation, the disk would wait for a busy driver to submit the next
-    /// one: checkpoints fell behind from 40 MB per second on.
+    /// The number of pieces in one write operation of a checkpoint, 1 to 64. With only one, the
+    /// disk would wait for a busy driver to submit each piece: checkpoints then fell behind at 40
+    /// MB per second and above.
     pub order_pieces: usize,
     /// A block of values is closed before it would exceed this size; at most 16 KiB.
     pub value_block_bytes: usize,
@@ -24,9 +24,9 @@ pub struct Sizes {
     pub step_items: usize,
     /// The bytes of records that one step of the search for readable records reads.
     pub step_bytes: usize,
-    /// The size that the change files of a key index may reach, in percent of its pages. Beyond it a
-    /// checkpoint writes all pages. With 12, a change is written about nine times over the long
-    /// run, and a start takes about a third longer at most.
+    /// The largest total size of a key index's change files, in percent of its pages. Beyond it, a
+    /// checkpoint writes all pages. At 12, the long-run write amplification is about nine, and a
+    /// start takes at most about a third longer.
     pub changes_percent: u64,
     /// The fewest cache misses before the engine warms the cache in the background. A start also
     /// reads the files ahead if they have at least this many blocks.

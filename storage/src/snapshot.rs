@@ -21,8 +21,7 @@ use crate::tree::Root;
 use crate::tree::row::{self, KEYS, TreeKey};
 use crate::values::{Reach, Use, Values};
 
-/// An immutable state of the store. Clones share it. The pages and files that it reads stay as long
-/// as a clone exists.
+/// An immutable state of the store. Clones share it. Its pages and files stay as long as a clone exists.
 #[derive(Clone)]
 pub struct Snapshot(Arc<Inner>);
 
@@ -48,13 +47,13 @@ impl Snapshot {
         self.0.root.stats().bytes
     }
 
-    /// About the bytes of memory of the records that are in no value file yet.
+    /// The approximate memory, in bytes, of the records that are in no value file yet.
     pub fn unsaved_bytes(&self) -> u64 {
         self.0.values.active.kept_bytes()
     }
 
-    /// Whether no checkpoint and no snapshot of another member lies between the two states. Then
-    /// both keep the same files on the disk, and the later one has all records of the earlier one.
+    /// Whether both states have the same value files: no checkpoint or installed snapshot lies
+    /// between them. The later state then has all records of the earlier one.
     pub fn has_files_of(&self, other: &Snapshot) -> bool {
         Arc::ptr_eq(&self.0.values.sealed, &other.0.values.sealed)
     }

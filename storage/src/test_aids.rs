@@ -17,12 +17,12 @@ use std::path::Path;
 
 pub use conformance::conformance;
 
-/// `few` in a plain `cargo test`. `all` with the variable `HOLDFAST_LONG_TESTS`, which `.ci/run` sets.
+/// Returns `all` if `HOLDFAST_LONG_TESTS` is set, as `.ci/run` does, and `few` otherwise.
 pub fn repetitions<T>(few: T, all: T) -> T {
     if std::env::var_os("HOLDFAST_LONG_TESTS").is_some() { all } else { few }
 }
 
-/// Reports that the current test has checked nothing, or not everything, and why.
+/// Reports that the current test has skipped some or all of its checks, and why.
 ///
 /// # Panics
 /// If the file that `HOLDFAST_SKIPPED` names cannot be written.

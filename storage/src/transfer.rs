@@ -69,7 +69,7 @@ pub(crate) struct Context<'a> {
     pub(crate) value_files: &'a [Arc<Sealed>],
     /// The page file and the change files of the durable state.
     pub(crate) index_files: &'a [Arc<DataFile>],
-    /// Files that only readers still use.
+    /// The files that the durable state no longer uses, but that readers may still hold.
     pub(crate) unused_files: &'a [Arc<DataFile>],
     pub(crate) operations: &'a mut OperationQueue,
     pub(crate) outbox: &'a mut Vec<(MemberId, Transfer)>,
@@ -82,7 +82,7 @@ impl Context<'_> {
         self.outbox.push((to, Transfer::Stop { number }));
     }
 
-    /// The value file of the durable state with this name and length.
+    /// Finds the durable state's value file with the name and length of `file`.
     pub(crate) fn value_file(&self, file: &DataFile) -> Option<Arc<Sealed>> {
         let known = self.value_files.iter().find(|value_file| *value_file.file == *file);
         known.filter(|_| self.damaged_file(file).is_none()).cloned()
@@ -92,8 +92,8 @@ impl Context<'_> {
         self.damaged.iter().find(|damaged| damaged.name == file.name)
     }
 
-    /// A file of values or of the index that is on this disk, whether or not the durable state uses
-    /// it. It stays on the disk as long as the caller holds the result.
+    /// Finds a value file or index file on this disk, whether or not the durable state uses it. The
+    /// file is not removed while the caller holds the result.
     pub(crate) fn known_file(&self, file: &DataFile) -> Option<Arc<DataFile>> {
         let is_manifest = matches!(Kind::parse(file.name.name()), Some((Kind::Manifest, _)));
         let needed =

@@ -67,7 +67,7 @@ pub struct Tree {
     memo: RefCell<Memo>,
 }
 
-/// The path to a key. It is valid as long as nothing has changed.
+/// The cached path to a key. Any change of the tree invalidates it.
 #[derive(Default)]
 struct Memo {
     key: Vec<u8>,
@@ -105,8 +105,8 @@ pub struct TreeStats {
     pub live: u64,
     /// The number of pages of this version, including overflow pages.
     pub pages: u64,
-    /// The bytes of memory in use. Those of a [`Tree`] include older versions that published roots
-    /// may still see.
+    /// The bytes of memory in use. For a [`Tree`], this includes older versions that published
+    /// roots may still see.
     pub bytes: u64,
 }
 
@@ -145,14 +145,14 @@ impl Tree {
         found.then(|| Value(search::value_of(self.view(), &self.page(leaf.frame).entry(leaf.at))))
     }
 
-    /// The path to `key`, for a change there.
+    /// Returns the path to `key` for a change. Uses up the cached path, if that is for this key.
     fn way(&mut self, key: &[u8]) -> Path {
         let memo = self.memo.get_mut();
         let known = memo.path.take().filter(|_| memo.key == key);
         known.unwrap_or_else(|| search::locate(self.frames.view(), self.top, key))
     }
 
-    /// Stores `value` under `key`, replacing what was there. Only `live` entries are counted.
+    /// Inserts or replaces the value of `key`. `count_live` counts the entry only if it is `live`.
     pub fn insert(&mut self, key: &[u8], value: &[u8], live: bool) {
         self.put(key, value, live);
     }
@@ -172,8 +172,8 @@ impl Tree {
         search::count_live(self.view(), self.top, from, below)
     }
 
-    /// Visits the entries from `from` on that are not live, in order. Each such entry costs a step,
-    /// and so does each leaf that has none. Returns the key to continue with if the steps run out.
+    /// Visits the entries that are not live, in order from `from` on. Each one uses up one of the
+    /// `steps`, and so does each leaf without one. Returns the key to continue with if the steps run out.
     pub fn scan_dead(
         &self,
         from: &[u8],
@@ -190,7 +190,7 @@ impl Tree {
         Root(self.frames.publish(self.top))
     }
 
-    /// Returns the memory of recently unused pages to the system. Call it about twice a second.
+    /// Returns the memory of long-unused pages to the system. Call it about twice a second.
     pub(crate) fn free_unused_pages(&mut self) {
         self.frames.free_unused_pages();
     }
@@ -214,7 +214,7 @@ impl Tree {
         }
     }
 
-    /// The bytes of the pages that a root published now would have.
+    /// The size in bytes that the current version would have as a page file.
     pub fn image_bytes(&self) -> u64 {
         (self.frames.current() * SIZE) as u64
     }
@@ -260,7 +260,7 @@ impl Root {
         search::count_live(self.0.view(), self.0.top(), from, below)
     }
 
-    /// The key at `place`, counted from 0, among the live entries in `from .. below`, in O(log n).
+    /// The key of the live entry number `place` (from 0) in `from .. below`, in O(log n).
     #[doc(hidden)]
     pub fn nth_live(&self, from: &[u8], below: &[u8], place: u64) -> Option<Vec<u8>> {
         search::nth_live(self.0.view(), self.0.top(), from, below, place)

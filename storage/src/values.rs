@@ -45,20 +45,19 @@ pub(crate) struct Values {
 /// The most bytes of blocks that one call of [`Values::prefetch`] asks the disk for.
 const PREFETCH_BYTES: usize = 16 << 20;
 
-/// Where a reader takes pairs from.
+/// Whether a read may use only memory, or also the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
     Memory,
     Disk(Use),
 }
 
-/// Why a record is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Use {
     Wanted,
     /// The record is one of many in a range request.
     Listed,
-    /// A search reads the record only on its way to an older version. The hash of a compaction
+    /// The record is read only to follow its link to an older version. The hash of a compaction
     /// reads all recent records this way.
     Passed,
 }
@@ -69,7 +68,7 @@ impl Values {
         Values { source, sealed: Arc::new(sealed), active: ActiveRun::new() }
     }
 
-    /// The record at a revision. A missing record is damage.
+    /// The record at a revision. A missing record is reported as damage.
     pub(crate) fn find(&self, at: RevSub) -> Result<Record, Fault> {
         self.find_for(at, Use::Wanted)
     }
@@ -127,8 +126,8 @@ impl Values {
         Ok(())
     }
 
-    /// Tells the disk which blocks are needed for some revisions, unless they are cached. Returns
-    /// whether there are any. Damage is reported when these pairs are visited.
+    /// Advises the disk to read the uncached blocks that contain these revisions. Returns whether
+    /// there are any. Damage is reported only when the pairs are visited.
     pub(crate) fn prefetch(&self, at: &[RevSub]) -> bool {
         let (first, mut near, mut last, mut bytes) = (self.resident(), None, None, 0);
         let Source { cache, generation, .. } = &self.source;
@@ -189,7 +188,7 @@ impl Values {
         near.clone().map(Item::Block)
     }
 
-    /// Reads the block that has a revision, unless it is the block `near`, or was cached meanwhile.
+    /// Reads the block that contains `at`, unless that is the block `near`, or was cached meanwhile.
     fn load(&self, at: RevSub, near: &mut Option<Block>, how: Use) -> Result<Item, Fault> {
         if let Some(block) = near.as_ref().filter(|block| block.may_have(at))
             && let Some(record) =
@@ -213,14 +212,14 @@ impl Values {
         }
     }
 
-    /// The sealed file that can have a revision.
+    /// The sealed file whose range of revisions includes `at`.
     fn value_file(&self, at: RevSub) -> Result<&Arc<Sealed>, Fault> {
         let value_file = self.sealed.get(self.value_file_at(at));
         value_file.ok_or_else(|| missing(at, "the value segments"))
     }
 
-    /// The position of the sealed file that can have a revision, or the number of files if none
-    /// can have it.
+    /// The position of the sealed file whose range includes `at`, or the number of files if there
+    /// is none.
     pub(crate) fn value_file_at(&self, at: RevSub) -> usize {
         self.sealed.partition_point(|value_file| value_file.last() < at)
     }
@@ -262,8 +261,8 @@ impl Values {
         }
     }
 
-    /// Replaces the sealed files. They contain the readable records of `run`, which leave
-    /// memory. Returns their chunks, which the caller frees later.
+    /// Replaces the sealed files. The new files contain the readable records of `run`, so `run` is
+    /// dropped from memory. Returns its chunks, which the caller frees later.
     pub(crate) fn seal(
         &mut self,
         sealed: Arc<Vec<Arc<Sealed>>>,
@@ -282,12 +281,12 @@ impl Values {
     }
 }
 
-/// The bytes that a record counts for in addition to its encoded pair. With them, a record counts
-/// for about as much as in the core. So the engine's total minus the core's is about the size of
-/// the records that no read needs any more.
+/// The bytes added to an encoded pair's size, so that the engine counts a record about as the core
+/// does. The engine's total minus the core's then estimates the size of the records that no read
+/// needs any more.
 const OVERHEAD: u64 = RECORD_OVERHEAD - PAIR_OVERHEAD;
 
-/// About the size of an encoded pair beyond its key and value, in bytes.
+/// The approximate size of an encoded pair without its key and value, in bytes.
 pub(crate) const PAIR_OVERHEAD: u64 = 16;
 
 /// The logical size of `records` records whose encoded pairs have `kv_bytes` bytes.

@@ -93,10 +93,10 @@ use tail::Tail;
 use terms::Terms;
 pub(crate) use witness::Witness;
 
-/// The bytes of appends that may wait for a slow or a full disk. With more, the log stops.
+/// The most bytes of appends that may wait for a slow or full disk. Beyond this, the log stops.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 
-/// The kind of a fault if a write that waits for room cannot wait any longer.
+/// The kind of fault for a write that the full disk has refused, and that cannot be postponed.
 const NO_ROOM: FaultKind =
     FaultKind::Disk(SystemError { kind: io::ErrorKind::StorageFull, number: None });
 
@@ -104,7 +104,7 @@ const NO_ROOM: FaultKind =
 pub struct WalOptions {
     /// The size of a segment file under load, in bytes: whole blocks, at least seven.
     pub segment_bytes: u64,
-    /// The size of the first segment files, unless `segment_bytes` is less.
+    /// The size of the first segment files, capped at `segment_bytes`.
     pub first_segment_bytes: u64,
     /// The number of batches that may be in flight at the same time, 1 to 4.
     pub depth: usize,
@@ -156,12 +156,12 @@ impl WalOptions {
     }
 }
 
-/// The owner of a log, and the run of the process that writes it.
+/// The cluster and the member that own a log, and the process that writes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalIdentity {
     pub cluster: ClusterId,
     pub member: MemberId,
-    /// The run of the process, which is different at each start.
+    /// A number that differs at each start of the process.
     pub incarnation: Incarnation,
     /// The kernel's boot id.
     pub boot: u128,
@@ -174,7 +174,7 @@ pub enum WalEvent {
     NoSpace {
         cause: String,
     },
-    /// The disk has room again: the next segment exists, and nothing waits.
+    /// The disk has room again: the next segment exists, and no write waits for room.
     SpaceAgain,
     NotRemoved {
         file: FileName,
@@ -197,7 +197,7 @@ impl fmt::Display for WalEvent {
     }
 }
 
-/// A segment that the log needs.
+/// A segment that is still in use.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     sequence: u64,
@@ -222,17 +222,17 @@ struct Flight {
 #[derive(Debug)]
 enum Purpose {
     Batch,
-    /// A write with which recovery erases cut batches, postponed because the disk was full.
+    /// A write of recovery that erases torn batches. It was postponed because the disk was full.
     Clean,
-    /// The directory blocks that were missing when their segment was full.
+    /// A write of the directory blocks that a full segment still lacks.
     Describe,
     Make,
     Retire,
     Remove,
     Discard,
-    /// A step in making the reserve.
+    /// A step in creating the reserve file.
     Reserve,
-    /// The removal of the reserve, complete or not.
+    /// The removal of the reserve file, whether it is complete or not.
     Release,
     /// The creation or a write of the witness file, which records the log's durable end.
     Witness,
@@ -247,8 +247,8 @@ pub struct Wal {
     spares: Spares,
     reserve: Reserve,
     witness: Witness,
-    /// Segments that the log no longer needs, oldest first, and whether the first one is being
-    /// recycled or removed.
+    /// The segments that the log no longer needs, oldest first. `retiring` says whether the first
+    /// one is being recycled or removed.
     purged: VecDeque<Spare>,
     retiring: bool,
     /// The segments whose file or header is lost, so that recovery would not find their entries.
@@ -260,20 +260,21 @@ pub struct Wal {
     spans: Spans,
     queue: VecDeque<Pending>,
     queue_bytes: usize,
-    /// The number and the name of the file written last, so that the name is made only once.
+    /// The number and the name of the file written last, so that the name is formatted only once.
     named: Option<(u64, FileName)>,
     flights: VecDeque<Flight>,
     orders: BTreeMap<u64, Purpose>,
     /// Writes that the disk had no room for, with the numbers of their operations.
     refused: Vec<(u64, DiskOp)>,
-    /// The number of recovery's writes that erase cut batches and have not succeeded yet.
+    /// The number of recovery's writes that erase torn batches and have not succeeded yet.
     cleaning: usize,
     next_order: u64,
     next_number: u64,
     chain: u32,
     durable: u64,
-    /// A durable restart after a snapshot that no entry has followed yet. The earlier entries stay until
-    /// the snapshot is certainly installed, because a recovery before that falls back to them.
+    /// Set if the log has durably restarted after a snapshot, and no entry has followed yet. The
+    /// earlier entries stay until the snapshot is certainly installed, because until then recovery
+    /// falls back to them.
     restart: Option<Index>,
     /// The snapshot that may be installed once its restart batch is durable (law 7), and the number
     /// of that batch.
@@ -281,13 +282,14 @@ pub struct Wal {
     synced: WalSeq,
     next_seq: WalSeq,
     hard_state: HardState,
-    /// Whether the last issued batch is empty. Another empty batch (seal) would then add no
-    /// evidence of durability.
+    /// Whether the last issued batch is a seal (an empty batch) without a written descriptor.
+    /// Another seal would then add no evidence of durability.
     sealed: bool,
     /// Buffers for reuse: large ones for batches, and small ones for single blocks.
     bodies: Vec<Buffer>,
     blocks: Vec<Buffer>,
-    /// The log is being opened. No segment is preallocated, because the start should not wait for that.
+    /// Whether the log is being opened. No segment is preallocated then, so that the start is not
+    /// delayed.
     starting: bool,
     events: VecDeque<WalEvent>,
     /// Whether `NoSpace` was reported, and `SpaceAgain` was not yet.
@@ -489,7 +491,7 @@ impl Wal {
         }
     }
 
-    /// Drops whole segments without an entry above `upto`, oldest first. The segment with the
+    /// Drops the oldest segments, as long as they have no entry above `upto`. The segment with the
     /// newest durable batch stays (law 5).
     pub fn purge(&mut self, upto: Index, ops: &mut Vec<(Token, DiskOp)>) {
         if self.fault.is_some() {
@@ -514,8 +516,8 @@ impl Wal {
         self.retry(ops);
     }
 
-    /// The segment with the newest durable batch stays (law 5). The exception is a lost segment on
-    /// a full disk, because its file may be the only one for the next batch.
+    /// Whether the oldest segment may be dropped. The one with the newest durable batch stays (law 5),
+    /// unless it is lost and the disk is full: its file may be the only room for the next batch.
     fn may_drop_oldest(&self) -> bool {
         match (self.segments.front(), self.segments.get(1)) {
             (_, Some(second)) => second.first_number <= self.durable,
@@ -560,8 +562,8 @@ impl Wal {
         number
     }
 
-    /// Tells the log the size of the member's state. A large state gets long segments, because the
-    /// deletes that free a full disk must fit into half a segment.
+    /// Tells the log the size of the member's state. A large state gets long segments, because half
+    /// a segment must hold the delete requests that free a full disk.
     #[doc(hidden)]
     pub fn set_state_bytes(&mut self, bytes: u64) {
         self.spares.grow_to(bytes / 8);
@@ -589,8 +591,8 @@ impl Wal {
         true
     }
 
-    /// Retries what a full disk has prevented. [`Wal::purge`] retries the same, and [`Wal::append`]
-    /// only the creation of a segment.
+    /// Retries what a full disk has prevented. [`Wal::purge`] does that too. [`Wal::append`]
+    /// retries only the creation of a segment.
     pub fn retry(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         if self.fault.is_none() {
             self.spares.retry();

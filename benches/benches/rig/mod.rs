@@ -67,11 +67,11 @@ pub fn cpu() -> Duration {
 #[derive(Default)]
 pub struct Pieces {
     pub turn: Times,
-    /// The edge takes over a new state, announces it to the watches, and releases the old state.
+    /// The time to take over a new state, announce it to the watches, and release the old one.
     pub announce: Times,
-    /// Answers and reads.
+    /// The time to answer calls and to serve reads.
     pub answer: Times,
-    /// Messages to watches.
+    /// The time to make the messages for watches.
     pub watch: Times,
 }
 
@@ -107,7 +107,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// A new member that leads.
+    /// Starts a new single member, which becomes the leader.
     pub fn new(name: &str, limits: Limits) -> Rig {
         let folder = TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR"));
         let folder = folder.expect("the target folder can be written");

@@ -10,7 +10,7 @@ use holdfast_benches::loadgen::{Config, run};
 struct Options {
     #[command(flatten)]
     config: Config,
-    /// One object of JSON instead of text; without the timeline.
+    /// Print one JSON object instead of text. It omits the timeline.
     #[arg(long)]
     json: bool,
 }

@@ -77,7 +77,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Like [`Cluster::start`], with TLS for clients and between members. All show a certificate.
+    /// Like [`Cluster::start`], with mutual TLS for clients and between members.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -198,7 +198,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Puts the leader's address first.
+    /// Finds the leader, and moves its address to the front of the endpoints.
     ///
     /// # Errors
     /// A member does not answer, or none leads.

@@ -79,7 +79,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// The snapshot of the finished cluster. The control plane creates the cluster if the file is missing.
+    /// Returns the snapshot file of the full-size cluster. Builds the cluster if the file is missing.
     fn snapshot(&self) -> Result<PathBuf, String> {
         let Size { nodes, pods } = self.size;
         let file = self.options.out.join(format!("control-plane-{nodes}-{pods}.db"));
@@ -136,7 +136,7 @@ impl Run<'_> {
         let mut plane = self.start(side, binary, Some(snapshot))?;
         plane.programs.wait_for_leaders()?;
         self.wait_until_ready(&mut plane, self.size)?;
-        // The controllers look at every object after their start.
+        // Let the controllers finish the pass over all objects that follows their start.
         std::thread::sleep(Duration::from_millis(self.size.pods));
         plane.recorder.begin(&plane.store, &plane.programs)?;
         let (api, is_over) = (plane.programs.api().clone(), AtomicBool::new(false));
@@ -189,7 +189,8 @@ impl Run<'_> {
     }
 }
 
-/// Reads the metrics without the lock: that takes 20 s while a member is down, and incidents must go on.
+/// Records a sample. Reads the metrics without holding the lock, because reading takes 20 s while a
+/// member is down, and would delay the incidents.
 fn sample(plane: &Mutex<Plane>) {
     let (api, server) = lock(plane).programs.api_server();
     let reading = Reading::take(&api, server);

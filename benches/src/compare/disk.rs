@@ -25,7 +25,7 @@ const NAMES: [(u32, &str); 8] = [
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// Its name, or its type in hexadecimal.
+    /// The name of the file system, or its `f_type` in hexadecimal.
     pub name: String,
     pub is_memory: bool,
 }

@@ -43,7 +43,7 @@ struct Round {
 }
 
 impl Round {
-    /// The longest time between two acknowledged puts, of which the second came after the signal.
+    /// The longest gap between two acknowledged puts that ends after the signal.
     fn pause(&self) -> f64 {
         let pairs = self.acknowledged.windows(2).filter(|pair| pair[1] > 0.0);
         pairs.map(|pair| pair[1] - pair[0]).fold(0.0, f64::max)

@@ -32,7 +32,7 @@ pub(super) fn of_row(id: &str, members: usize, data: &Path) -> Option<io::Result
     }
 }
 
-/// A durable file of zeros without a name. Writes bypass the page cache if the file system allows that.
+/// Creates a zero-filled, synced, unlinked file. It uses `O_DIRECT` if the file system allows.
 fn log_file(data: &Path) -> io::Result<File> {
     let path = data.join("limit");
     fs::write(&path, vec![0; FILE_BLOCKS * BLOCK])?;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-/// Names and values. Those that cannot be read are left out.
+/// Facts about the machine, as names and values. Unreadable ones are left out.
 pub fn describe() -> Vec<(&'static str, String)> {
     let mut said = Vec::new();
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

@@ -20,7 +20,7 @@ pub struct Measure<'a> {
     cluster: Cluster,
     scale: &'a Scale,
     stage: Stage,
-    /// The highest revision seen, at which the next compaction compacts.
+    /// The highest revision seen. The next compaction uses it as its target.
     revision: i64,
     facts: Vec<(Fact, f64)>,
 }
@@ -62,7 +62,7 @@ impl<'a> Measure<'a> {
         Ok(())
     }
 
-    /// The number of keys by which memory and disk space are divided.
+    /// The number of loaded keys, for computing memory and disk space per key.
     fn keys(&self) -> u64 {
         self.stage.loads(self.scale).last().map_or(1, |config| config.keys)
     }

@@ -60,8 +60,7 @@ impl Line {
         }
     }
 
-    /// Whether the runs allow the exit code 0: only etcd may have errors, and only in an open loop
-    /// (law 3).
+    /// Whether the runs pass. Only etcd may have errors, and only in an open loop (law 3).
     fn is_good(&self) -> bool {
         let is_good = |side| {
             let may_err = side == Side::Etcd && self.row.is_open_loop;
@@ -77,7 +76,7 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|row| row.id)
 }
 
-/// Measures both sides and prints the tables. Returns whether every run was right.
+/// Measures both sides and prints the tables. Returns whether all runs passed.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let (objects, seconds) = if options.quick { QUICK } else { FULL };
     let (objects, seconds) =

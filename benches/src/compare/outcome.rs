@@ -7,7 +7,7 @@ use super::disk::Disk;
 use super::rows::Fact;
 use super::stats::{Metric, Pairs, Refusal, Run, Sample, Summary};
 
-/// If other processes use this number of cores, a run counts as disturbed.
+/// A run counts as disturbed if other processes use at least this many cores.
 const NOISY_CORES: f64 = 0.2;
 
 /// The noise margins: a binary compared with itself in different rounds stays below these ratios.
@@ -23,7 +23,7 @@ pub enum Kind {
         /// The load generator's throughput against the null server.
         null: Option<f64>,
     },
-    /// One number.
+    /// A single number, measured once per round.
     Fact(Fact),
 }
 
@@ -71,7 +71,7 @@ impl Line {
         }
     }
 
-    /// The metrics in which etcd is better, in every pair and by more than the noise of a ratio.
+    /// The metrics in which etcd wins every pair of runs, with a median beyond the noise margin.
     pub fn etcd_is_better_in(&self, disk: &Disk) -> Vec<(Metric, Summary)> {
         let better = |metric: &Metric| {
             let latency = matches!(metric, Metric::P50 | Metric::P99 | Metric::P999);
@@ -180,7 +180,7 @@ impl Outcome {
         self.lines.iter().all(|line| line.pairs.etcd.iter().chain(&line.pairs.holdfast).all(good))
     }
 
-    /// The reason why the results may be chance. `None` if there is none.
+    /// A warning that the results may be due to chance, if there is reason for one.
     pub fn doubt(&self) -> Option<&'static str> {
         if self.lines.iter().any(|line| line.others() >= NOISY_CORES) {
             Some("the machine was busy with other things, so this is no claim")

@@ -45,8 +45,8 @@ const P50: Quantity = ("p50", "put p50, us");
 const P99: Quantity = ("p99", "put p99, us");
 const CPU: Quantity = ("cpu", "server CPU a put, us");
 
-/// The rate and the seconds of the puts whose written bytes are measured. Holdfast makes a
-/// checkpoint every 10,000 log entries, so these seconds include about four.
+/// The rate and the duration of the run that measures written bytes. Holdfast makes a checkpoint
+/// every 10,000 log entries, so the run includes about four checkpoints.
 const WRITTEN_RATE: f64 = 1000.0;
 const WRITTEN_SECONDS: f64 = 40.0;
 
@@ -117,7 +117,7 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
     SWEEPS.iter().map(|sweep| sweep.id)
 }
 
-/// Measures and draws the wanted sweeps. Returns whether every point was right.
+/// Measures and draws the wanted sweeps. Returns whether all points were free of errors.
 ///
 /// # Errors
 /// A chart cannot be written. A point that fails is reported and left out.
@@ -234,7 +234,7 @@ fn clients(point: &Point<'_>) -> Result<Vec<f64>, String> {
 }
 
 fn value_size(point: &Point<'_>) -> Result<Vec<f64>, String> {
-    // There are only a thousand keys, so that the value grows and not the database.
+    // Use only a thousand keys, so that larger values do not make a large database.
     let (val_size, keys) = (point.x as usize, 1000);
     let report = point.puts(Config { val_size, keys, ..point.config(Op::Put) }, 1)?;
     Ok(vec![report.per_second(), us(&report, 0.5), us(&report, 0.99), cpu(&report)])
@@ -259,7 +259,7 @@ fn keys(point: &Point<'_>) -> Result<Vec<f64>, String> {
         ..point.config(Op::Range)
     };
     let count = match point.drive(&mut cluster, count.clone())? {
-        // One count can take longer than the whole run.
+        // No call ended within the run's duration, so measure a fixed number of calls instead.
         report if report.tally.counted == 0 => {
             point.drive(&mut cluster, Config { calls: Some(3), ..count })?
         }
@@ -288,8 +288,8 @@ fn written(point: &Point<'_>, cluster: &mut Cluster) -> Result<f64, String> {
     Ok(report.usage.written as f64 / report.tally.counted.max(1) as f64)
 }
 
-/// The rate of puts makes about twenty thousand events a second. It stays between 2 and 1,000 puts
-/// a second.
+/// Measures `point.x` watchers. The put rate is chosen to give about 20,000 events a second, but
+/// stays between 2 and 1,000 puts a second.
 fn watchers(point: &Point<'_>) -> Result<Vec<f64>, String> {
     let config = Config {
         watchers: point.x as usize,

@@ -8,13 +8,13 @@ pub struct Scale {
     pub seconds: f64,
     /// Seconds of load before the measurement.
     pub warmup: f64,
-    /// Seconds of the rows that measure a stall.
+    /// The duration in seconds of the `stall-*` rows.
     pub stall_seconds: f64,
     /// The number of keys for most rows.
     pub keys: u64,
     /// The number of keys for rows and facts that need many.
     pub many_keys: u64,
-    /// Seconds without requests after a load.
+    /// Seconds of idle time after the keys are loaded.
     pub settle: f64,
 }
 
@@ -137,7 +137,7 @@ impl Row {
         self.config(scale).rate > 0.0
     }
 
-    /// Whether it counts events, not calls.
+    /// Whether the row's throughput counts watch events instead of calls.
     pub fn counts_events(&self) -> bool {
         self.stage == Stage::Watches
     }
@@ -150,19 +150,19 @@ impl Row {
 /// A number that is measured once in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fact {
-    /// Keys a second, a hundred in a transaction.
+    /// Keys loaded per second, in transactions of a hundred.
     Load,
-    /// Bytes resident for a key after the load.
+    /// Resident bytes per key after the load.
     Memory,
-    /// Bytes on disk for a key after the load.
+    /// Bytes on disk per key after the load.
     Disk,
     /// Seconds from a restart after SIGTERM to the first linearizable read.
     RestartClean,
     /// Seconds from a restart after SIGKILL to the first linearizable read.
     RestartKilled,
-    /// Bytes resident for a key after a restart.
+    /// Resident bytes per key after a restart.
     MemoryRestarted,
-    /// New connections a second, each with a handshake of TLS.
+    /// New connections per second, each with a TLS handshake.
     Connections,
 }
 
@@ -242,8 +242,8 @@ fn kubernetes(config: &mut Config, _: &Scale) {
     (config.watchers, config.prev_kv, config.reconnect) = (4, true, 1.0);
 }
 
-/// Watches on all keys, with puts at a fixed rate. One watch gets 1,000 events a second, 100
-/// watches get 20,000, and 1,000 watches get 50,000.
+/// Sets up watches on all keys, and puts at a fixed rate. The total is 1,000 events a second with
+/// one watch, 20,000 with 100 watches, and 50,000 with 1,000 watches.
 fn fan_out(config: &mut Config, watchers: usize) {
     (config.keys, config.watchers, config.prev_kv) = (1000, watchers, true);
     config.rate = match watchers {

@@ -26,11 +26,11 @@ pub enum Metric {
     P99,
     /// Microseconds.
     P999,
-    /// Microseconds of the servers' CPU time for a call, or an event.
+    /// The servers' CPU time per call or event, in microseconds.
     Cpu,
     /// Mebibytes resident.
     Resident,
-    /// Bytes written for a call.
+    /// Bytes written per call.
     Written,
     /// The single number of a fact.
     Value,
@@ -68,7 +68,7 @@ pub struct Sample {
     pub errors: Vec<String>,
     /// Cores that neither the servers nor the client used.
     pub other_cores: f64,
-    /// Microseconds of each thread's CPU time for a call, or an event.
+    /// Each thread's CPU time per call or event, in microseconds.
     pub thread_cpu: Vec<(String, f64)>,
 }
 
@@ -127,12 +127,12 @@ impl Summary {
         Some(Summary { median, low, high })
     }
 
-    /// Half of the spread as a share of the median.
+    /// Half of the distance from the lowest to the highest value, as a share of the median.
     pub fn spread(&self) -> f64 {
         if self.median == 0.0 { 0.0 } else { (self.high - self.low) / 2.0 / self.median }
     }
 
-    /// Whether the ratios of single pairs of runs lie on both sides of 1.
+    /// Whether the result is inconclusive: some pairs of runs have ratios above 1, others below.
     pub fn says_nothing(&self) -> bool {
         self.low <= 1.0 && self.high >= 1.0
     }

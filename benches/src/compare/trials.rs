@@ -42,7 +42,7 @@ impl<'a> Table<'a> {
         self.is_right &= is_right;
     }
 
-    /// Prints and writes the table. Returns whether every run was right.
+    /// Prints and writes the table. Returns whether all runs were free of errors.
     fn finish(self, options: &Options, file: &str) -> Result<bool, String> {
         println!("{}", self.text);
         write(options, file, &self.text).map(|()| self.is_right)

@@ -26,7 +26,7 @@ pub(crate) struct Experience {
     /// The latencies of its puts and reads, in ascending order.
     latencies: Vec<Duration>,
     pub errors: Vec<String>,
-    /// The error that has ended its lease, or its renewals.
+    /// The error that has ended the client's lease or its keep-alives.
     pub lease_error: Option<String>,
     pub failed_health_checks: usize,
 }

@@ -23,13 +23,13 @@ const HEAD_MAX: usize = 20;
 
 const MALFORMED: &str = "a malformed answer to range-stream";
 
-/// The part of an answer that has arrived.
+/// The state of checking one answer, of which a part has arrived.
 ///
 /// The answer is read as a series of items. An item is the prefix of a gRPC message, the tag and
 /// length of the `RangeResponse` in that message, or a whole field of that response.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listing {
-    /// The bytes still missing from the current message, and from the response in it.
+    /// The bytes still missing from the current gRPC message, and from the RangeResponse in it.
     message_left: usize,
     response_left: usize,
     /// The beginning of an item whose rest has not come.
@@ -74,7 +74,7 @@ impl Listing {
     fn items(&mut self, mut bytes: &[u8], pattern: &Pattern) -> Result<(), &'static str> {
         let mut partial = std::mem::take(&mut self.partial);
         while !partial.is_empty() && !bytes.is_empty() {
-            // The item grows byte by byte until its size is known.
+            // Take one byte at a time until the item's size is known.
             let missing = self.item_size(&partial)?.map_or(1, |size| size - partial.len());
             let (more, rest) = bytes.split_at(missing.min(bytes.len()));
             partial.extend_from_slice(more);
@@ -157,7 +157,7 @@ impl Listing {
 mod tests {
     use super::*;
 
-    /// An answer with a message for each text, and a pair for each letter.
+    /// Encodes an answer with one message per string in `messages`, and one pair per letter.
     fn answer(pattern: &Pattern, messages: &[&str], count: u64) -> Vec<u8> {
         let mut out = Vec::new();
         for (nth, keys) in messages.iter().enumerate() {

@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(1);
 const USER: &[u8] = b"root";
 const PASSWORD: &[u8] = b"flood";
 
-/// A member, the token for its calls, and the length of the flood. All prefixes end with `/`.
+/// The target of a flood, the token for its calls, and its duration. Key prefixes end with `/`.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub address: SocketAddr,
@@ -60,7 +60,7 @@ impl Target<'_> {
     /// Opens connections that send the HTTP/2 preface, and then nothing.
     pub fn idle_connections(&self, count: usize) -> Result<Connections, String> {
         let limit = getrlimit(Resource::Nofile);
-        // If the system refuses this, a connection fails below with the reason.
+        // If raising the file limit fails, opening a connection below reports the error.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
         let greeted = |_| {
             let mut conn = self.open(0)?;
@@ -194,7 +194,7 @@ fn keys(out: &mut Vec<u8>, prefix: &str) {
 const START_FIELD: u32 = 3;
 const PREV_KV_FIELD: u32 = 6;
 
-/// A request for a watcher, in which `field` is 1.
+/// Encodes a WatchCreateRequest for `prefix`, with the field number `field` set to 1.
 fn watch(out: &mut Vec<u8>, prefix: &str, field: u32) {
     pb::put_message(out, 1, |out| {
         keys(out, prefix);

@@ -33,7 +33,7 @@ use peer::Peer;
 /// The maximum number of events that one epoll call returns.
 const EVENTS: usize = 256;
 const LISTENER: u64 = u64::MAX;
-/// The pause between two checks whether the server must end.
+/// The interval at which the server checks whether it must stop.
 const SLEEP: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
 /// A running null server; dropping it ends it.

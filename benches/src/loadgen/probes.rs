@@ -48,8 +48,8 @@ impl Prober {
         self.page_from(read.prefix.as_bytes(), read).map(|page| pairs_of(&page))
     }
 
-    /// Reads all pages of a list, and returns the number of pairs. Each page's count must be the
-    /// number of keys from its start on.
+    /// Reads all pages of a list, and returns the number of pairs. Checks that each page's `count`
+    /// is the number of keys in this page and in all later ones.
     pub fn list(&mut self, read: Read<'_>) -> Result<u64, String> {
         let (mut start, mut pairs, mut all) = (read.prefix.as_bytes().to_vec(), 0, None);
         loop {

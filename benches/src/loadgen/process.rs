@@ -47,7 +47,7 @@ impl Usage {
         Ok(usage)
     }
 
-    /// The difference from an earlier reading. The memory is the current one.
+    /// The usage since an earlier reading. The memory figures are current values, not differences.
     pub(super) fn since(&self, earlier: &Usage) -> Usage {
         Usage {
             cpu: (self.cpu - earlier.cpu).max(0.0),
@@ -122,7 +122,7 @@ fn read(process: &str, file: &str) -> Result<String, String> {
     fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))
 }
 
-/// User and system time in a `stat`.
+/// The sum of user and system time in a `/proc` `stat` file, in seconds.
 fn cpu_seconds(stat: &str) -> Result<f64, String> {
     // Fields are counted after the command's name, which may have spaces and brackets.
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);

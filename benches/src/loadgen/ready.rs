@@ -11,7 +11,7 @@ use super::http2::conn::{Answers, Conn, Says};
 use super::http2::frame::Call;
 use super::{Tls, pb};
 
-/// The pause between two retries, and the poll timeout after which a socket is written to again.
+/// The pause between two retries. `LOOK` is the timeout of one poll of a socket.
 const PAUSE: Duration = Duration::from_millis(2);
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 /// How long one call may take.
@@ -150,7 +150,7 @@ fn ask(
 
 /// Waits until the connection has something to read, or for some milliseconds.
 pub(super) fn wait_for(conn: &Conn) {
-    // The next read sees the same error.
+    // An error can be ignored: the next read reports it.
     let _ = poll(&mut [PollFd::new(conn.socket(), PollFlags::IN)], Some(&LOOK));
 }
 

@@ -8,12 +8,12 @@ use super::tally::Kind;
 use super::values::{Pattern, name_key, prefix_end};
 use super::{Config, pb};
 
-/// Keys of a page of a list.
+/// The number of keys in one page of a list.
 pub(super) const PAGE: u64 = 500;
 /// The number of pages of a list. All but the first are read at the first one's revision.
 pub(super) const LIST_PAGES: u64 = 4;
-/// The minimum keys per page, and the maximum number of pages, of the list that reads the revisions
-/// of all keys. The pages are few because etcd counts all remaining keys for each of them.
+/// The list that reads the revisions of all keys has pages of at least `LEARN_PAGE` keys, and at
+/// most `LEARN_PAGES` pages: etcd counts all remaining keys for each page.
 const LEARN_PAGE: u64 = 10_000;
 const LEARN_PAGES: u64 = 100;
 

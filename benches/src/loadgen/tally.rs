@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-/// Nanoseconds of a cell of the timeline.
+/// The length of one interval of the timeline, in nanoseconds.
 const CELL: u64 = 100_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,7 @@ pub enum Kind {
     Compact,
     Defragment,
     Snapshot,
-    /// The revisions of all keys, before the clock starts.
+    /// Read the revisions of all keys, before the measurement starts.
     Learn,
     Watch,
 }

@@ -10,12 +10,12 @@ use holdfast_core::support::rng::Rng;
 
 use super::{Config, pb};
 
-/// The length of a value's header: first the offset into the pattern, then the time.
+/// The length of a value's header: the value's offset in the pattern, then its sending time.
 const HEAD: usize = 24;
 const WHENCE: usize = 8;
 
-/// The number of offsets in the pattern at which a value may begin. It is small, because each value
-/// is compared with the pattern, which should stay in a core's cache.
+/// The number of offsets in the pattern at which a value may begin. It is small so that the
+/// pattern, with which every value is compared, stays in the CPU cache.
 const PATTERN: usize = 32 << 10;
 
 /// Bytes of the pattern after the last start offset, so that long values of another process can be
@@ -24,7 +24,7 @@ const BEHIND: usize = 4 << 20;
 
 const NAMESPACES: u64 = 100;
 
-/// The bytes from which values are cut.
+/// The byte sequence of which each value contains a slice.
 pub(super) struct Pattern {
     bytes: Vec<u8>,
     /// The number of offsets at which new values may begin.

@@ -23,7 +23,7 @@ use super::{Config, Op, now_ns, share};
 #[derive(Clone, Debug)]
 struct Asked {
     request: Request,
-    /// When it should have been sent: latency counts from here.
+    /// When the request was due. Its latency counts from this time.
     due: u64,
     /// The highest revision seen when it was sent.
     before: i64,
@@ -51,14 +51,14 @@ pub(super) struct Work<'a> {
     source: Source<'a>,
     thread: (usize, usize),
     slots: Vec<Vec<Slot>>,
-    /// Idle slots, which the loop starts.
+    /// The idle slots, in which the worker's loop starts the next requests.
     pub idle: Vec<(usize, usize)>,
     /// The measured time in nanoseconds of the clock. Empty until it is known.
     pub measured: Range<u64>,
     pub over: bool,
     pub under_way: usize,
     issued: u64,
-    /// The revisions of the keys that are swapped.
+    /// The last known mod revision of each key, for compare-and-swap.
     known: Vec<i64>,
     learned: Learned,
     pub tally: Tally,
@@ -137,8 +137,7 @@ impl<'a> Work<'a> {
         total.is_some_and(|total| self.issued >= share(total as usize, self.thread) as u64)
     }
 
-    /// Gives up the range streams that are under way. Only the errors that they have shown so far
-    /// count.
+    /// Abandons the unfinished range streams. Counts only the errors that they have shown so far.
     pub fn abandon_streams(&mut self) {
         for what in self.slots.iter().flatten().filter_map(|slot| slot.listing.error) {
             self.tally.fail(what);
@@ -208,7 +207,7 @@ impl<'a> Work<'a> {
             self.source.page_after = after;
             return page;
         }
-        // The mix counts a list once per page of the list, so the other shares are scaled up.
+        // The list share counts pages, but one choice reads a whole list. So scale the other shares up.
         let [swaps, reads, churn, pages] = self.config.mix();
         let mix = [swaps * LIST_PAGES, reads * LIST_PAGES, churn * LIST_PAGES, pages];
         let mut random = self.source.random.below(mix.iter().sum::<u64>().max(1));
@@ -242,7 +241,7 @@ impl<'a> Work<'a> {
         }
         let key = self.source.random.below(keys);
         if !self.known.is_empty() {
-            // Each thread swaps its own part of the keys.
+            // Each thread has its own subset of the keys for compare-and-swap.
             return (key / threads * threads + thread).min(keys - 1);
         }
         if self.config.span > 1 { key.min(keys.saturating_sub(self.config.span)) } else { key }
@@ -452,7 +451,7 @@ impl Answers for Work<'_> {
             state.next_page = next.zip(after.map(<[u8]>::to_vec));
         }
         if kind == Kind::KeepAlive {
-            // One answer on a stream that stays open is the whole call.
+            // The keep-alive stream stays open, so a single answer completes the call.
             if let Some(asked) = state.asked.take() {
                 self.finish_call(conn, slot, &asked, got);
             }

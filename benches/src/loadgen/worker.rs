@@ -25,7 +25,7 @@ const EVENTS_GRACE: u64 = 3_000_000_000;
 const SILENCE: u64 = 120_000_000_000;
 /// The pause between two attempts to connect again.
 const RETRY: u64 = 100_000_000;
-/// The longest sleep, before the measured time and after its start.
+/// The longest sleep while waiting for the measurement to start. `SLEEP` applies afterwards.
 const SLEEP_WAITING: u64 = 500_000;
 const SLEEP: u64 = 5_000_000;
 /// Watches on a connection, if `watch_conns` is 0.
@@ -37,7 +37,7 @@ const EVENTS: usize = 256;
 pub(super) struct Shared {
     pub watching: AtomicUsize,
     pub learned: AtomicUsize,
-    /// The pages of the list of all keys that the preparation has read.
+    /// The number of pages that the preparation has read, while it lists the revisions of all keys.
     pub pages: AtomicUsize,
     pub events: AtomicU64,
     pub changes: AtomicU64,
@@ -255,7 +255,7 @@ impl Worker<'_> {
         (self.work.under_way == 0 && complete) || now - self.stopped > GRACE
     }
 
-    /// Replaces the lost connections, and those of the watches when their time is over.
+    /// Replaces lost connections. Also replaces those of the watches, at the `reconnect` interval.
     fn reconnect(&mut self, now: u64) {
         let life = seconds(self.config.reconnect).as_nanos() as u64;
         let moves_watches = life > 0 && now > self.watches_opened + life;

@@ -11,15 +11,15 @@ use crate::api::request::{Op, Txn, TxnOp};
 use crate::api::response::AlarmKind;
 use crate::id::MemberId;
 
-/// Calls about alarms, beside the call that lists all of them ([`Op::AlarmList`]).
+/// Alarm calls other than the one that lists all alarms ([`Op::AlarmList`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlarmOp {
     /// A call with an invalid alarm type. It has no effect. Like a valid change, it is answered in
     /// log order, and needs root.
     Nothing,
     List(AlarmKind),
-    /// Raise an alarm. One that an operator has raised does not clear itself, even if the member
-    /// had raised it before.
+    /// Raise an alarm. An alarm raised by an operator is never cleared automatically, even if the
+    /// member had already raised it.
     Raise {
         member: MemberId,
         kind: AlarmKind,
@@ -32,7 +32,7 @@ pub enum AlarmOp {
     },
 }
 
-/// What the quota counts for a pair beside its key and value, in bytes (etcd's number).
+/// The bytes that the quota adds to each pair's key and value (etcd's number).
 const PAIR_OVERHEAD: u64 = 256;
 
 /// What the quota counts for a lease, in bytes (etcd's number).
@@ -61,7 +61,7 @@ fn txn_cost(txn: &Txn) -> u64 {
     branch(&txn.success).max(branch(&txn.failure))
 }
 
-/// Whether a request reaches the quota when `stored` bytes are stored.
+/// Whether a request's cost plus the `stored` bytes reaches the quota.
 pub fn crosses(op: &Op, stored: u64, quota: Option<u64>) -> bool {
     let Some(quota) = quota else { return false };
     let cost = cost(op);

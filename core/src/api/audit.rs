@@ -24,7 +24,7 @@ use std::collections::VecDeque;
 
 use crate::id::Index;
 
-/// The digests of consecutive entries, as sent in a later entry.
+/// A member's state digests after consecutive entries. It publishes them in a later entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Audit {
     pub from: Index,
@@ -74,7 +74,7 @@ impl Trail {
         audit.from.0 < end && self.from.0 < their_end
     }
 
-    /// The first entry after which the other member's digest differs from this one's.
+    /// The first entry after which the digest in `audit` differs from this member's.
     pub(crate) fn parted(&self, audit: &Audit) -> Option<Index> {
         let mut known = audit.digests.iter().enumerate().filter_map(|(place, theirs)| {
             // The index comes from a peer: the sum may overflow.

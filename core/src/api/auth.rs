@@ -33,12 +33,12 @@ impl From<&str> for Secret {
     }
 }
 
-/// The rights of a permission, as etcd's number. Other numbers than these allow nothing.
+/// The access that a permission grants, as etcd's enum number. Unknown numbers grant nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PermissionType(pub i32);
 
 impl PermissionType {
-    /// Reading; also the default of a message without a kind.
+    /// Reading. Also the default if a message gives no type.
     pub const READ: PermissionType = PermissionType(0);
     pub const WRITE: PermissionType = PermissionType(1);
     pub const READ_WRITE: PermissionType = PermissionType(2);
@@ -110,9 +110,9 @@ pub enum AuthOp {
     /// Auth.Authenticate, after the edge has compared the password.
     Authenticate {
         user: String,
-        /// The simple token up to its dot; empty when the edge issues tokens of another kind.
+        /// The part of the simple token before its dot; empty if the edge issues another kind of token.
         token: Secret,
-        /// The auth revision of the users that the password was compared with.
+        /// The auth revision at which the edge has checked the password.
         checked: u64,
     },
     UserAdd {
@@ -153,7 +153,7 @@ pub enum AuthOp {
     },
     RoleGrantPermission {
         role: String,
-        /// The permission. A client may leave it out, and is refused.
+        /// The permission. `None` if the client has left it out; the call is then refused.
         permission: Option<Permission>,
     },
     RoleRevokePermission {
@@ -169,8 +169,7 @@ pub enum AuthOp {
 pub enum AuthReply {
     Done,
     Status(AuthState),
-    /// Auth.Authenticate: the token. It is empty if the edge still has to issue one for this
-    /// revision.
+    /// Auth.Authenticate. An empty `token` means that the edge must still issue one for `revision`.
     Authenticated {
         token: Secret,
         /// The auth revision it was issued at.

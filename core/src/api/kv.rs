@@ -127,7 +127,7 @@ fn bytes_len(len: usize) -> usize {
     if len == 0 { 0 } else { 1 + varint_len(len as u64) + len }
 }
 
-/// The key of an encoded pair, as a slice of it: `len` is the key's length.
+/// Returns the key of the encoded pair `kv` without copying. `len` is the key's length.
 pub(crate) fn key_slice(kv: &Bytes, len: usize) -> Bytes {
     if len == 0 {
         return Bytes::new();

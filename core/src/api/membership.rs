@@ -82,14 +82,14 @@ impl fmt::Display for MemberChange {
 }
 
 impl Marker {
-    /// The change that stands for [`MemberChange::BeginHistory`] in the log and in the tables.
+    /// The change as which [`MemberChange::BeginHistory`] is stored in the log and in the tables.
     pub fn stored_change(self) -> MemberChange {
         let (id, peer_urls) = (self.id(), Vec::new());
         MemberChange::Add { id, peer_urls, is_learner: true, learners_max: u64::MAX }
     }
 }
 
-/// A peer URL of a listed member. The log, the tables and the API all have its encoded text.
+/// A member's peer URL. The log, the tables and the API all carry it in its encoded text form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerUrl<'a> {
     Own(&'a str),
@@ -118,15 +118,15 @@ impl<'a> PeerUrl<'a> {
         url
     }
 
-    /// The URL as a member's flags have it. Flags drop a fragment, which the API allows after the path of
-    /// a Unix socket.
+    /// The URL as a command-line flag would give it: without a `#fragment`. The API allows a
+    /// fragment after the path of a Unix socket.
     pub fn as_flag(self) -> &'a str {
         self.url().split('#').next().unwrap_or_default()
     }
 }
 
-/// The version of a member's program, or of the cluster: one that all members support. `Display` is
-/// etcd's text, `3.7.0`.
+/// A member's version, or the cluster version (one that all members support). `Display` gives
+/// etcd's text, such as `3.7.0`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     pub major: u8,
@@ -147,9 +147,8 @@ impl fmt::Display for Version {
 /// What a started member tells the cluster, beside its name and client URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
-    /// Its birth: a random number that is drawn when the data directory is made, and kept there;
-    /// never 0. A member that returns with another birth has lost the votes and entries that it had
-    /// confirmed.
+    /// The member's birth: a random, non-zero id that its data directory gets at creation. A member
+    /// that returns with another birth has lost its votes and its acknowledged entries.
     pub birth: u64,
     pub version: Version,
 }
@@ -228,8 +227,8 @@ pub enum PeerRefusal {
     /// Its id is not in the list of members, or not yet.
     Unknown,
     Removed,
-    /// The peer has a member's id, but another data directory than the one with that member's votes
-    /// and confirmed entries.
+    /// The peer has a member's id, but a different data directory. So it lacks that member's votes
+    /// and acknowledged entries.
     Reborn,
     /// A restore or a forced start has separated the peer from this member ([`crate::fencing::standing`]).
     OtherHistory,

@@ -32,10 +32,10 @@ use crate::support::varint::{put_varint, take_varint, varint_len};
 /// A chunk is closed before it grows beyond this.
 const CHUNK_BYTES: usize = BUFFER_BYTES;
 
-/// Pairs of at least this many bytes are shared.
+/// Pairs of at least this size are not copied, but share the store's buffer.
 const SHARED_BYTES: usize = 16 << 10;
 
-/// The maximum number of bytes after the last chunk of a complete answer.
+/// The maximum bytes that a finished answer keeps in its open buffer, outside any chunk.
 const REST_BYTES_MAX: usize = 4 << 10;
 
 /// An encoded `mvccpb.KeyValue`, borrowed from the store: a whole buffer, or a part of a larger
@@ -104,7 +104,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.push_as(FIELD, pair);
     }
 
-    /// Adds a pair under another field number. Then only the chunks can be used, not [`Pairs::iter`].
+    /// Adds a pair under the field number `field`. [`Pairs::iter`] must not be used afterwards.
     pub(crate) fn push_as(&mut self, field: u8, pair: Pair<'_>) {
         if self.is_counting {
             return self.count(pair.len());
@@ -147,7 +147,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.count += 1;
     }
 
-    /// Says where the counted pairs are, if there are any.
+    /// Records where the pairs that were only counted can be read later, if there are any.
     pub(crate) fn leave_unread(&mut self, content: Content) {
         self.unread = (self.count > 0).then(|| Box::new(Unread { bytes: self.bytes, content }));
     }
@@ -179,18 +179,18 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.count += count;
     }
 
-    /// The bytes added since the field had a length of `bytes`, if they are in one chunk.
+    /// The bytes added since the encoded length was `bytes`; `None` unless all are in the open buffer.
     pub(crate) fn since(&self, bytes: usize) -> Option<&[u8]> {
         Some(&self.last[self.last.len().checked_sub(self.bytes - bytes)?..])
     }
 
-    /// Reuses buffers of answers that were sent.
+    /// Takes future buffers from `memory`, which recycles those of sent answers.
     pub fn use_again(&mut self, memory: &AnswerMemory) {
         self.memory = Some(memory.clone());
     }
 
-    /// Call this after the last pair. Turns the remaining bytes into a chunk, if copying them again
-    /// would be expensive.
+    /// Call this after the last pair. Turns the open buffer into a chunk if it is too large to be
+    /// copied again cheaply.
     pub fn finish(&mut self) {
         if self.last.len() >= REST_BYTES_MAX {
             self.close();
@@ -229,8 +229,8 @@ impl<const FIELD: u8> Pairs<FIELD> {
         self.bytes
     }
 
-    /// Splits off whole chunks from the front, until they have at least `bytes`. The rest behind
-    /// the last chunk goes with that chunk. If there are pairs, at least one is split off.
+    /// Splits off whole chunks from the front, until they have at least `bytes`. If that takes the
+    /// last chunk, the open buffer goes with it. If there are pairs, at least one is split off.
     pub fn split_front(&mut self, bytes: usize) -> Pairs<FIELD> {
         let (mut front, mut chunks, mut continues) = (Pairs::default(), 0, false);
         for chunk in &self.chunks {
@@ -255,8 +255,8 @@ impl<const FIELD: u8> Pairs<FIELD> {
         front
     }
 
-    /// Adds the number of pairs that begin in a chunk to `count`. Also returns whether the last
-    /// pair's bytes are the next chunk.
+    /// Returns `count` plus the number of pairs that begin in `chunk`, and whether `chunk` ends
+    /// with a length prefix whose pair is the next chunk.
     fn scan_chunk(mut chunk: &[u8], mut count: usize) -> (usize, bool) {
         while let Some((_, mut rest)) = chunk.split_first() {
             let len = take_varint(&mut rest).expect("law 2: the length is whole") as usize;
@@ -351,7 +351,7 @@ impl<const FIELD: u8> fmt::Debug for Pairs<FIELD> {
 }
 
 impl Hold {
-    /// Whether waiting for memory can help.
+    /// Fails if the answer is too long or needs too much memory, so that waiting cannot help.
     pub fn check(&self) -> Result<(), Rejection> {
         if self.is_too_long() { Err(Rejection::NoAnswerMemory) } else { Ok(()) }
     }

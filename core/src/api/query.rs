@@ -22,8 +22,8 @@ use crate::support::varint::put_varint;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     Range(Range),
-    /// A later piece of KV.RangeStream, from the member's own state. Its count is valid only if it
-    /// has all remaining keys.
+    /// A piece of KV.RangeStream after the first, read from the member's own state. The answer's
+    /// count is valid only if the piece contains all remaining keys.
     RangePiece(Range),
     /// KV.Txn; it goes through the log unless all its operations read
     Txn(Txn),
@@ -56,8 +56,8 @@ pub enum Query {
     Auth(AuthQuery),
 }
 
-/// A call that always goes through the log. A transaction may only read, so it is not one of these.
-/// The writes of the Auth service are in [`AuthQuery`].
+/// A call that always goes through the log. Transactions are not included, because a read-only one
+/// bypasses the log. The writes of the Auth service are in [`AuthQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     Put(Put),
@@ -68,7 +68,7 @@ pub enum Write {
         revision: i64,
         physical: bool,
     },
-    /// Lease.LeaseGrant; id 0 asks the server to choose, the TTL is as given.
+    /// Lease.LeaseGrant. With id 0, the server chooses the id.
     LeaseGrant {
         /// The wanted id, or 0.
         id: LeaseId,
@@ -137,7 +137,7 @@ pub enum AnswerBody {
         /// Seconds.
         ttl: i64,
     },
-    /// Lease.LeaseTimeToLive; -1 and 0 when there is no such lease
+    /// Lease.LeaseTimeToLive; `ttl` is -1 and `granted` is 0 if there is no such lease
     LeaseTimeToLive {
         id: LeaseId,
         /// Seconds left.
@@ -173,7 +173,7 @@ pub struct StatusAnswer {
     pub status: Status,
     /// Logical bytes of live data and of the old revisions that can be read.
     pub db_size: i64,
-    /// The used part of `db_size`, which is all of it.
+    /// Always equal to `db_size`.
     pub db_size_in_use: i64,
     /// The quota in bytes; negative if there is none. A quota of 0 is reported as 2 GiB.
     pub quota: i64,

@@ -67,7 +67,7 @@ rejections! {
     InvalidAuthMgmt = "etcdserver: invalid auth management",
     /// Users or roles have changed since the request was admitted.
     AuthOldRevision = "etcdserver: revision of auth store is old",
-    /// A password for a user without one; a hash that cannot be decoded.
+    /// A password was given for a user without one, or a password hash cannot be decoded.
     NoPasswordUser = "auth: authentication failed, password was given for no password user",
     /// This member can verify tokens, but cannot issue them.
     VerifyOnly = "auth: token signing attempted with verify-only key",
@@ -120,7 +120,7 @@ rejections! {
     /// Not in etcd: no version of etcd can read the data, so none could take over.
     DowngradeUnsupported =
         "etcdserver: downgrade is not supported: the data is in a format of Holdfast that no version of etcd reads",
-    /// Not in etcd: this member has found that an assumption is broken.
+    /// Not in etcd: this member has fenced itself, because it may be unsafe for it to serve or vote.
     Fenced = "etcdserver: this member is fenced, and its log says why",
     /// Not in etcd: this member cannot follow the log, and has not carried out the call.
     Withdrawn = "etcdserver: this member serves no clients now, and its log says why",

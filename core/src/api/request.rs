@@ -12,7 +12,6 @@ use bytes::Bytes;
 use crate::api::alarm::AlarmOp;
 use crate::api::audit::Audit;
 use crate::api::auth::AuthOp;
-// Key ranges are re-exported here, because requests contain them.
 pub use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::membership::{MemberChange, Started, Version};
 use crate::id::{Index, LeaseId, MemberId, RequestId, Revision};
@@ -31,15 +30,15 @@ pub enum SortTarget {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// Key order. With another sort target, results ascend by that target, but are sorted only
-    /// after the limit has cut them off (etcd's rule).
+    /// Key order. With another sort target, the limit is applied first, and the remaining results
+    /// are sorted ascending by that target (etcd's rule).
     #[default]
     None,
     Ascend,
     Descend,
 }
 
-/// A read. A filter of 0 is off. Negative filters do filter, as in etcd.
+/// A read. A revision filter of 0 is off, but a negative one applies, as in etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
     pub keys: KeyRange,
@@ -90,8 +89,8 @@ pub struct Put {
     pub key: Bytes,
     /// Empty when `ignore_value`.
     pub value: Bytes,
-    /// The lease to attach the key to. [`LeaseId::NONE`] detaches it, and is given with
-    /// `ignore_lease`.
+    /// The lease to attach the key to. [`LeaseId::NONE`] detaches the key, unless `ignore_lease` is
+    /// set, which requires that value.
     pub lease: LeaseId,
     pub prev_kv: bool,
     /// Keep the present value; the key must exist.
@@ -178,8 +177,8 @@ impl Txn {
         })
     }
 
-    /// Whether all operations are serializable ranges, or there is none. Then this member's state
-    /// answers it.
+    /// Whether all operations (if any) are serializable ranges. The member then answers from its
+    /// own state.
     pub fn is_serializable(&self) -> bool {
         let mut ops = self.success.iter().chain(&self.failure);
         ops.all(|op| matches!(op, TxnOp::Range(range) if range.serializable))
@@ -213,7 +212,7 @@ pub enum Op {
         /// The entry that granted it. A newer lease with the same id stays.
         granted: Index,
     },
-    /// The leader notes how long leases have left, for the next leader.
+    /// The leader logs the remaining time of leases, so that the next leader knows it.
     LeaseCheckpoint(Vec<LeaseNote>),
     /// Maintenance.Alarm with action GET: replicated in etcd too, so it needs a quorum.
     AlarmList,
@@ -247,8 +246,8 @@ pub enum TakeoverOp {
     Nothing,
     /// etcd begins a downgrade. Without a target, it ends one.
     Downgrade { target: Option<Version> },
-    /// Switches for good from etcd's log to Holdfast's own, if the cluster has exactly these
-    /// members. The ids ascend.
+    /// Switches permanently from etcd's log to Holdfast's own, if the cluster has exactly these
+    /// members. The ids are in ascending order.
     Switch { members: Vec<MemberId> },
     /// Stands for a request of etcd that Holdfast cannot translate.
     Unreadable,
@@ -316,9 +315,8 @@ pub enum Ask {
     MoveLeader {
         to: MemberId,
     },
-    /// Hand leadership to another voter, since the process is about to end. Also make a checkpoint
-    /// if a start would have much to replay
-    /// ([`Status::is_saved`](crate::api::status::Status::is_saved)).
+    /// Hand leadership to another voter, because the process is about to end. Also make a checkpoint,
+    /// unless a restart would replay little ([`Status::is_saved`](crate::api::status::Status::is_saved)).
     TransferLeadership,
 }
 

@@ -20,7 +20,7 @@ pub struct Response {
     pub body: Body,
 }
 
-/// One kind for each [`Ask`](crate::api::request::Ask) and [`Op`](crate::api::request::Op).
+/// An answer's content, for each [`Ask`](crate::api::request::Ask) and [`Op`](crate::api::request::Op).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     Put(PutDone),
@@ -47,7 +47,7 @@ pub enum Body {
     },
     /// All members after a change, by id.
     Members(Vec<Member>),
-    /// The snapshot published together with this answer is recent enough.
+    /// The snapshot published with this answer is recent enough for a linearizable read.
     ReadIndex,
     /// The lease was renewed to its full TTL; the TTL is 0 if there is no such lease.
     LeaseKeepAlive {
@@ -93,7 +93,7 @@ pub struct TxnDone {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpDone {
-    /// A read, which the edge evaluates on all changes strictly below `below`.
+    /// A read. The edge carries it out later, on the state just before the change `below`.
     Range {
         /// The revision for the inner header.
         revision: Revision,
@@ -132,7 +132,7 @@ pub struct Alarm {
 }
 
 impl fmt::Display for Alarm {
-    /// etcd's text of the message. A member id of 0 is left out.
+    /// The protobuf text form that etcd prints. A member id of 0 is left out.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.member.0 != 0 {
             write!(f, "memberID:{} ", self.member.0)?;
@@ -164,7 +164,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Bytes that it takes in memory: its own, and an allowance for the lists that refer to it.
+    /// The event's memory in bytes, including an allowance for the lists that refer to it.
     pub fn size(&self) -> usize {
         self.kv.len() + self.key.len() + 128
     }

@@ -27,8 +27,8 @@ pub struct Status {
     pub last: Position,
     /// Commands admitted and not yet answered.
     pub pending: usize,
-    /// The larger of two sizes: the log entries applied since the last checkpoint began, and the
-    /// records that are in no checkpoint.
+    /// The larger of two sizes: the bytes of entries applied since the last checkpoint began, and
+    /// the bytes of records that no checkpoint contains yet.
     pub unsaved_bytes: u64,
     pub saving: bool,
     #[doc(hidden)]
@@ -42,17 +42,17 @@ pub struct Status {
     /// Whether a member of the cluster may be an etcd.
     #[doc(hidden)]
     pub is_beside_etcd: bool,
-    /// Whether no member is an etcd, and this member's data has not differed from an etcd's.
+    /// Whether hash checks may blame members: none is an etcd, and no difference from an etcd was seen.
     #[doc(hidden)]
     pub may_accuse: bool,
 }
 
-/// A stopping member first makes a checkpoint, unless fewer bytes of log than this follow the last
-/// one. A start replays this much within milliseconds.
+/// A stopping member first makes a checkpoint if at least this many bytes of log follow the
+/// previous one. A restart replays this much within milliseconds.
 pub(crate) const REPLAYED_BYTES: u64 = 1 << 20;
 
 impl Status {
-    /// The answer to clients, if the member serves none.
+    /// The error for all client calls, if the member is fenced or has withdrawn.
     #[doc(hidden)]
     pub fn refusal(&self) -> Option<Rejection> {
         self.fence.map(|_| Rejection::Fenced).or(self.withdrawal.map(|why| match why {

@@ -24,7 +24,7 @@ pub struct Unread {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// The first `count` pairs of a range in key order, as of the changes strictly below `below`.
+    /// The first `count` pairs of a range in key order, in the state just before the change `below`.
     Keys {
         range: Range,
         below: RevSub,
@@ -49,7 +49,7 @@ pub(crate) struct WantedEvents {
     pub prev_kv: bool,
     /// Whether each piece is a message of its own.
     pub fragment: bool,
-    /// The first change that was not read, and the last one that the watcher wants.
+    /// The first change that is still unread. `last` is the last change that the watcher wants.
     pub next: RevSub,
     pub last: RevSub,
 }
@@ -70,8 +70,8 @@ impl PartialEq for Positions {
 impl Eq for Positions {}
 
 impl Content {
-    /// `below` is the bound of the read that has found the changes. It is `None` for the previous
-    /// pairs of a write.
+    /// Describes the pairs of the changes `all`. `below` is the exclusive bound of the read that
+    /// found them, or `None` if they are the previous pairs of a write.
     pub fn changes(all: Vec<RevSub>, field: u8, below: Option<RevSub>) -> Content {
         let at = Arc::new(Positions { all, memory: OnceLock::new() });
         Content::Changes { at, next: 0, field, below }
@@ -79,8 +79,8 @@ impl Content {
 }
 
 impl Unread {
-    /// The content can be read from any state that is not compacted up to this revision. `None`
-    /// stands for the revision of the write that the message answers.
+    /// The content stays readable until the store is compacted to this revision. `None` means the
+    /// revision of the write that the message answers.
     pub fn revision(&self) -> Option<Revision> {
         match &self.content {
             Content::Keys { below, .. } => Some(below.main),

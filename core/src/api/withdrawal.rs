@@ -13,7 +13,7 @@ pub enum Trouble {
     DiskFull = 3,
     NoRoomForSnapshot = 4,
     DiskHangs = 5,
-    /// Another trouble has just ended, or the member is still behind.
+    /// Another trouble has ended, but only just, or the member has not caught up since.
     CatchesUp = 6,
 }
 
@@ -23,7 +23,7 @@ impl Trouble {
         [Fenced, LacksState, DiskFull, NoRoomForSnapshot, DiskHangs, CatchesUp]
     };
 
-    /// The rest of a sentence whose subject is the member.
+    /// Describes the trouble, as the rest of a sentence that begins with the member.
     pub(crate) fn words(self) -> &'static str {
         match self {
             Trouble::Fenced => "is fenced",

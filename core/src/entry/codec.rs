@@ -96,8 +96,8 @@ const VERSION: u8 = 1;
 /// The version of entries that were translated from etcd's log, and keep their original bytes.
 const WITH_ORIGINAL: u8 = 2;
 
-/// The version of translated entries with [`TakeoverOp::Unreadable`]. It makes an earlier release
-/// halt, which would otherwise skip that command.
+/// The version of translated entries with [`TakeoverOp::Unreadable`]. An earlier release halts at
+/// this version. Otherwise it would silently skip the command.
 const UNREADABLE: u8 = 3;
 
 /// Deepest nesting of transactions in a translated entry. etcd allows 129 levels by default.
@@ -255,7 +255,7 @@ pub enum Problem {
     Text,
     Depth,
     Trailing,
-    /// A membership change together with other commands, or a missing membership change.
+    /// A membership change shares its entry with other commands, or is missing from its entry.
     Alone,
 }
 

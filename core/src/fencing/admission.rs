@@ -34,12 +34,12 @@ use crate::fencing::newcomer::Listing;
 use crate::fencing::standing::{Contents, Introduction, ListedMember, Standing};
 use crate::id::{ClusterId, Incarnation, MemberId};
 
-/// What a member's log shows beyond its applied state. A member meets its peers while it still
-/// applies its log after a start.
+/// Facts from a member's log that its applied state may not show yet. They are needed because a
+/// restarted member already meets its peers while it replays its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFacts {
-    /// The first birth (id of the data directory) of each member in the log at startup. If the
-    /// state was lost, its births are here, too.
+    /// The first birth (id of the data directory) of each member in the log at startup. Also
+    /// includes the births from a state that cannot be loaded.
     pub(crate) births: BTreeMap<MemberId, u64>,
     /// The ids of removed members, taken from a state that was lost.
     pub(crate) removed: BTreeSet<MemberId>,
@@ -48,7 +48,7 @@ pub struct LogFacts {
     pub(crate) is_imported: bool,
     /// The durable log reaches beyond the checkpoint that was loaded at startup.
     pub(crate) has_entries: bool,
-    /// The entry of a forced start of this member is not applied yet.
+    /// This member's `--force-new-cluster` entry is not applied yet.
     pub(crate) is_forcing: bool,
     pub(crate) contents: Contents,
     /// This member's peer URLs from the member list. Set only while this process may be a clone.
@@ -65,8 +65,8 @@ pub(crate) struct OwnView {
 }
 
 impl OwnView {
-    /// This member's history, if its state shows it. A joining member applies the log from its
-    /// beginning. It has seen all restores and forced starts only once it is in the member list.
+    /// This member's history; `None` while its state may not show it yet. A joining member replays
+    /// the whole log, and knows all restores and forced starts only once it is in the member list.
     pub fn history(&self) -> Option<History> {
         let history = self.known.history();
         let is_unused = self.known.births.is_empty() && !self.log.has_entries;
@@ -100,23 +100,23 @@ impl OwnView {
 
     pub fn is_foreign(&self, intro: &Introduction) -> bool {
         let (Some(own), Some(other)) = (self.history(), intro.history()) else { return false };
-        // A peer that was forced to start without this member refuses it as removed. This member must
-        // accept the peer to hear that reason, even if it has never met the peer's data directory.
+        // A peer that was forced to start without this member refuses this member as removed. To
+        // hear that refusal, this member must accept the peer, even with an unknown data directory.
         let has_left_it = own.restored == other.restored
             && intro.members().iter().all(|listed| listed.id != self.member)
             && self.lists(intro.peer);
         if own != other && !has_left_it && !self.is_related(intro) {
             return true;
         }
-        // A peer of this history that is not in the member list was added later. So it knows every
-        // forced start and every removal that this member knows.
+        // An unlisted peer of this history must have been added later. So it would know every
+        // forced start and removal that this member knows. Otherwise it is foreign.
         let is_removed = |listed: &ListedMember| self.known.removed.contains(&listed.id);
         let has_parted = own.forced != other.forced || intro.members().iter().any(is_removed);
         has_parted && !self.lists(intro.peer)
     }
 
-    /// Whether a peer that is not in the member list must reconnect once it can state its history.
-    /// A sole voter needs that history to notice that its own disk is an old copy.
+    /// Whether to refuse an unlisted peer until it can state its history. A sole voter needs that
+    /// history to notice that its own disk is an old copy.
     fn awaits_events(&self, intro: &Introduction) -> bool {
         let is_forced = self.known.history().forced != 0;
         let asks = is_forced || (self.is_only_voter() && intro.standing.is_some());
@@ -138,10 +138,10 @@ pub struct Admission {
 #[derive(Debug)]
 struct Reached {
     run: Incarnation,
-    /// Whether this member sends nothing to the process yet.
+    /// Whether the process has only dialled this member, and gets no messages from it yet.
     has_only_called: bool,
-    /// The last other process that has used the peer's id, and the number of pings that `run` has
-    /// answered since.
+    /// The last suspected clone, and the number of pings that `run` has answered since the clone
+    /// appeared.
     rival: Option<(Incarnation, u8)>,
 }
 
@@ -194,8 +194,8 @@ impl Admission {
         self.own.log.listed_urls.is_some()
     }
 
-    /// Notes that this member has begun to send to the process `run`, or (`None`) has lost that
-    /// connection.
+    /// Notes that this member now sends to the peer's process `run`. `None` means that the
+    /// connection was lost.
     #[doc(hidden)]
     pub fn set_reached(&mut self, peer: MemberId, run: Option<Incarnation>) {
         match run {
@@ -206,8 +206,8 @@ impl Admission {
         };
     }
 
-    /// Notes that a process has sent bytes over a connection that it dialled, and says in its Hello
-    /// that it is no clone.
+    /// Notes that the process `run` has sent bytes over an inbound connection, and has declared in
+    /// its Hello that it is no clone.
     #[doc(hidden)]
     pub fn note_call(&mut self, peer: MemberId, run: Incarnation) {
         self.reached.entry(peer).or_insert(Reached { run, has_only_called: true, rival: None });
@@ -245,9 +245,8 @@ impl Admission {
         }
     }
 
-    /// What this member tells a process without data. A joining member first knows only the
-    /// cluster's initial members, whose ids look unused. So it reports no members until it is in
-    /// its own member list.
+    /// The member list to send to a process without data. A joining member first knows only the initial
+    /// members, and their ids wrongly look unused. So it reports no members until its state lists itself.
     #[doc(hidden)]
     pub fn listing(&self, cluster: ClusterId, genesis: Vec<Member>) -> Listing {
         let OwnView { member, known, log, .. } = &self.own;
@@ -287,14 +286,14 @@ impl Admission {
         None
     }
 
-    /// Forgets a peer that has refused this member for good, and so has promised it nothing. The
-    /// peer may come back with a new data directory, after it was restored like this member.
+    /// Forgets a peer that has permanently refused this member, and so has given it no vote or
+    /// acknowledgement. The peer may be restored like this member, and return with a new data directory.
     pub fn refused_by(&mut self, peer: MemberId) {
         self.met.remove(&peer);
     }
 
-    /// The birth (id of the data directory) that a peer has sent to this process. `None` for a peer
-    /// of another restore, which a joining member may have met before it knew its own history.
+    /// The birth (id of the data directory) that a peer has sent to this process. `None` if the peer came
+    /// from another restore: a joining member may accept such a peer before it knows its own history.
     fn birth_met(&self, peer: MemberId) -> Option<u64> {
         let (birth, history) = self.met.get(&peer)?;
         let restored = self.own.known.history().restored;
@@ -358,7 +357,7 @@ mod tests {
         let protocol_4 = Introduction { standing: None, ..introduction(&old) };
         assert_eq!(one.objection(&protocol_4), Some(PeerRefusal::Unknown));
         assert_eq!(one.objection(&introduction(&member(6, 0, &[1, 5, 6], &gone))), None);
-        // A forced start of a release with a peer protocol below 5 leaves no marker in the state.
+        // In releases before peer protocol 5, a forced start leaves no marker in the state.
         let mut one = member(1, 0, &[1, 5], &gone[..1]);
         let old = member(4, 0, &[1, 2, 4], &[]);
         assert_eq!(one.objection(&introduction(&old)), Some(PeerRefusal::OtherHistory));

@@ -14,7 +14,7 @@
 //! Worked example: a member contradicts the two others. If they serve, the operator replaces the member.
 //! To keep the member's data instead, the operator starts a new cluster from them.
 
-/// Something that shows a broken assumption, or keeps a cluster from serving.
+/// A problem that a member has detected: a broken assumption, or a reason why it cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
     Contradicted,
@@ -275,8 +275,8 @@ impl Finding {
         fitting.copied().unwrap_or(self.usual_remedy())
     }
 
-    /// The remedy that fits best without further evidence. It gives up data only for a problem that
-    /// peers have shown (law 4).
+    /// The remedy that fits best without further evidence. It discards data only if peers have
+    /// provided evidence of the problem (law 4).
     #[doc(hidden)]
     pub fn usual_remedy(self) -> Remedy {
         match self {

@@ -36,7 +36,7 @@ const PATIENCE_TIMEOUTS: u32 = 5;
 /// Maximum number of peers that are remembered. Their ids come from the network.
 const PEERS_MAX: usize = 128;
 
-/// What this member knows of a peer's current process.
+/// The result of comparing this member's log with that of a peer's current process.
 #[derive(Debug)]
 pub(super) struct ComparedPeer {
     run: Option<Incarnation>,
@@ -91,7 +91,7 @@ impl Fencing {
         let compared = self.comparisons.of(now, peer);
         if compared.run.replace(run).is_some_and(|before| before != run) {
             (compared.since, compared.may_retract) = (now, true);
-            // A peer of an older release sends no summary.
+            // Reset the relation, unless a summary can clear it later. An older release sends none.
             if compared.has_keys.is_none() || !compared.relation.contradicts() {
                 compared.relation = Relation::Agrees;
                 (compared.has_keys, compared.committed) = Default::default();
@@ -137,7 +137,7 @@ impl Fencing {
         summary.wants_answer.then(|| self.summary(raft, false))?
     }
 
-    /// The summaries that are due again for some of the `connected` peers.
+    /// The summaries to resend: to disagreeing `connected` peers, or to all while there is no leader.
     pub fn repeated_summaries(
         &mut self,
         node: &NodeContext<'_>,

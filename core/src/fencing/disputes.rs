@@ -61,8 +61,8 @@ use crate::time::Instant;
 /// other keep redialling.
 const RECENT_TIMEOUTS: u32 = 4;
 
-/// Election timeouts for which a member looks for a leader before it believes a minority that it
-/// was removed.
+/// Election timeouts for which a member waits for a leader, before it believes a minority of peers
+/// that report its removal.
 const DOUBT_TIMEOUTS: u32 = 3;
 
 /// Election timeouts for which a removed member runs on if it was one of two voters (`node/members.rs`, law 5).
@@ -78,8 +78,8 @@ struct Contact {
     refusal: Option<(PeerRefusal, Instant)>,
     /// The peer has sent a message that only voters send, while this member had the only vote.
     acts_as_voter: bool,
-    /// The last contact under this id with another data directory. An empty process and one with
-    /// keys may share an id.
+    /// The last contact with the same id but another data directory. It is kept because an empty
+    /// process and one with keys may both use the id.
     displaced: Option<Box<Contact>>,
 }
 
@@ -100,7 +100,7 @@ enum Dispute {
     Removed { is_trusted: bool },
 }
 
-/// A peer that shares this member's past says that this member was removed.
+/// A report of this member's removal, from a peer that shares this member's history.
 const TRUSTED: Dispute = Dispute::Removed { is_trusted: true };
 
 /// A decision that this member must stop.
@@ -115,20 +115,20 @@ pub(crate) enum Verdict {
 pub(crate) struct Disputes {
     own: OwnView,
     contacts: BTreeMap<MemberId, Contact>,
-    /// Peers that were forced to start without this member, while a majority stayed with this member.
+    /// Peers that were forced to start without this member, but whom the majority did not follow.
     overruled: BTreeSet<MemberId>,
     /// Whether to re-evaluate: a peer has made contact, or a heartbeat has passed.
     is_due: bool,
     /// When the last message of a leader has arrived.
     led_at: Option<Instant>,
-    /// Since when a trusted peer has been reporting this member's removal, with no leader heard.
+    /// When a trusted peer began to report this member's removal. Reset when a leader is heard.
     doubted_since: Option<Instant>,
     /// The checkpoint and the commit index at the start.
     checkpoint: Index,
     committed: Index,
-    /// The last entry of a forced start of this member in the log, or 0.
+    /// The index of this member's last `--force-new-cluster` entry in the log, or 0.
     forced: Index,
-    /// The last entry in the log at the start that enables authentication, or 0.
+    /// The index of the last entry that enables authentication, in the log at startup; or 0.
     auth_enabled: Index,
     /// The newest revision that the data directory had at the start.
     found: Revision,
@@ -227,8 +227,8 @@ impl Disputes {
         state.applied.index >= self.committed.max(self.checkpoint)
     }
 
-    /// Whether the last logged entry that enables authentication is applied. It may be committed
-    /// without that, because the commit index on disk lags.
+    /// Whether the last logged entry that enables authentication is applied. Replaying up to the
+    /// saved commit index is not enough, because that index may lag.
     pub fn knows_if_auth_is_on(&self, state: Mark) -> bool {
         state.applied.index >= self.auth_enabled
     }
@@ -243,7 +243,8 @@ impl Disputes {
                 || auto_replace && !self.own.known.voters().all(|it| is_heard(it.id)))
     }
 
-    /// The members of another history that have lately shown that they have keys (if `has_keys`), or none.
+    /// The listed peers that have recently shown another history, and that have keys (if
+    /// `has_keys`) or have none.
     pub fn foreign_peers(&self, node: &NodeContext<'_>, has_keys: bool) -> Vec<MemberId> {
         let shows = |peer, contact: &Contact| match self.dispute_in(node, peer, contact) {
             Some(Dispute::Empty) => !has_keys,
@@ -258,13 +259,13 @@ impl Disputes {
         wanted.map(|(peer, _)| *peer).collect()
     }
 
-    /// Notes that the log begins after a checkpoint. If the member has always had the only vote,
-    /// nobody has sent it that checkpoint, so it was restored.
+    /// Notes that the log begins after a checkpoint. If this member was always the sole voter, no
+    /// peer can have sent that checkpoint, so it comes from a restore.
     pub fn log_began_late(&mut self) {
         self.own.log.is_imported |= self.own.is_only_voter() && !self.own.known.has_past();
     }
 
-    /// Takes over the births (ids of data directories) and the removed ids from a state that is lost.
+    /// Adopts the births (ids of data directories) and removed ids of a state that cannot be loaded.
     pub fn recall(&mut self, lost: Membership) {
         self.own.log.births.extend(lost.births);
         self.own.log.removed = lost.removed;
@@ -351,7 +352,7 @@ impl Disputes {
             return None;
         }
         let is_alone = self.own.is_only_voter();
-        // Until it leads with no change pending, the member's log may still change the membership.
+        // The log may still change the membership, until this member leads with no change pending.
         let leads_alone = is_alone && node.role == Role::Leader && !raft.change_pending();
         if self.has_lost_its_data(leads_alone) {
             let has_keys = leads_alone && state.revision > Revision(1);
@@ -374,7 +375,8 @@ impl Disputes {
     }
 
     /// Whether this member began empty, and a peer knows its id with another data directory (law
-    /// 4). For a member that founded its cluster alone, its own log is no evidence to the contrary.
+    /// 4). Finding the present directory's id in its own log clears the member, unless it founded
+    /// its cluster alone.
     fn has_lost_its_data(&self, leads_alone: bool) -> bool {
         let own = &self.own;
         let began_empty = !own.log.is_imported && own.known.history() == History::default();
@@ -390,8 +392,8 @@ impl Disputes {
     /// Law 5: whether a peer has a later configuration of this member's own history.
     fn is_later(&self, peer: MemberId, contact: &Contact) -> bool {
         let own = &self.own;
-        // A peer with a protocol below 5 names no history. If such a peer is not listed, it could be
-        // from a cluster that was given up.
+        // A peer before protocol 5 reports no history. If it is unlisted, it may come from an abandoned
+        // cluster, so it counts only if this cluster has had no removal, restore or forced start.
         let has_no_past = !own.known.has_past() && !own.log.is_imported;
         if contact.acts_as_voter && (own.lists(peer) || has_no_past) {
             return true;
@@ -402,8 +404,8 @@ impl Disputes {
         let (history, Some(other)) = (own.known.history(), intro.history()) else {
             return false;
         };
-        // A forced cluster that knows this member's data directory descends from a later state of
-        // this member.
+        // If a force-started cluster knows this member's data directory, that cluster was made from
+        // a later state of this member.
         let is_forced_later = history.forced == 0 && intro.birth_of(own.member) == Some(own.birth);
         let is_own = (history.restored == other.restored || own.is_related(intro))
             && (history.forced == other.forced || is_forced_later)
@@ -458,8 +460,7 @@ impl Disputes {
     }
 
     /// The election timeouts after which this member believes a single peer that reports its
-    /// removal. `None` if it has applied its removal, because that entry has already set the time
-    /// at which it stops.
+    /// removal. `None` if it has applied its removal, which has already scheduled its halt.
     fn doubt_timeouts(&self, peer: MemberId) -> Option<u32> {
         let (known, own) = (&self.own.known, self.own.member);
         let is_one_of_two = known.voters().count() == 2 && known.voters().any(|one| one.id == own);
@@ -477,7 +478,7 @@ impl Disputes {
         others.all(|voter| matches!(self.dispute(node, &voter.id), Some(Dispute::Removed { .. })))
     }
 
-    /// Whether a voter that shares this member's past has lately refused it as removed.
+    /// Whether a voter that shares this member's history has recently refused it as removed.
     pub fn is_removal_known_to_a_voter(&self, node: &NodeContext<'_>) -> bool {
         let has_refused = |id| self.contacts.get(id).is_some_and(|peer| peer.refusal.is_some());
         let mut refusing = self.own.known.voters().filter(|voter| has_refused(&voter.id));
@@ -533,7 +534,7 @@ fn contents(revision: Revision, committed: Index) -> Contents {
     }
 }
 
-/// Applies a command of the log to the entry of this member in the list of members.
+/// Updates `listed`, this member's entry in the member list, with a command from the log.
 fn follow_listing(listed: &mut Option<Member>, own: MemberId, op: Op) {
     match (op, listed) {
         (Op::Member(MemberChange::Add { id, peer_urls, .. }), listed @ None) if id == own => {
@@ -563,7 +564,7 @@ pub fn is_rebirth(fault: &Fault) -> bool {
     fault.finding() == Some(Finding::LostData)
 }
 
-/// The fault with which a member halts that has come back without its former data directory.
+/// The fault that halts a member which has returned without its former data directory.
 pub fn reborn(member: MemberId) -> Fault {
     let cause = "what it had promised is lost with its data, so it needs a new id";
     Fault::found(Finding::LostData, member.to_string(), cause)
@@ -579,8 +580,8 @@ pub fn old_copy(place: String, cause: String) -> Fault {
     Fault::found(Finding::OldCopy, place, cause)
 }
 
-/// The fault with which the only voter halts when `peer` has a later configuration. It has started
-/// with the revision `found`, and has reached `newest`.
+/// The fault that halts the sole voter when `peer` has a later configuration. `found` is the
+/// voter's revision at startup, and `newest` is its present revision.
 fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision) -> Fault {
     let written = match newest > found {
         true => format!("revisions {} to {}", found.0 + 1, newest.0),
@@ -595,15 +596,15 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
     old_copy(member.to_string(), cause)
 }
 
-/// The fault with which a member halts that founded its cluster alone and has keys, when a peer knows it
-/// with another data directory. Only the operator knows which of the two clusters is wanted.
+/// The fault that halts a sole founder with keys, if a peer knows it with another data directory.
+/// Two clusters exist then, and only the operator knows which one is wanted.
 fn founded_twice(member: MemberId) -> Fault {
     let cause = "the peer knows this member with another data directory. Nothing was changed. If this member \
                  has lost its data, the earlier cluster lacks all that was written here";
     Fault::found(Finding::FoundedTwice, member.to_string(), cause)
 }
 
-/// The fault with which a member halts whose voters were restored without it.
+/// The fault that halts a member if the other voters were restored without it.
 fn left_out(member: MemberId) -> Fault {
     let cause = "they were restored without this member. Nothing was changed, and this member may have the \
                  last copy of later writes";
@@ -611,7 +612,7 @@ fn left_out(member: MemberId) -> Fault {
     Fault::of(kind, Finding::OtherHistory.message(), member.to_string(), cause)
 }
 
-/// The fault with which a member halts whose voters have another history.
+/// The fault that halts a member if the other voters have another history.
 pub fn left_behind(member: MemberId) -> Fault {
     let cause = "either they were restored or founded anew without this member, or only this member was \
                  restored. Nothing was changed, and the others go on. If they have lost their data, this \

@@ -32,7 +32,7 @@ const REPORT_TIMEOUTS: u32 = 30;
 /// Election timeouts without a leader after which a member reports that.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
-/// Election timeouts after which a leader has shown that it has a majority. It would have resigned otherwise.
+/// A leader that lasts this many election timeouts has a majority, or it would have resigned.
 const CONFIRMING_TIMEOUTS: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,10 +53,10 @@ impl Found {
     }
 }
 
-/// The current problem, and the causes that no other part of the node tracks.
+/// The member's current problem, and the evidence that no other part of the node tracks.
 #[derive(Debug)]
 pub(crate) struct Findings {
-    /// How the path of the data directory differs from the folder that was opened.
+    /// Describes the problem if the data directory's path no longer leads to the opened folder.
     misplacement: Option<String>,
     present: Option<Found>,
     next_report: Instant,
@@ -64,7 +64,7 @@ pub(crate) struct Findings {
     pub is_due: bool,
     /// When this member has last had a leader.
     led_at: Instant,
-    /// The last term in which it has followed a leader, and since when.
+    /// The last term in which this member has followed a leader, and when it began to follow.
     followed: Option<(Term, Instant)>,
     reviewed_at: Instant,
 }
@@ -97,14 +97,14 @@ impl Findings {
     }
 }
 
-/// One search for the gravest problem, with what it needs to know of the node.
+/// One search for the member's gravest problem, with the parts of the node that it needs.
 pub(crate) struct Review<'a> {
     pub node: NodeContext<'a>,
     pub fencing: &'a mut Fencing,
     pub raft: &'a mut Raft,
     pub state: Mark,
     pub is_connected: &'a dyn Fn(MemberId) -> bool,
-    /// Set during a repair, which has its own reports, and in a removed member, which needs no leader.
+    /// Do not report a missing leader: a repair has its own reports, and a removed member needs none.
     pub may_lack_leader: bool,
     /// The problem for which a member in a cluster with etcd members serves no clients.
     pub reason_to_withdraw: Option<Found>,
@@ -120,8 +120,8 @@ impl Review<'_> {
     /// proposes, if the review is [due](Findings::is_due).
     pub fn run(mut self) -> News {
         let now = self.node.now;
-        // A starting member replays earlier configurations, so it may lead alone only until a
-        // pending change.
+        // A restarted member replays earlier configurations. So leading alone proves nothing while
+        // a membership change is pending.
         if self.raft.leads_alone() && !self.raft.change_pending() {
             self.fencing.placement.confirm();
         }
@@ -174,8 +174,8 @@ impl Review<'_> {
             .or_else(|| self.lack_of_leader(now))
     }
 
-    /// Whether this member has a leader that has committed an entry, or that has stayed in office. A follower
-    /// sees no commit of its leader while it receives a snapshot or old entries.
+    /// Whether the leader has committed an entry of its term, or has stayed in office for a while. The
+    /// second test is for followers that see no commit while they receive a snapshot or old entries.
     fn is_led(&self, now: Instant) -> bool {
         let (term, timeout) = (self.raft.term(), self.node.limits.election_timeout);
         let has_lasted = |(then, since): (Term, Instant)| {
@@ -194,8 +194,8 @@ impl Review<'_> {
         voters.iter().filter(|voter| counts(voter)).count() > voters.len() / 2
     }
 
-    /// Chooses the remedy for a process that peers do not reach. `member update` needs a majority
-    /// without this member, but going back to the old name does not.
+    /// Chooses the remedy for a process that peers cannot reach. `member update` works only if the
+    /// other members are a majority. Otherwise the advice is to go back to the old name.
     fn found_elsewhere(&self, seen: String) -> Found {
         let found = Found::new(Finding::Elsewhere, seen);
         let moved = Found { remedy: advice::UPDATE_URLS, ..found.clone() };
@@ -215,8 +215,8 @@ impl Review<'_> {
         }
     }
 
-    /// The remedy for a member that keeps running beside peers of another history. It gives up data
-    /// only if a majority serves without those peers, or if no majority is left without them.
+    /// The remedy for a member that keeps running beside `peers` of another history. It discards data
+    /// only if a majority serves without `peers`, or if the other voters cannot form a majority.
     fn remedy_against(&self, now: Instant, peers: &[MemberId]) -> Remedy {
         match self.is_led(now) {
             true => advice::REPLACE_PEERS,

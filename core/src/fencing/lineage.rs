@@ -52,7 +52,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// Whether two logs have the same index and term here, and yet differ.
+    /// Whether two points have the same index and term, but different known fingerprints.
     pub(crate) fn forks(self, other: Point) -> bool {
         self.at == other.at && self.fingerprint.zip(other.fingerprint).is_some_and(|(a, b)| a != b)
     }
@@ -63,7 +63,7 @@ impl Point {
     }
 }
 
-/// What the sender of a Raft message shows of its log.
+/// The fingerprints of the sender's log that a Raft message carries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 // With this alignment, the tag of `Option<Proof>` shares a word with the small fields of the message.
 #[repr(Rust, packed(4))]
@@ -87,13 +87,13 @@ pub struct Summary {
     pub wants_answer: bool,
 }
 
-/// The points at which the fingerprint of a log changes, in the order of their indexes. The first one may be
-/// any entry.
+/// The points at which a log's fingerprint changes, by ascending index. The first point need not be
+/// such a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage(Vec<Point>);
 
 impl Lineage {
-    /// `None` if there are too many points, or unless their indexes rise and their terms do not fall.
+    /// `None` if there are too many points, if their indexes do not rise, or if their terms fall.
     pub fn of(points: Vec<Point>) -> Option<Lineage> {
         let is_ordered =
             points.is_sorted_by(|a, b| a.at.index < b.at.index && a.at.term <= b.at.term);
@@ -104,7 +104,7 @@ impl Lineage {
         &self.0
     }
 
-    /// The fingerprints of a log of which only the end `at` is known.
+    /// The lineage of a log that ends at `at`, and whose fingerprints are unknown.
     pub(crate) fn unknown(at: Position) -> Lineage {
         Lineage(vec![Point { at, fingerprint: (at.index.0 == 0).then_some(NonZeroU64::MIN) }])
     }
@@ -143,7 +143,7 @@ impl Lineage {
         Some(Point { at: Position { index, ..point.at }, ..*point })
     }
 
-    /// Whether an entry at `at`, after the last point, has the same fingerprint as that point.
+    /// Whether a new entry at `at` would keep the fingerprint of the last point.
     pub(crate) fn is_settled_at(&self, at: Position) -> bool {
         match &self.0[..] {
             [.., before, last] => last.at.term == at.term && before.at.term == at.term,
@@ -152,7 +152,7 @@ impl Lineage {
         }
     }
 
-    /// Takes the next entry of the log, or one that replaces the entries from its index on.
+    /// Notes an appended entry. Drops the points of any entries that it overwrites.
     pub(crate) fn append(&mut self, at: Position, data: &[u8]) {
         self.0.truncate(self.0.partition_point(|point| point.at.index < at.index));
         if self.is_settled_at(at) {
@@ -179,7 +179,7 @@ impl Lineage {
 }
 
 /// Gives a restored state a fingerprint, because two different snapshots may have the same revision. It
-/// covers only the index of the live keys: equal states may differ in the old versions that they keep.
+/// hashes only the index rows of live keys, since equal states may keep different old versions.
 pub(crate) fn begin_restored(store: &mut dyn Store) {
     let (mut sum, at) = (0, store.mark().applied);
     store.scan(&KeyRange { start: Bytes::new(), end: RangeEnd::Open }, &mut |key, row| {

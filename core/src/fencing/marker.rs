@@ -17,8 +17,8 @@
 
 use crate::id::{Incarnation, MemberId, Revision};
 
-/// The upper 32 bits of the ids that record a restore and a forced start. The id of a member is a
-/// hash, so one in two thousand million ids looks like such a record.
+/// The upper 32 bits of the marker ids for a restore and for a forced start. Member ids are hashes,
+/// so one in two thousand million of them looks like a marker.
 const RESTORED: u64 = 0xffff_ff01;
 const FORCED: u64 = 0xffff_ff02;
 
@@ -54,7 +54,7 @@ impl Marker {
     }
 }
 
-/// The identity of a history. The default is that of a cluster that was founded without data.
+/// Identifies a history by its markers. The default means no restore and no forced start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// The marker (id in the removed members) of the restore with which the cluster began, or 0.

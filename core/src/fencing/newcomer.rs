@@ -37,7 +37,7 @@ pub struct Claim {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
     pub cluster: ClusterId,
-    /// The members in its state. Empty if that state does not list the member itself.
+    /// The members in the sender's state. Empty if that state does not list the sender itself.
     pub members: Vec<Member>,
     /// The members that the cluster began with.
     pub genesis: Vec<Member>,
@@ -56,14 +56,14 @@ pub struct Survey {
     pub are_all_empty: bool,
     /// Whether every other initial member has answered, with or without data.
     pub have_all_answered: bool,
-    /// The members for which peers have dialled this process lately.
+    /// The member ids that peers expected when they recently dialled this process.
     pub dialled: Vec<(ClusterId, MemberId)>,
 }
 
 /// A process without usable data.
 #[derive(Clone, Copy, Debug)]
 pub struct Newcomer {
-    /// Its disk is empty, and its flags say that the cluster is new.
+    /// Whether it may found a cluster: its disk is empty, and its flags say that the cluster is new.
     pub may_found: bool,
     /// Its files show that it has run before. It may have voted under an id that looks unused.
     pub has_run: bool,
@@ -115,7 +115,7 @@ impl Newcomer {
 }
 
 impl Listing {
-    /// Whether a member has run under `id`. A started member publishes its client URLs and the id
+    /// Whether a process has ever run as `id`. It would have published its client URLs and the id
     /// of its data directory.
     #[doc(hidden)]
     pub fn shows_use_of(&self, id: MemberId) -> bool {

@@ -52,7 +52,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// `own` is this member as its state and its log list it.
+    /// `own` is this member's entry in the member list, according to its state and its log.
     pub fn new(now: Instant, own: Option<&Member>, advertised: Option<&Advertised>) -> Placement {
         let Some((own, flags)) = own.zip(advertised) else { return Placement::default() };
         let is_listed = own.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
@@ -88,8 +88,8 @@ impl Placement {
         self.doubt.is_some_and(|(_, reason)| reason == CLONE)
     }
 
-    /// The name under which a restarted process would not be suspected as a clone (laws 1 and 5).
-    /// `None` while no peer answers, because then no name helps.
+    /// The name with which a restart would end the suspicion of being a clone (laws 1 and 5).
+    /// `None` while no peer answers, because a change of name would not help then.
     pub fn name_without_doubt(&self) -> Option<&String> {
         self.listed_name
             .as_ref()

@@ -27,7 +27,7 @@ pub struct Standing {
 pub enum Contents {
     #[default]
     Nothing,
-    /// Entries, none of which has written a key.
+    /// The sender has committed entries, but none of them has written a key.
     Entries,
     Keys,
 }
@@ -56,7 +56,7 @@ impl Introduction {
         self.standing.as_ref()?.history
     }
 
-    /// What the peer has committed. A peer of an older release shows that only after a restore.
+    /// What the peer has committed. For an older release, this is known only if it was restored.
     pub(crate) fn contents(&self) -> Option<Contents> {
         let is_restored = self.history().is_some_and(|history| history.restored != 0);
         self.standing.as_ref()?.contents.or(is_restored.then_some(Contents::Keys))

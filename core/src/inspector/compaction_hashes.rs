@@ -26,7 +26,7 @@ pub struct CompactionHashes(Arc<Mutex<Lists>>);
 
 #[derive(Debug, Default)]
 struct Lists {
-    /// Each hash for [`Audience::Holdfast`], and for [`Audience::Etcd`].
+    /// Each finished hash in two forms: for [`Audience::Holdfast`] and for [`Audience::Etcd`].
     finished: VecDeque<[KvHash; 2]>,
     unfinished: Vec<Weak<Compaction>>,
 }
@@ -67,8 +67,8 @@ impl CompactionHashes {
         }
     }
 
-    /// The hash of the compaction to `revision`. If `compacted` is given, the previous compacted
-    /// revision must match it.
+    /// The hash of the compaction to `revision`. If `compacted` is given, only a hash whose
+    /// previous compaction was to `compacted` matches.
     pub fn find(&self, revision: Revision, compacted: Option<Revision>) -> Option<KvHash> {
         let fits = |hash: &&KvHash| {
             hash.revision == revision && compacted.is_none_or(|before| before == hash.compacted)
@@ -86,8 +86,8 @@ impl CompactionHashes {
         self.lock().finished.iter().map(|both| both[Audience::Holdfast as usize]).collect()
     }
 
-    /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. Store the
-    /// finished hash here before dropping the returned value.
+    /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. The caller
+    /// must store the finished hash in `self` before it drops the returned value.
     #[doc(hidden)]
     pub fn begin(
         &self,
@@ -112,7 +112,7 @@ impl CompactionHashes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Lists> {
-        // No panic can leave the list half changed.
+        // Poisoning can be ignored, because no panic can leave the lists half changed.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -36,8 +36,7 @@ pub(super) struct Found {
 
 type Answers = BTreeMap<MemberId, HashAnswer>;
 
-/// The periodic check. `own` and `again` are the leader's hashes before and after those of its
-/// peers.
+/// Judges the periodic check. The leader made `own` before its peers' hashes, and `again` after.
 pub(super) fn periodic(
     leader: MemberId,
     own: KvHash,
@@ -76,7 +75,7 @@ pub(super) fn periodic(
     accused.into_iter().map(|(member, why)| Accusation { member, why }).collect()
 }
 
-/// The check of a compaction that the leader remembers.
+/// Judges the check of a compaction whose hash the leader remembers.
 pub(super) fn compaction(
     leader: MemberId,
     own: KvHash,
@@ -107,7 +106,7 @@ pub(super) fn compaction(
     Found { accused, is_complete: false }
 }
 
-/// The check of a starting member.
+/// Judges the initial check of a starting member.
 pub(super) fn initial(own: KvHash, answers: &Answers) -> Result<(), String> {
     let hashes = answers.iter().filter_map(|(peer, answer)| Some((peer, comparable(own, answer)?)));
     let unlike = hashes.filter(|(_, hash)| *hash != own.hash);

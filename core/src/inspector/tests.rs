@@ -27,8 +27,7 @@ fn hash(hash: u32, revision: i64, compacted: i64) -> KvHash {
 #[derive(Clone, Copy, Debug)]
 enum Peer {
     Silent,
-    /// Answers with the first number as its hash, after reporting that it is behind as many times
-    /// as the second number.
+    /// `Late(hash, n)` reports `n` times that it is behind, and then answers with `hash`.
     Late(u32, u32),
     Compacted,
     /// Answers a hash that was made at another compacted revision.
@@ -120,7 +119,7 @@ impl Rig {
         }
     }
 
-    /// The hashes that may be compared if each peer is asked `asks` times, by member.
+    /// Each member's hash that is available for comparison if each peer is asked `asks` times.
     fn comparable(&self, asks: u32) -> Vec<(MemberId, u32)> {
         let mut all = vec![(MemberId(1), self.own.hash)];
         for (place, peer) in self.peers.iter().enumerate() {
@@ -145,9 +144,8 @@ fn peer() -> impl Strategy<Value = Peer> {
 }
 
 proptest! {
-    /// Expected: the majority of all members accuses the others. Without a majority the periodic
-    /// check believes the leader, and the check of compactions accuses member 0. A silent member is
-    /// never accused.
+    /// Members that differ from the majority are accused. Without a majority, the periodic check trusts
+    /// the leader, and the compaction check accuses member 0 (unknown). A silent member is never accused.
     #[test]
     fn a_check_accuses_exactly_the_members_whose_hash_differs(
         own in 7u32..9, peers in vec(peer(), 0..6), compactions in any::<bool>(),

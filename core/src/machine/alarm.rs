@@ -21,7 +21,7 @@ use crate::id::MemberId;
 use crate::machine::draft::Draft;
 use crate::store::{Table, View};
 
-/// All active alarms, by member and kind.
+/// All active alarms, sorted by member and kind.
 pub fn alarms(view: &dyn View) -> Vec<Alarm> {
     rows(view).into_iter().map(|active| active.alarm).collect()
 }
@@ -29,7 +29,7 @@ pub fn alarms(view: &dyn View) -> Vec<Alarm> {
 #[derive(Clone, Copy, Debug)]
 pub struct ActiveAlarm {
     pub alarm: Alarm,
-    /// The member concerned has raised it itself.
+    /// The member has raised the alarm itself; no operator did.
     pub is_automatic: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn raised(alarms: &[ActiveAlarm]) -> Raised {
     Raised { no_space: has(AlarmKind::NoSpace), corrupt: has(AlarmKind::Corrupt) }
 }
 
-/// Carries out a call. Returns the alarms that it concerns.
+/// Carries out an alarm call. Returns the alarms that were listed, raised or cleared.
 pub(super) fn perform(draft: &mut Draft<'_>, op: AlarmOp) -> Body {
     let all = alarms(draft.view());
     Body::Alarms(match op {
@@ -56,8 +56,7 @@ pub(super) fn perform(draft: &mut Draft<'_>, op: AlarmOp) -> Body {
         AlarmOp::List(kind) => all.into_iter().filter(|alarm| alarm.kind == kind).collect(),
         AlarmOp::Raise { member, kind, automatic } => {
             let alarm = Alarm { member, kind };
-            // An alarm that an operator has raised stays, even if the member had raised it itself
-            // before.
+            // An operator's alarm replaces an automatic one, but not the other way round.
             if !all.contains(&alarm) || !automatic {
                 let by = if automatic { Bytes::from_static(&[1]) } else { Bytes::new() };
                 draft.set(Table::Alarms, key_of(alarm), by);

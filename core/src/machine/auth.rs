@@ -286,8 +286,8 @@ fn names(view: &dyn View, table: Table) -> Vec<String> {
     names
 }
 
-/// Copies a hash. The given one is a slice of its log entry, and would keep the whole entry in
-/// memory.
+/// Copies a password hash. The original is a slice of its log entry, and would keep the whole entry
+/// in memory.
 fn own(secret: &Secret) -> Secret {
     Secret(Bytes::copy_from_slice(&secret.0))
 }

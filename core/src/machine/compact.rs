@@ -44,14 +44,14 @@ pub(super) fn check(mark: Mark, revision: Revision) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The progress of the physical work. There is work while `cursor < target`.
+/// The progress of the physical compaction. It is unfinished while `cursor < target`.
 #[derive(Clone, Debug)]
 pub(super) struct Compaction {
     /// The index has no tombstone below this revision.
     cursor: RevSub,
     /// Tombstones below this revision must be removed.
     target: RevSub,
-    /// The pass that is under way: the target when it began, and the key that it continues with.
+    /// The current pass over the index: the `target` at its start, and the next key to examine.
     pass: Option<(RevSub, Bytes)>,
 }
 

@@ -63,7 +63,7 @@ pub(super) struct Written<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// A draft on the state of `view`. It uses `room` until it is closed. `next` is the position at
+    /// Begins a draft on the state of `view`, with `room` as its buffer. `next` is the position at
     /// which the command's previous step has stopped.
     pub(super) fn new(
         view: &'a dyn View,
@@ -108,7 +108,7 @@ impl<'a> Draft<'a> {
         self.mark.compacted = revision;
     }
 
-    /// The newest row of a key, a tombstone included.
+    /// The newest row of a key, even if it is a tombstone.
     pub(super) fn row(&self, key: &[u8]) -> Option<Row> {
         self.view.row(key)
     }
@@ -144,8 +144,8 @@ impl<'a> Draft<'a> {
         let prev = before.map(|row| row.modified);
         let event = Event { at, prev, delete: false, key: key.clone(), kv: kv.clone() };
         self.out.events.push(event);
-        // A tombstone counts as the previous change as long as its row exists. A read of an older
-        // revision, resolved after this command, still needs it.
+        // Link to the previous change even if it is a tombstone, as long as its row exists. A read
+        // of an older revision that is carried out after this command still needs that link.
         let prev = newest.map(|row| row.modified);
         self.write(key, row, Record { at, prev, tombstone: false, kv });
     }

@@ -50,8 +50,8 @@ pub enum Act<'a> {
     Txn(&'a Txn),
     LeaseKeepAlive(LeaseId),
     /// Anything that needs only an identity, such as listing leases or the keys of a lease. etcd
-    /// also checks whether each attached key may be read. [`Guard::reader`] does that, since there
-    /// may be millions.
+    /// also checks read permission for each attached key. There may be millions, so the caller does
+    /// that separately, with [`Guard::reader`].
     Identified,
     Admin,
 }
@@ -196,7 +196,7 @@ impl Guard {
             match op {
                 TxnOp::Range(range) => self.keys(view, who, Need::Read, &range.keys)?,
                 TxnOp::Put(put) => self.put(view, who, put)?,
-                // Here etcd checks the read permission first.
+                // For a delete, etcd checks the permission to read the previous pairs first.
                 TxnOp::DeleteRange(delete) => {
                     self.previous(view, who, delete)?;
                     self.keys(view, who, Need::Write, &delete.keys)?;
@@ -207,8 +207,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks that the user may write all keys of the lease (law 5). A missing lease has no keys.
-    /// There may be millions of keys, so this looks only at the first key of each allowed range.
+    /// Checks that the user may write all keys of the lease (law 5). A missing lease has no keys. There
+    /// may be millions of keys, so after one allowed key this skips to the end of its permitted range.
     pub(super) fn lease(&mut self, view: &dyn View, who: &Identity, id: LeaseId) -> Decision {
         if lease_ttl(view, id).is_none() || self.admin(view, who).is_ok() {
             return Ok(());

@@ -115,7 +115,7 @@ impl Import {
         let record = Record { at, prev, tombstone, kv };
         self.batch.push(Change::Write { key: key.clone(), row: new, record });
         if tombstone && at.main <= self.compacted {
-            // The compaction has forgotten the key.
+            // A deletion at or below the compacted revision leaves no row in the index.
             self.batch.push(Change::Forget { key });
         }
         let delta = Delta { written: bytes, garbage, returned: 0 };
@@ -147,7 +147,7 @@ impl Import {
         );
     }
 
-    /// Adds a removed member, if the old cluster goes on. Its id may never be used again.
+    /// Adds a removed member's id, which must never be reused. Only for a cluster that is continued.
     pub fn removed(&mut self, store: &mut dyn Store, id: MemberId) {
         self.set(store, Table::Removed, cluster::key_of(id), Bytes::new());
     }
@@ -182,8 +182,7 @@ impl Import {
         store.absorb(&mut self.batch);
     }
 
-    /// Applies the old store's compaction, once, when `next` is the first revision above the
-    /// compacted one.
+    /// Applies the old store's compaction the first time that `next` is above the compacted revision.
     fn pass(&mut self, store: &mut dyn Store, next: Revision) {
         if !self.is_compacted && next > self.compacted {
             self.compact(store);

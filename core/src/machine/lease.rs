@@ -92,7 +92,7 @@ pub fn lease_keys_from(
     });
 }
 
-/// Visits the attached keys of all leases, from one attachment on, until `visit` breaks.
+/// Visits the attached keys of all leases, from key `from` of lease `id` on, until `visit` breaks.
 pub fn attached_from(
     view: &dyn View,
     id: LeaseId,
@@ -164,7 +164,7 @@ pub(super) fn grant(draft: &mut Draft<'_>, id: LeaseId, ttl: i64) -> Result<(), 
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Revocation {
-    /// Revoke only the lease that this entry has granted.
+    /// If set, the lease is revoked only if the entry at this index has granted it.
     granted: Option<Index>,
     /// Whether the lease was found.
     begun: bool,

@@ -42,7 +42,7 @@ use crate::machine::LeaseChange;
 use crate::mvcc::Budget;
 use crate::store::{Batch, Change, Table, View};
 
-/// Bytes that a record counts beside its key and value: about what index and log need for it.
+/// The bytes added to a record's key and value: roughly its overhead in the index and the log.
 pub const RECORD_OVERHEAD: u64 = 64;
 
 const KEY: &[u8] = b"ledger";
@@ -129,8 +129,8 @@ impl Ledger {
         self.digest
     }
 
-    /// Adds a step of an unfinished command to the digest, before the store takes the step. The
-    /// digest does not show how a command is divided into steps.
+    /// Adds a step of an unfinished command to the digest, before the store applies the step. The
+    /// digest does not depend on how a command is divided into steps.
     pub(super) fn note(&mut self, batch: &Batch) {
         if batch.changes().is_empty() {
             return; // the command may have no revision yet
@@ -141,8 +141,8 @@ impl Ledger {
         }
     }
 
-    /// Counts a command's last step and its outcome, before the store takes the step. `view` is the
-    /// state before that step, `delta` the sum of all steps.
+    /// Accounts for a command's last step and its outcome, before the store applies the step.
+    /// `view` is the state before that step. `delta` is the sum of all steps.
     pub(super) fn enter(
         &mut self,
         view: &dyn View,
@@ -236,8 +236,8 @@ pub(super) fn drop_old_samples(
     is_cut
 }
 
-/// The key of a sample. Newer revisions come first. So the first row from this key on is the newest
-/// sample up to the revision.
+/// The key of a sample. Keys sort by descending revision. So a scan from this key first finds the
+/// newest sample at or below `revision`.
 fn sample(revision: Revision) -> Bytes {
     let mut key = BytesMut::with_capacity(SAMPLES.len() + 8);
     key.put_slice(SAMPLES);
@@ -261,8 +261,8 @@ fn decode(row: &[u8]) -> Option<Ledger> {
 }
 
 /// The digest after a step of a command (law 3). `before` is the digest before the step, and
-/// `begun` says whether an earlier step of the command is in it. The batch contains all changes,
-/// from which events and lease changes follow. So only `refusal` must be hashed in addition.
+/// `begun` says whether it covers an earlier step of the same command. Events and lease changes
+/// follow from the batch, so only the batch and `refusal` are hashed.
 fn digest_of(before: u64, begun: bool, batch: &Batch, refusal: &str) -> u64 {
     let mut digest = Digest(before);
     if !begun {

@@ -123,7 +123,7 @@ pub(super) fn change(draft: &mut Draft<'_>, change: &MemberChange) -> Result<Bod
         MemberChange::BeginHistory(marker) => return self::change(draft, &marker.stored_change()),
         MemberChange::ForceNew { .. } => {
             // The member's data may end before the entry that added it, so it may be missing from
-            // the list. etcd uses the same placeholder URL.
+            // the list. It then gets a placeholder URL, the same as in etcd.
             let peer_urls = vec!["http://localhost:2380".into()];
             let unknown = Member { id, peer_urls, ..Member::default() };
             let own = Member { is_learner: false, ..all.remove(&id).unwrap_or(unknown) };

@@ -158,8 +158,7 @@ mod tests {
         }
     }
 
-    /// All keys of up to two letters of a small alphabet, in order. Every border of a range is one
-    /// of them.
+    /// All keys of up to two letters of a small alphabet, sorted. Test ranges start and end at these.
     fn points() -> Vec<String> {
         let letters = ["\0", "a", "b", "c"];
         let two = letters.iter().flat_map(|a| letters.iter().map(move |b| format!("{a}{b}")));
@@ -191,8 +190,8 @@ mod tests {
                 KeyRange::from_wire(granted.key.clone(), granted.range_end.clone())
                     .contains(key.as_bytes())
             });
-            // All keys between two neighbouring borders are treated alike. One key just after each
-            // border represents them.
+            // All keys between two neighbouring range bounds have the same permissions. So one key
+            // just after each bound is enough to test.
             let mut world: Vec<String> = points();
             world.extend(points().iter().map(|point| format!("{point}\0\0\0")));
             let inside: Vec<&String> =

@@ -34,13 +34,13 @@ use crate::takeover::{KEY, Mixed, Release, Rules, is_mislabelled, merged, switch
 pub fn genesis() -> Batch {
     let mut batch = Batch::new(Mark::EMPTY);
     batch.push(Mixed { release: Release::OLDEST, downgrade: None }.row());
-    // An import always writes this row, and the call Hash covers it.
+    // The Hash call covers this row, and an imported state always has it. So write it here, too.
     let (key, value) = auth::state_row(Default::default());
     batch.push(Change::Set { table: Table::Auth, key, value });
     batch
 }
 
-/// The parts of etcd's database that only a member of etcd's own cluster needs.
+/// The parts of etcd's database that are needed only to join a running etcd cluster.
 pub struct MixedParts {
     pub mixed: Mixed,
     pub version: Option<Version>,
@@ -75,7 +75,7 @@ impl MixedParts {
 #[derive(Clone, Debug)]
 pub(super) struct Substitute {
     pub command: Command,
-    /// Ranges were left out, so the answer would not fit the request.
+    /// The transaction's ranges were removed, so its answer would not match the request.
     lacks_ranges: bool,
 }
 
@@ -100,7 +100,7 @@ impl Machine {
         })
     }
 
-    /// Whether a command may have an effect in etcd that it cannot have here.
+    /// Whether etcd may carry out a command that Holdfast cannot carry out.
     pub(crate) fn cannot_apply(&mut self, view: &dyn View, command: &Command) -> bool {
         match command.op {
             Op::Takeover(TakeoverOp::Unreadable) => true,
@@ -152,7 +152,8 @@ impl Machine {
     /// Finishes a command that began under etcd's rules.
     pub(super) fn end_mixed(&mut self, op: &Op, view: &dyn View, out: &mut Applied) {
         if self.substitute.take().is_some_and(|it| it.lacks_ranges) && out.result.is_ok() {
-            // This error tells a client that its write may have taken effect.
+            // The answer lacks its ranges. A timeout tells the client that its write may have taken
+            // effect.
             out.result = Err(Rejection::Timeout);
         }
         if matches!(op, Op::Takeover(_) | Op::Member(_)) {
@@ -220,8 +221,8 @@ impl Machine {
     }
 }
 
-/// Whether etcd allows the inverted ranges (end before start) of a request that is allowed
-/// otherwise. `listed` gives the permissions of a role in etcd's order.
+/// Whether etcd permits the inverted ranges (end before start) of a request whose other parts are
+/// permitted. `listed` gives the permissions of a role in etcd's order.
 pub fn permits_inverted(
     release: Release,
     view: &dyn View,

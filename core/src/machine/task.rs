@@ -47,7 +47,7 @@ pub(crate) fn keys_max(op: &Op) -> Option<usize> {
     }
 }
 
-/// A put that keeps the old value may have to read a long one.
+/// The cost of a put. `None` with `ignore_value`, because the old value may be long.
 fn put_max(request: &Put) -> Option<usize> {
     (!request.ignore_value).then_some(1)
 }

@@ -58,7 +58,7 @@ impl TxnTask {
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     path: Path,
-    /// The position in the transaction, and in each nested one around the present operation.
+    /// The progress of the outermost transaction, and of each nested one down to the current operation.
     levels: Vec<Level>,
     deletion: Option<Deletion>,
 }

@@ -18,7 +18,7 @@ pub enum HealthNote {
         has_majority: bool,
         commit: Index,
     },
-    /// Asks the leader whether the sender may give up its state, which ends at `state`.
+    /// Asks the leader whether the sender may discard its state. `state` is the last applied entry.
     AskToDiscard {
         number: u64,
         state: Point,
@@ -26,7 +26,7 @@ pub enum HealthNote {
     MayDiscard {
         number: u64,
     },
-    /// The leader asks whether the receiver has a whole state that includes `state`.
+    /// The leader asks whether the receiver has an intact state that includes the entry `state`.
     AskWhole {
         number: u64,
         state: Point,

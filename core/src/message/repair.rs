@@ -46,7 +46,7 @@ pub enum Repair {
     },
 }
 
-/// The records of a peer, from the first revision of the question on.
+/// A peer's records, from the start of the requested range on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordsAnswer {
     /// All records that the peer has before `below`, in order.
@@ -63,8 +63,8 @@ pub struct LogAnswer {
     /// The term in which the peer leads, if it does.
     pub leads_in: Option<Term>,
     pub last: Position,
-    /// The end of its log, or the last entry that it may have acknowledged and lost, if that is
-    /// later. The peer has certainly never acknowledged a committed entry after this position.
+    /// The end of the peer's log or, if later, the last entry that it may have acknowledged and
+    /// lost. The peer has certainly never acknowledged a committed entry after this position.
     pub tail: Position,
     pub commit: Position,
     /// The last entry of the state that it can send as a snapshot; 0 if it has no state.
@@ -84,12 +84,12 @@ impl LogAnswer {
     }
 }
 
-/// A log entry outside of a log.
+/// A single log entry, received from a peer or salvaged from a damaged log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fragment {
-    /// The term of the previous entry, or this entry's own term if that is unknown. The substitute
-    /// is safe: an entry of the same term at the previous index must be the predecessor, because
-    /// one leader has made both.
+    /// The term of the previous entry, or this entry's own term if that is unknown. This fallback
+    /// is safe: an entry of the same term at the previous index comes from the same leader, and so
+    /// must be the predecessor.
     pub prev_term: Term,
     /// The entry. Its index is at least 1.
     pub entry: Entry,

@@ -7,12 +7,12 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceNote {
     Full {
-        /// The leader may clear the sender's NOSPACE alarm only while fewer bytes are stored.
+        /// The leader may clear the sender's NOSPACE alarm only while the stored bytes are below this.
         clear_below_bytes: u64,
     },
     HasRoom,
     /// The voters with free disk space are a majority.
     Spared,
-    /// The voters with free disk space are no majority.
+    /// The voters with free disk space are not a majority, so the sender is needed.
     Needed,
 }

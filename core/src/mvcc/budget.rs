@@ -43,7 +43,7 @@ impl Budget {
         self.may_wait
     }
 
-    /// Stops the reader as if the budget were spent. The unspent part still returns to the lender.
+    /// Stops the reader as if the budget were spent. `lend` still gets the unspent part back.
     pub fn pause(&mut self) {
         self.is_paused = true;
     }
@@ -55,8 +55,8 @@ impl Budget {
         reaches
     }
 
-    /// Whether the reader must pause while the disk reads the first of these changes. The others
-    /// are prefetched, too. If the view cannot prefetch, the reader does not pause.
+    /// Pauses the reader if it must not block and the first of these changes is on disk, and prefetches
+    /// all of them. Returns whether it has paused. It does not pause if the view cannot prefetch.
     pub(crate) fn awaits(&mut self, view: &dyn View, at: &[RevSub]) -> bool {
         let is_on_disk = |first: &RevSub| !view.is_in_memory(*first);
         let awaits = !self.may_wait && at.first().is_some_and(is_on_disk) && view.prefetch(at);
@@ -89,7 +89,7 @@ impl Budget {
         Budget::new((self.keys() / by).max(1), (self.bytes() / by).max(1))
     }
 
-    /// The sum of both budgets. What was overspent stays subtracted.
+    /// The sum of both budgets. An overspent budget counts as negative.
     pub fn plus(&self, more: Budget) -> Budget {
         Budget {
             keys: self.keys.saturating_add(more.keys),
@@ -98,7 +98,7 @@ impl Budget {
         }
     }
 
-    /// Lends at most `share` of what is left, and subtracts what `work` has really spent (law 2).
+    /// Runs `work` with at most `share` of this budget, and subtracts what it really spends (law 2).
     pub fn lend<T>(&mut self, share: Budget, work: impl FnOnce(&mut Budget) -> T) -> T {
         let lent =
             Budget { keys: self.keys.min(share.keys), bytes: self.bytes.min(share.bytes), ..share };

@@ -47,7 +47,7 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    /// Begins to sample; `revision` is the newest.
+    /// Starts sampling revisions. `revision` is the store's current one.
     pub fn new(rule: AutoCompaction, now: Instant, revision: Revision) -> Compactor {
         Compactor {
             rule,
@@ -117,7 +117,7 @@ fn pause(rule: AutoCompaction) -> Duration {
     }
 }
 
-/// Number of samples in a period, with those at both ends.
+/// The number of revision samples in a period, counting both its ends.
 fn samples_max(period: Duration) -> usize {
     let pause = (period.min(HOUR) / 10).as_nanos().max(1);
     usize::try_from(period.as_nanos() / pause).unwrap_or(usize::MAX).saturating_add(1)

@@ -24,7 +24,7 @@ use crate::id::RevSub;
 use crate::store::{Fault, Pair, View};
 use crate::support::arena::Arena;
 
-/// Converts a pair into the bytes to keep; `None` keeps the pair as it is.
+/// Converts a pair into the bytes to keep. It returns `None` to keep the pair unchanged.
 pub(super) type Make<'a> = dyn Fn(RevSub, &[u8]) -> Result<Option<Bytes>, Fault> + 'a;
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(super) struct Fetch {
     /// Changes whose pairs are read together. The memory is reused.
     together: Vec<RevSub>,
     arena: Arena,
-    /// The address of the block that was shared last, and the bytes of all shared blocks.
+    /// The address of the last block whose buffer a pair shares, and the total bytes of such blocks.
     owner: usize,
     shared: usize,
     kept: usize,
@@ -48,7 +48,7 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    /// Moves on to another batch, of which `kept` bytes were already read.
+    /// Moves on to another batch, whose pairs in memory already take `kept` bytes.
     pub fn turn_to(&mut self, kept: usize) {
         self.kept = kept;
     }
@@ -142,7 +142,7 @@ impl Fetch {
         Some(pair)
     }
 
-    /// Returns the kept bytes, which the caller counts from now on.
+    /// Returns the byte count of the kept pairs, and resets it. The caller accounts for them from now on.
     pub fn let_go(&mut self) -> usize {
         std::mem::take(&mut self.kept)
     }
@@ -169,9 +169,9 @@ impl Fetch {
 /// The maximum number of pairs that are prefetched at once: two pages of a list in Kubernetes.
 const PREFETCHED_PAIRS: usize = 1024;
 
-/// The size of the first prefetch. With more, many new lists would fill the disk's queue with reads
-/// that they need only much later.
+/// The pairs in the first prefetch. If it were larger, many lists that start together would fill
+/// the disk's queue with reads that they need only much later.
 const PREFETCHED_PAIRS_MIN: usize = 16;
 
-/// The maximum bytes of shared blocks.
+/// The maximum bytes of blocks that pairs may keep in memory by sharing their buffers.
 const SHARED_BYTES: usize = 4 << 20;

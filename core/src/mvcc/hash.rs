@@ -166,8 +166,8 @@ impl HashKv {
         Ok(())
     }
 
-    /// Begins to read the records. `lives` says whether any key is live at the revision, which
-    /// decides the old records that count (law 1).
+    /// Begins to read the records. `lives` says whether any key is live at the hashed revision.
+    /// That decides which old records are hashed (law 1).
     fn read(&mut self, view: &dyn View, lives: bool) {
         let alive_at = if lives { self.revision } else { self.compacted };
         let kept = Kept::new(self.compacted, alive_at, self.revision).with_bump(view);

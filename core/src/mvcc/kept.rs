@@ -27,7 +27,7 @@ const BATCH: usize = 256;
 /// The maximum bytes of cached keys, counting 64 extra bytes for each.
 const KNOWN_BYTES: usize = 4 << 20;
 
-/// A visit of the records that a hash or a copy includes. It can stop and continue.
+/// A resumable walk over the records that a hash or a copy includes.
 #[derive(Clone, Debug)]
 pub struct Kept {
     compacted: Revision,
@@ -48,7 +48,7 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// The records of a store that was compacted at `compacted`, up to the revision `last`.
+    /// Visits the records up to the revision `last`, in a store that was compacted at `compacted`.
     pub fn new(compacted: Revision, alive_at: Revision, last: Revision) -> Kept {
         Kept {
             compacted,
@@ -124,7 +124,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Whether a record counts; `None` when the budget is spent before that is known.
+    /// Whether a record is included; `None` if the budget runs out before that is known.
     fn counts(
         &mut self,
         view: &dyn View,

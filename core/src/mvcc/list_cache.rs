@@ -35,7 +35,7 @@ use bytes::Bytes;
 use super::page_counts::PageCounts;
 use crate::id::RevSub;
 
-/// The size of the table that remembers pieces that were answered once.
+/// The number of slots in the table that remembers pieces which were answered once.
 const MET: usize = 1 << 13;
 
 /// The cache. Clones share it.
@@ -65,7 +65,7 @@ struct Pieces {
 struct Known {
     changes: Box<[RevSub]>,
     pairs: Bytes,
-    /// Whether the piece was used since it was last the oldest, and since the last [`ListCache::age`].
+    /// `used`: hit since it last headed the eviction queue. `is_recent`: hit since [`ListCache::age`].
     used: bool,
     is_recent: bool,
 }
@@ -73,8 +73,8 @@ struct Known {
 #[derive(Debug)]
 pub(super) struct Piece {
     pub places: Range<usize>,
-    /// The piece's pairs, encoded as in an answer. `None` if they are not cached yet, but should be
-    /// once they are copied.
+    /// The piece's pairs, encoded as in an answer. `None` if the piece is not cached yet: the
+    /// caller should cache it after copying its pairs.
     pub pairs: Option<Bytes>,
 }
 
@@ -95,7 +95,7 @@ impl ListCache {
         &self.0.counts
     }
 
-    /// Forgets the pieces that were not answered since the last call. Returns whether any may be left.
+    /// Evicts the pieces that were not used since the last call. Returns whether any may remain.
     #[doc(hidden)]
     pub fn age(&self) -> bool {
         let Some(mut pieces) = self.pieces() else { return true };
@@ -107,9 +107,8 @@ impl ListCache {
         !known.is_empty()
     }
 
-    /// Appends, in order, the pieces of a list that are cached or should be cached. `pairs` are the
-    /// changes that the list has found, each with the length of its pair. `first` is the index of
-    /// the first of them.
+    /// Appends to `into`, in order, the pieces of a list that are cached or should be cached. `pairs`
+    /// gives the position and length of each found pair. `first` is the list index of its first item.
     pub(super) fn look_up(
         &self,
         first: usize,
@@ -150,8 +149,8 @@ impl ListCache {
         self.0.pieces.try_lock().ok()
     }
 
-    /// Whether a piece begins with this pair. That is more likely for a long pair, so that the
-    /// average size of pieces does not depend on the length of the pairs.
+    /// Whether a new piece begins at this pair. The chance is proportional to the pair's length, so
+    /// that the average bytes of a piece do not depend on the size of the pairs.
     fn begins(&self, at: RevSub, len: usize) -> bool {
         mark([at]) as usize % self.0.piece_bytes < len
     }

@@ -43,9 +43,9 @@ impl Default for MemoryStore {
 }
 
 impl MemoryStore {
-    /// Removes the records that compaction allows to remove. These are below the compacted
-    /// revision, were examined by the physical compaction, and are not a key's live version at that
-    /// revision. Records at the compacted revision all stay, since a watch may start there.
+    /// Removes the records that are below the compacted revision, were passed by the physical
+    /// compaction, and are not a key's live version at that revision. Records at the compacted
+    /// revision all stay, since a watch may start there.
     pub fn reclaim(&mut self) {
         let compacted = self.mark.compacted;
         let cursor = compaction_cursor(self);

@@ -20,7 +20,7 @@ use crate::id::RevSub;
 /// The maximum number of pages of lists that are remembered.
 const PAGES_MAX: usize = 256;
 
-/// The maximum bytes of the start and end keys together, for a remembered page of a list.
+/// A page is remembered only if its start and end keys together have at most this many bytes.
 const KEYS_BYTES_MAX: usize = 4096;
 
 /// The counts, oldest first. Clones share them.
@@ -57,8 +57,8 @@ impl PageCounts {
         pages.push_back(Page { below, keys: KeyRange { start, end }, count });
     }
 
-    /// The start and the count of the remembered page of a list that has the same end as `keys`,
-    /// and the closest start before them.
+    /// Finds the closest earlier page of the same list: it has the same `below` and range end, and
+    /// starts at or before `keys`. Returns its start key and its count.
     pub fn nearest(&self, below: RevSub, keys: &KeyRange) -> Option<(Bytes, i64)> {
         let pages = self.0.try_lock().ok()?;
         let of_list = pages.iter().filter(|page| page.below == below && page.keys.end == keys.end);

@@ -18,12 +18,12 @@ use crate::store::View;
 pub struct Preload {
     from: Revision,
     changes: Vec<RevSub>,
-    /// How many of them were read. `None` before the disk was asked for them.
+    /// How many of `changes` were read. `None` until they were requested from the disk.
     done: Option<usize>,
 }
 
 impl Preload {
-    /// Loads the pairs of `changes`, for the events from a revision on.
+    /// Prepares to load the pairs of `changes`, which the events from revision `from` on need.
     pub(crate) fn new(from: Revision, changes: Vec<RevSub>) -> Preload {
         Preload { from, changes, done: None }
     }

@@ -55,9 +55,9 @@ use paging::EarlierPage;
 use rows::last_keys;
 use sorted::Sorted;
 
-/// Answers `range` on `view`. `below` is the bound of a range inside a transaction, whose revision
-/// was checked when the transaction was applied. Without it the read is at the revision that
-/// `range` names, or at the newest one.
+/// Answers `range` on `view`. For a range in a transaction, `below` is the exclusive bound of the
+/// read; its revision was checked when the transaction was applied. If `below` is `None`, the read
+/// is at the revision that `range` names, or at the newest one.
 pub fn range(
     view: &dyn View,
     range: &Range,
@@ -71,7 +71,7 @@ pub fn range(
     Ok(scan.into_answer())
 }
 
-/// The bound of a read at `revision`, as a client names it, or why that cannot be read.
+/// The exclusive bound for a read at a client's `revision`. Fails for a future or compacted one.
 pub fn bound(mark: Mark, revision: i64) -> Result<RevSub, Rejection> {
     match revision {
         ..=0 => Ok(mark.revision.after()),
@@ -86,7 +86,7 @@ pub fn bound(mark: Mark, revision: i64) -> Result<RevSub, Rejection> {
 pub struct RangeScan {
     range: Range,
     below: RevSub,
-    /// Whether a compaction beyond the revision ends the scan.
+    /// Whether the scan fails if a compaction passes its revision.
     pinned: bool,
     /// The keys whose rows were not read yet. Meaningless when `exhausted`.
     rest: KeyRange,
@@ -112,7 +112,7 @@ pub struct RangeScan {
     /// The number of keys before `found`, which are already in the answer.
     answered: usize,
     scanned: bool,
-    /// Keys that are moved into the answer at a time: the budget of two turns.
+    /// The number of keys moved into the answer at a time: as many as two turns may read.
     batch_keys: usize,
     /// Reads the pairs of a batch that are not in memory.
     fetch: Fetch,
@@ -123,7 +123,7 @@ pub struct RangeScan {
     /// present batch.
     lists: Option<ListCache>,
     known: VecDeque<Piece>,
-    /// Length of the answer before the first piece in `known`, if that piece is being copied.
+    /// The answer's length at which the first piece in `known` began, while that piece is being copied.
     piece_from: usize,
     sorted: Sorted,
     more: bool,
@@ -143,13 +143,13 @@ enum Phase {
     /// Deriving the count from that of an earlier page of the list.
     DeriveCount,
     Scan,
-    /// Reading the values to sort by. This many keys have their value, or will have it after this step.
+    /// Reading the values to sort by, up to this index of the found keys.
     Values(usize),
-    /// Sorting by another property than the key.
+    /// Inserting the found keys into `sorted`, if the sort target is not the key.
     SortIn,
     /// Taking the keys in sorted order.
     SortOut,
-    /// Beginning the next batch of the found keys. This many are in the answer.
+    /// Beginning the batch that starts at this index of the found keys.
     NextBatch(usize),
     /// Reading the pairs that are not in memory, between these indexes of a batch.
     ReadSealed(usize, usize),
@@ -248,8 +248,8 @@ impl RangeScan {
         }
     }
 
-    /// The caller needs `count` only if the answer has all keys. A page of a list at an older
-    /// revision then does not examine the keys after it.
+    /// Skips counting the keys beyond the limit, so `count` is valid only if the answer has all
+    /// keys. A page of a list at an older revision then need not examine the keys after it.
     pub fn without_count(self) -> RangeScan {
         RangeScan { counts_all: false, counts: None, ..self }
     }
@@ -264,7 +264,8 @@ impl RangeScan {
 
     /// The answer uses the pieces and the counts of earlier lists in `lists`, and adds new ones.
     pub fn with_lists(mut self, lists: &ListCache) -> RangeScan {
-        // The bound of a read in a transaction may lie beyond the view, so its count may still change.
+        // A transaction's read may have a bound beyond the view. Its count may change, so it is not
+        // cached.
         if self.is_counted_page() && (self.counting || self.pinned) {
             self.counts = Some(lists.counts().clone());
         }
@@ -320,7 +321,7 @@ impl RangeScan {
         Ok(done)
     }
 
-    /// The answer of a complete scan. Its chunks release their memory after they were sent.
+    /// The answer of a complete scan. Each chunk releases its reserved memory once it is sent.
     pub fn into_answer(self) -> RangeAnswer {
         let (mut answer, hold) = self.into_parts();
         if let Some(hold) = hold {
@@ -362,7 +363,7 @@ impl RangeScan {
         self.range.keys_only && self.range.target != SortTarget::Value
     }
 
-    /// Continues after all keys were found or, in key order, after one batch of them.
+    /// Chooses the next phase, once all keys are found. In key order, this happens after each batch.
     fn found_some(&mut self) {
         if self.range.count_only {
             self.phase = Phase::Done;
@@ -452,7 +453,7 @@ impl RangeScan {
         let (resident, index_only) = (view.resident(), self.index_only());
         let (is_counting, guess) = (self.pairs.is_counting(), self.fetch.mean_len());
         self.fetch.turn_to(self.found[next..end].iter().map(Found::weight).sum());
-        // The bytes of the answer from `next` on that will be in memory.
+        // The bytes of the pairs from `next` on that will be in memory after this fetch.
         let mut bytes = 0;
         self.fetch.begin(&self.found, next..end, |found| {
             let is_needed = !(found.known || is_counting && found.has_indexed_len());
@@ -480,7 +481,7 @@ impl RangeScan {
             false => Ok(None),
         };
         self.fetch.read(view, &mut self.found, &make, budget)?;
-        // Older versions may be much longer than estimated.
+        // Stop early if far more was read than planned: the lengths of older versions are only estimates.
         if self.fetch.is_done() || self.fetch.has_read() > 2 * FETCHED_BYTES {
             self.phase = Phase::CopyPairs(start, end);
         }
@@ -558,8 +559,7 @@ impl RangeScan {
         self.pairs.expect(bytes + bytes / count.max(1) * follow);
     }
 
-    /// Sorts the found keys, then cuts. Sorting by another property than the key takes further
-    /// steps.
+    /// Sorts the found keys, and applies the limit. A sort target other than the key needs further steps.
     fn sort_and_cut(&mut self) {
         if self.range.target != SortTarget::Key {
             self.phase = Phase::SortIn;
@@ -618,8 +618,8 @@ const FIELD_OVERHEAD: u32 = 4;
 /// Pairs requested from the store at a time: not many more than a piece of an answer has.
 pub(super) const TOGETHER: usize = 512;
 
-/// The number of pairs that are read together in revision order. It is large enough to include
-/// neighbours, and small enough to sort in half a millisecond.
+/// The number of pairs that are read together in revision order. It is large enough that some of
+/// them are adjacent on disk, and small enough to sort in half a millisecond.
 const BATCH_KEYS: usize = 8192;
 
 /// The maximum bytes of pairs that are read together in revision order.
@@ -646,7 +646,7 @@ fn row_kv<'a>(key: &'a [u8], row: &Row) -> KeyValue<'a> {
     }
 }
 
-/// etcd's four filters. 0 switches one off, and a negative bound does filter.
+/// Applies etcd's four revision filters. A bound of 0 is off, but a negative bound applies.
 fn passes_filters(range: &Range, modified: Revision, created: Revision) -> bool {
     let Range { mod_min, mod_max, create_min, create_max, .. } = *range;
     (mod_max == 0 || modified.0 <= mod_max)

@@ -37,7 +37,7 @@ use crate::mvcc::{Budget, ReadError, check_range, read_within};
 use crate::store::{Fault, View};
 use crate::support::answer_memory::{Hold, Sealed};
 
-/// The first step from a result to an answer.
+/// What is needed to turn a result of the state machine into the client's answer.
 #[derive(Debug)]
 pub enum Resolved {
     Complete(AnswerBody),
@@ -122,7 +122,7 @@ pub fn read_txn(view: &dyn View, request: &Txn) -> Result<TxnAnswer, ReadError> 
 /// An answer that is being read. All steps use the same snapshot (law 1).
 #[derive(Debug)]
 pub struct Resolution {
-    /// The transactions around the present operation, the innermost last.
+    /// The transactions that enclose the present operation, the innermost last.
     around: Vec<Branch>,
     stage: Stage,
     /// The memory reservation of the answer, unless the range in progress has it.
@@ -153,7 +153,7 @@ enum Stage {
         len: usize,
         held: usize,
     },
-    /// Give this answer to the transaction around it.
+    /// Add this answer to the enclosing transaction.
     Done(OpAnswer),
     Complete(AnswerBody),
 }
@@ -274,8 +274,8 @@ impl Resolution {
         })
     }
 
-    /// The stage after a put's previous pair was read. Without memory to keep it, the pair is only
-    /// measured (law 4).
+    /// The next stage after a put's previous pair was read. If there is no memory to keep the pair,
+    /// only its size is recorded (law 4).
     fn previous_of_put(&self, revision: Revision, at: RevSub, kv: Bytes) -> Stage {
         let len = kv.len();
         if self.around.is_empty() || len <= self.whole_bytes_left() {
@@ -335,7 +335,7 @@ impl Resolution {
         self.hold.as_mut().is_none_or(|hold| hold.cover(used))
     }
 
-    /// The answer of a complete range. It stays in memory while others are read.
+    /// Takes the answer of a complete range, and keeps its memory reserved while later ranges are read.
     fn keep(&mut self, scan: RangeScan) -> RangeAnswer {
         let (answer, mut hold) = scan.into_parts();
         if let Some(hold) = &mut hold {
@@ -366,7 +366,7 @@ impl Resolution {
         }
     }
 
-    /// Adds an answer to the transaction around it, and continues there.
+    /// Adds an answer to the enclosing transaction, and continues with that transaction.
     fn put_in(&mut self, answer: OpAnswer) -> Stage {
         match self.around.last_mut() {
             Some(branch) => {
@@ -395,8 +395,8 @@ impl Resolution {
     }
 }
 
-/// Continues a compare. Returns whether it holds, once that is known. A `compare` of `None` (after
-/// the last one) holds.
+/// Continues a compare. Returns whether it holds, once that is known. `compare` is `None` after the
+/// last compare, and the result is then true.
 fn holds(
     view: &dyn View,
     compare: Option<&Compare>,
@@ -462,7 +462,7 @@ fn read_previous(
         view.prefetch(piece);
     }
     read_within(view, piece, budget, &mut |pair, budget| {
-        // The other pairs may be about as long.
+        // Size the chunks on the assumption that the remaining pairs are about as long.
         kvs.expect(pair.len().saturating_mul(more));
         more -= 1;
         kvs.push(pair);

@@ -83,8 +83,8 @@ fn hash_key(view: &dyn View, hash: &mut Hash, key: &[u8], row: &Row) -> Result<(
         hash.bytes(&record.kv);
         let born = !record.tombstone && decode(&record)?.version == 1;
         match record.prev {
-            // Below the compacted revision only a live version is readable. The change before a
-            // key's creation is a tombstone, whose record may be gone.
+            // Stop at the compacted revision: below it only a live version is readable. The change
+            // before a key's creation is a tombstone, so its record may be gone there.
             Some(prev) if at.main > compacted && (prev.main > compacted || !born) => at = prev,
             _ => return Ok(()),
         }

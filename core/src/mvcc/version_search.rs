@@ -17,13 +17,13 @@ use super::{Budget, decode};
 use crate::id::RevSub;
 use crate::store::{Fault, Record, Row, View};
 
-/// The number of links followed between two forward scans. A forward scan reads at most as many records.
+/// The number of links followed between two forward scans, and the most records in one such scan.
 const LINKS_PER_LOOK: usize = 128;
 
 /// The bytes after which a forward scan ends.
 const LOOK_BYTES: usize = 64 << 10;
 
-/// Looks for the version of a key that a read strictly below a bound sees. It can stop in between.
+/// A resumable search for the version of a key that is visible just before a given change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct VersionSearch {
     /// The change to continue with; `None` before the first step.
@@ -76,8 +76,8 @@ impl VersionSearch {
         }
     }
 
-    /// Scans some more records forwards from `below`. Returns the first change of the key of
-    /// `later`, if it meets one.
+    /// Scans some more records forwards from `below`. Returns the first change that has the same
+    /// key as `later`, if the scan reaches one.
     fn look_forwards(
         &mut self,
         view: &dyn View,
@@ -102,7 +102,8 @@ impl VersionSearch {
             first = decode(record).is_ok_and(|kv| kv.key == key).then_some(record.at);
             if first.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        // The damage may be in other keys. Following the links alone then still finds the version.
+        // The damage may affect only other keys. So give up the forward scan, and keep following
+        // the links.
         if read.is_err() {
             self.unread = Some(later.at);
         }

@@ -56,11 +56,11 @@ pub(super) struct Applier {
     bytes: u64,
     /// The first entry that is not fully applied, once it is decoded. It may be uncommitted.
     begun: Option<DecodedEntry>,
-    /// The state after the last whole entry.
+    /// The state after the last fully applied entry.
     published: Mark,
     /// A snapshot that has arrived. It is offered to raft once no committed entry waits to be applied.
     staged: Option<StagedSnapshot>,
-    /// The entry that is applied in part waits while the store reads a value from the disk.
+    /// The partly applied entry waits while the store reads a value from the disk.
     pub awaits_value: bool,
     revocations: Revocations,
 }
@@ -160,13 +160,12 @@ impl Applier {
         self.committed.front()
     }
 
-    /// The entry that is decoded, and may be applied in part.
+    /// The decoded entry in progress. It may be partly applied.
     pub fn begun(&self) -> Option<&DecodedEntry> {
         self.begun.as_ref()
     }
 
-    /// Takes the decoded entry, to continue with it. [`Applier::pause`] must follow unless it is
-    /// done.
+    /// Takes the decoded entry, to continue it. Return it with [`Applier::pause`] unless it is done.
     pub fn take_begun(&mut self) -> Option<DecodedEntry> {
         self.begun.take()
     }
@@ -274,9 +273,9 @@ impl DecodedEntry {
         self.current.is_none() && self.rest.as_slice().is_empty()
     }
 
-    /// Decides how the entry is applied, before it is begun or continued in a turn. An entry that
-    /// certainly fits takes its share of the turn's budget. `has_publication` tells whether the
-    /// turn already has something to publish.
+    /// Decides how the entry is applied in this turn. If the whole entry certainly fits into the
+    /// budget, its cost is subtracted at once. `has_publication` tells whether the turn already has
+    /// something to publish.
     pub fn schedule(&mut self, budget: &mut Budget, has_publication: bool) -> Schedule {
         if self.is_under_way {
             return Schedule::InSlices;

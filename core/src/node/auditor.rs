@@ -37,8 +37,8 @@ pub(super) struct Auditor {
     trail: Trail,
     /// For each member that has published digests: whether its data differ from this member's.
     differs: BTreeMap<MemberId, bool>,
-    /// When a difference was noticed. Stays set until the wrong side is known and, if that is this
-    /// member, its alarm is raised.
+    /// When a difference was noticed. Cleared once another member is known to be wrong, or once
+    /// this member's own alarm is raised.
     differs_since: Option<Instant>,
     /// No alarm is raised or cleared before this time.
     quiet_until: Instant,
@@ -54,7 +54,7 @@ impl Auditor {
     }
 
     /// Compares another member's digests with this one's. Returns the first entry after which they
-    /// differ, if this was not known before.
+    /// differ, unless that member was already known to differ.
     pub fn compare(&mut self, now: Instant, by: MemberId, audit: &Audit) -> Option<Index> {
         if !self.trail.knows_some_of(audit) {
             return None;

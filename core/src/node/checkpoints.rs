@@ -55,7 +55,7 @@ pub struct KeptLog {
 
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// The last entry of the checkpoint that was ordered last.
+    /// The last entry included in the most recently requested checkpoint.
     ordered: Index,
     is_under_way: bool,
     meta: SnapshotMeta,
@@ -63,7 +63,7 @@ pub(super) struct Checkpoints {
     log_bytes: u64,
     recent: RecentEntries,
     pub receivers: SnapshotReceivers,
-    /// The entries up to this one are kept only for followers that are getting a snapshot.
+    /// A purge up to this entry is pending. It waits for followers that are getting a snapshot.
     delayed_purge: Option<Index>,
     /// The last snapshot that this member has sent did not arrive.
     pub has_transfer_failed: bool,
@@ -75,8 +75,8 @@ pub(super) struct Checkpoints {
     /// A checkpoint that includes this entry is needed, once the entry is applied.
     pub wanted_entry: Index,
     garbage: Garbage,
-    /// How the checkpoint in progress reclaims space; and how the next one will, if a failure (law
-    /// 4) or a postponement has decided that.
+    /// How the checkpoint in progress reclaims space. `next_reclaim` is set if a failure (law 4) or
+    /// a postponement has fixed the method for the next one.
     reclaim: Reclaim,
     next_reclaim: Option<Reclaim>,
 }
@@ -88,12 +88,12 @@ pub(super) struct CheckpointContext<'a> {
     /// The last entry in the state.
     pub applied: Position,
     pub index_bytes: u64,
-    /// Bytes of the records that are only in memory and call for a checkpoint.
+    /// Bytes of the records that are only in memory, as far as they count towards a checkpoint now.
     pub unsaved_bytes: u64,
     /// Bytes of the records that the quota counts.
     pub stored_bytes: u64,
-    /// Bytes of records that nobody can read. The number is too low by the bytes that the quota
-    /// counts for leases, because leases have no records.
+    /// Bytes of records that nobody can read. This is an underestimate: the stored bytes that are
+    /// subtracted include leases, which have no records.
     pub garbage_bytes: u64,
     pub compacted: Revision,
     pub is_compacting: bool,
@@ -104,7 +104,7 @@ pub(super) struct CheckpointContext<'a> {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Garbage {
-    /// Revision up to which the store was compacted when they were counted.
+    /// The compacted revision at the time when `bytes` was counted.
     compacted: Revision,
     bytes: u64,
 }
@@ -165,7 +165,7 @@ impl Checkpoints {
         self.is_wanted = true;
     }
 
-    /// Requests a checkpoint after a failure. It also reclaims what the failed ones could not.
+    /// Requests a checkpoint after a failure. It also reclaims the space that the failed ones could not.
     pub fn retry(&mut self) {
         (self.is_wanted, self.garbage) = (true, Garbage::default());
     }
@@ -175,8 +175,8 @@ impl Checkpoints {
         (self.ordered, self.is_under_way, self.next_reclaim) = (at.index, false, None);
     }
 
-    /// How the next checkpoint reclaims space, and the garbage that it is for. New garbage
-    /// (`fresh`) waits while an earlier failure is dealt with (law 4).
+    /// Returns how the next checkpoint reclaims space, and the garbage that it should free. New
+    /// garbage (`fresh`) waits until an earlier failure is dealt with (law 4).
     fn reclaims(&self, fresh: Option<Garbage>) -> (Reclaim, Garbage) {
         match (self.next_reclaim, fresh) {
             (None, Some(fresh)) => (Reclaim::SparseFiles, fresh),
@@ -184,8 +184,8 @@ impl Checkpoints {
         }
     }
 
-    /// Notes that the checkpoint has failed. If it was to reclaim space, one that reclaims less follows at
-    /// once (law 4), and this returns true. Otherwise the next one follows when it is due or is retried.
+    /// Notes that the checkpoint has failed. If it was to reclaim space, returns true: one that reclaims
+    /// less follows at once (law 4). Otherwise the next one waits until it is due or is retried.
     pub fn failed(&mut self) -> bool {
         self.is_under_way = false;
         self.next_reclaim = match std::mem::take(&mut self.reclaim) {
@@ -196,8 +196,7 @@ impl Checkpoints {
         self.next_reclaim.is_some()
     }
 
-    /// The checkpoint could not begin, but can begin now. The next one reclaims space in the same
-    /// way.
+    /// The engine had to postpone the checkpoint, and is ready now. The retry reclaims space as planned.
     pub fn postponed(&mut self) {
         self.is_under_way = false;
         self.next_reclaim = Some(std::mem::take(&mut self.reclaim));
@@ -246,9 +245,9 @@ impl Checkpoints {
             || state.unsaved_bytes >= bytes.min(limits.unsaved_bytes_max.div_ceil(2))
     }
 
-    /// The unreadable records, if they have enough bytes for a checkpoint to reclaim them (law 3).
-    /// Some of them may be impossible to reclaim, because of a damaged file or a full disk. They
-    /// must not cause one checkpoint after the other.
+    /// The unreadable records, if they are worth a checkpoint that reclaims them (law 3). A damaged
+    /// file or a full disk may make some unreclaimable. So this returns `None` unless there was a
+    /// new compaction, or the last attempt has helped.
     fn garbage(&self, state: &CheckpointContext<'_>) -> Option<Garbage> {
         let for_snapshot = state.limits.snapshot_garbage_bytes.filter(|_| self.has_transfer_failed);
         let garbage_bytes = state.limits.garbage_bytes.min(for_snapshot.unwrap_or(u64::MAX));
@@ -294,7 +293,8 @@ impl Checkpoints {
         let mut dropped = Index(raft.log().first().0 - 1);
         if state.limits.catchup_bytes.is_some() {
             upto = upto.max(self.recent.after()).max(dropped).min(at.index);
-            // After a restart the disk may have entries before the first one that Raft knows.
+            // Always purge: after a restart the disk may have entries before the first one that
+            // Raft knows.
             dropped = Index(0);
         }
         self.purge(dropped, upto, state, raft, out);

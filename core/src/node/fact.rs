@@ -142,10 +142,10 @@ pub enum Fact {
     },
     DamageLeft {
         places: usize,
-        /// Whether the member cannot serve all its data because of them.
+        /// Whether the damaged places keep the member from serving all its data.
         lacks_data: bool,
     },
-    /// The cluster has begun or ceased to work without this member, whose disk is full.
+    /// This member's disk is full, and the cluster goes on without it; or that has ended.
     #[doc(hidden)]
     Spared {
         is_spared: bool,

@@ -16,8 +16,8 @@ use crate::store::Fault;
 pub enum Input {
     /// Changes nothing. Fuzz targets use it to let time pass.
     Wake,
-    /// A reading of the wall clock. A leader puts the last one into the entries that it appends.
-    /// Without a reading, entries have no time.
+    /// A reading of the wall clock. A leader stamps the entries that it appends with the latest
+    /// reading. Without a reading, entries have no time.
     WallClock {
         unix_ms: u64,
     },
@@ -72,13 +72,13 @@ pub enum Input {
     CheckpointFailed,
     /// The engine could not begin the checkpoint of `Effect::Checkpoint`. It can begin one now.
     CheckpointPostponed,
-    /// Another checkpoint is needed: a peer cannot read the formats of the durable one, or files of
-    /// it are damaged.
+    /// Another checkpoint is needed: the durable one has damaged files, or formats that a peer
+    /// cannot read.
     CheckpointUnusable,
     /// The durable checkpoint is usable, but the driver needs a newer one.
     CheckpointWanted,
-    /// etcd members need the log entries after their snapshots, or they would get one snapshot
-    /// after the other. `None` if they need no entries any more.
+    /// The log must keep the entries after `after` for etcd members, which would otherwise get one
+    /// snapshot after another. `None` if they need no entries any more.
     EntriesNeeded {
         after: Option<Index>,
     },
@@ -132,7 +132,7 @@ pub enum Input {
     /// The disk has no room for the snapshot that a peer has offered.
     #[doc(hidden)]
     NoRoomForSnapshot {
-        /// The snapshot would fit in place of the state, and the driver can discard that state.
+        /// The snapshot would fit if the current state were deleted, and the driver can delete it.
         fits_in_place: bool,
     },
     /// The files of the state are gone, as `Effect::DiscardState` has ordered.

@@ -47,8 +47,8 @@ pub(super) struct Leadership {
     next_offer: Instant,
     /// The leader's process has ended, and no other leader is known yet.
     succession: Option<Succession>,
-    /// The voter that a client wants as the leader, and until when this leader waits for that voter
-    /// to be healthy.
+    /// The voter to which a client wants to move the leadership, and the deadline for that voter to
+    /// become healthy.
     wanted_heir: Option<(MemberId, Instant)>,
 }
 
@@ -63,8 +63,8 @@ struct Succession {
     until: Instant,
 }
 
-/// The minimum head start that each voter gives to those with lower ids: enough for an election
-/// with four flushes on a usual SSD.
+/// Voters campaign in the order of their ids, at least this far apart. That is enough for an
+/// election with four flushes on a typical SSD.
 const TURN_LEAST: Duration = Duration::from_millis(30);
 
 /// The shortest time between two attempts. The first one fails if the other members have not
@@ -114,16 +114,15 @@ impl Leadership {
         }
         let can_replace = raft.leader_ended() && !raft.conditions().has(Condition::Yields);
         let before = raft.voters().into_iter().filter(|id| *id != peer && *id < node.member);
-        // The heartbeat interval is at least the time that a message takes to another member and
-        // back.
+        // Scale the delay with the heartbeat interval, which is at least one round trip between members.
         let turn = TURN_LEAST.max(node.limits.heartbeat * 3 / 5);
         let until = node.now + node.limits.election_timeout;
         let next = if can_replace { node.now + turn * before.count() as u32 } else { until };
         self.succession = Some(Succession { leader: peer, term: raft.term(), next, until });
     }
 
-    /// The dead leader that is being replaced. Clients are told that it still leads: it is replaced
-    /// within a few milliseconds, and calls that require a leader can wait for that.
+    /// The dead leader that is being replaced. Clients are told that it still leads, because the
+    /// election takes only a few milliseconds, and calls that require a leader can wait that long.
     pub fn leader_in_replacement(&self) -> Option<MemberId> {
         self.succession.map(|succession| succession.leader)
     }
@@ -175,10 +174,10 @@ impl Leadership {
         }
     }
 
-    /// Offers the leadership to another member if this leader's disk is slow, before the others depose it.
-    /// That member must have made durable what this disk is still writing: otherwise no disk in the
-    /// cluster is faster, and nothing would be won. There is at most one offer in ten election timeouts.
-    /// `oldest` is the oldest log batch that is not durable. Returns the member that gets the offer.
+    /// If this leader's disk is slow, offers the leadership to another member before the others
+    /// depose it. That member must already have flushed `oldest`, the leader's oldest unflushed log
+    /// batch. Otherwise its disk is no faster. There is at most one offer in ten election timeouts.
+    /// Returns the member that gets the offer.
     pub fn offer(
         &mut self,
         node: &NodeContext<'_>,

@@ -85,14 +85,14 @@ pub(super) struct Leases {
     /// Questions for the leader, by their number.
     forwarded: BTreeMap<u64, ForwardedQuestion>,
     last_number: u64,
-    /// There are new questions for the leader. Questions that a member has refused because it does
-    /// not lead wait for the next tick.
+    /// There are new requests to forward to the leader. Requests that a non-leader has refused do
+    /// not set this flag, and wait for the next tick.
     has_new_questions: bool,
     /// Renewals that wait until a command is applied: the revocation of the lease, or the removal
     /// of its remaining-time note.
     awaiting_command: BTreeMap<LeaseId, Vec<WaitingQuestion>>,
     /// Leases whose revocation this turn has applied or refused, or whose remaining-time note has
-    /// changed. Renewals may wait for that.
+    /// changed. Renewals in `awaiting_command` may be waiting for them.
     concluded_leases: Vec<LeaseId>,
     /// Remaining-time notes that must be removed through the log, because their leases are renewed.
     notes_ended: Vec<LeaseNote>,
@@ -106,7 +106,7 @@ pub(super) struct Leases {
     pub pace: Pace,
 }
 
-/// What holds the revocations of expired leases back.
+/// The conditions that delay the revocation of expired leases.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Brakes {
     /// During a CORRUPT alarm, all revocations would be refused.
@@ -171,7 +171,7 @@ impl Leases {
         }
     }
 
-    /// Takes a client's question. The leader answers it itself, other members forward it.
+    /// Takes a client's renewal or time-to-live request. A non-leader forwards it to the leader.
     pub fn take_question(
         &mut self,
         node: &NodeContext<'_>,
@@ -205,7 +205,7 @@ impl Leases {
         self.has_new_questions = true;
     }
 
-    /// A follower's question arrives. Returns the answer if this member does not lead.
+    /// Takes a request that a follower has forwarded. Returns a refusal if this member does not lead.
     pub fn take_peer_question(
         &mut self,
         node: &NodeContext<'_>,
@@ -229,7 +229,7 @@ impl Leases {
         match answer_body(answer.outcome, question.renew) {
             Some(body) => self.replies.push(LeaseReply { request, body }),
             None => {
-                // The question is repeated at the next tick, and goes to the leader of that time.
+                // The next tick sends the request again, to whichever member leads then.
                 let forwarded = ForwardedQuestion { request, question, sent: None };
                 self.forwarded.insert(answer.number, forwarded);
             }
@@ -306,7 +306,7 @@ impl Leases {
         self.concluded_leases.append(&mut results.concluded_leases);
     }
 
-    /// Renewals that need not wait any more: the command was applied, or this member does not lead.
+    /// Takes the renewals whose awaited command was applied, or all if this member no longer leads.
     pub fn take_concluded(&mut self, role: Role) -> Vec<WaitingQuestion> {
         let outcomes = std::mem::take(&mut self.concluded_leases);
         if role != Role::Leader || !self.lessor.is_primary() {
@@ -316,8 +316,8 @@ impl Leases {
         waiting.flatten().collect()
     }
 
-    /// Extends a lease whose renewal waits until its read index is applied. That may take long, and
-    /// the lease must not expire meanwhile.
+    /// Extends a lease while its renewal waits for the read index to be applied. That may take
+    /// long, and the lease must not expire meanwhile.
     pub fn hold(&mut self, now: Instant, work: &WaitingQuestion) {
         if let Some(lease) = work.renewed_lease() {
             self.lessor.hold(now, lease);

@@ -75,13 +75,13 @@ use checks::{ChangeError, Checks};
 /// A lost proposal of the cluster's version is also repeated after this time.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// Election timeouts for which a removed member runs on. A follower that does not know that the
-/// removal is committed waits up to two of them before it asks for votes. Once elected, it also
-/// needs its first entry acknowledged.
+/// Election timeouts for which a removed member keeps running, because its vote may be needed. A
+/// follower that does not know that the removal is committed campaigns within two timeouts. Once
+/// elected, it also needs its first entry acknowledged.
 const LINGER_TIMEOUTS: u32 = 3;
 
-/// Time for which a member that has applied its removal answers its clients, although no other
-/// member needs it any more. etcd has the same.
+/// How long a member keeps answering clients after applying its own removal, even if no other
+/// member needs it any more. etcd does the same.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -93,7 +93,7 @@ struct AskedChange {
     is_checked: bool,
 }
 
-/// The member that a client has asked for a change. It also answers the client.
+/// The member that received a membership change from a client, and must answer it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     ThisMember,
@@ -124,8 +124,8 @@ pub(super) struct Members {
     /// The birth (id of the data directory) and version that this member publishes, if it does.
     start: Option<Started>,
     changes: VecDeque<AskedChange>,
-    /// Changes whose clients have no answer yet. They are proposed again if their leader loses
-    /// them, by the rules of [`super::proposer::in_flight`].
+    /// Proposed changes that are not answered yet. If the leader loses one, it is proposed again,
+    /// by the rules of [`super::proposer::in_flight`].
     proposed: Vec<ProposedChange>,
     /// When this member has applied the first entry of the latest term.
     term_begun: Instant,
@@ -146,7 +146,7 @@ pub(super) struct Members {
     /// When this member halts, because it was removed.
     leaving: Option<Instant>,
     removed_at: Option<Instant>,
-    /// This member was removed, and runs beyond the usual time only to vote (law 5).
+    /// This member was removed, and runs beyond `LINGER_TIMEOUTS` only to vote (law 5).
     only_votes: bool,
     /// The replicated table has this member's current birth (id of its data directory) and version.
     is_start_published: bool,
@@ -200,8 +200,8 @@ impl Members {
         self.forced_in.is_some_and(|seq| seq > synced)
     }
 
-    /// A member has connected. Returns whether its process has restarted in this term, so that it
-    /// cannot lead any more.
+    /// Notes that a peer has connected. Returns whether the peer has restarted in this term, in
+    /// which case it cannot still be the leader.
     pub(super) fn connect(
         &mut self,
         peer: MemberId,
@@ -243,7 +243,7 @@ impl Members {
         self.connected.contains_key(&peer)
     }
 
-    /// Whether a peer has connected over Holdfast's protocol in this run. A member of etcd names no incarnation.
+    /// Whether a peer has connected over Holdfast's protocol in this run. An etcd sends no incarnation.
     pub(super) fn is_of_holdfast(&self, peer: MemberId) -> bool {
         self.greetings.get(&peer).is_some_and(|hello| hello.incarnation.0 != 0)
     }
@@ -293,8 +293,8 @@ impl Members {
         own.for_each(|asked| asked.is_checked = false);
     }
 
-    /// Whether a refusal is the answer to a change that this member has forwarded. It is not if the
-    /// change was lost, and is proposed to another leader.
+    /// Whether a refusal by `from` answers the latest attempt at this change. A refusal is stale if
+    /// the change was lost, and is being proposed to another leader.
     pub(super) fn is_refusal_valid(&self, id: RequestId, from: MemberId) -> bool {
         let proposed = self.proposed.iter().find(|change| change.asked.command.id == id);
         let is_waiting = self.changes.iter().any(|asked| asked.command.id == id);
@@ -344,12 +344,12 @@ impl Members {
         out: &mut Output,
     ) {
         while let Some(mut next) = self.changes.pop_front() {
-            // A client without permission must learn only that it lacks permission. So its change
-            // skips the checks, and is refused when it is applied.
             let term = context.raft.term();
             if matches!(next.origin, Origin::Other(Some(asked)) if asked != term) {
                 continue; // the forwarding member will retry
             }
+            // A client without permission must learn only that it lacks permission. So its change
+            // skips the checks, and is refused when it is applied.
             let is_permitted = context.machine.rules().refuses_before_log()
                 || context.machine.permits(&next.command, context.store);
             let is_term_new =
@@ -444,15 +444,15 @@ impl Members {
         self.must_check_version = true;
     }
 
-    /// This member was removed, as an applied entry or a peer says. It halts only after a while. It
-    /// may still have to answer the client that has asked for the removal, and to learn that the
+    /// Schedules the halt of this member, after an applied entry or a peer has reported its
+    /// removal. The delay lets it answer the client that asked for the removal, and learn that the
     /// removal is committed.
     pub(super) fn leave(&mut self, node: &NodeContext<'_>) {
         let linger = node.limits.election_timeout * LINGER_TIMEOUTS;
         self.leaving.get_or_insert(node.now + linger);
     }
 
-    /// Notes whether a removed member has run for the usual time.
+    /// Sets `only_votes` once a removed member has run for `LINGER_TIMEOUTS`.
     pub(super) fn linger(&mut self, node: &NodeContext<'_>) {
         let usual = node.limits.election_timeout * LINGER_TIMEOUTS;
         self.only_votes = self.removed_at.is_some_and(|at| node.now.since(at) >= usual);
@@ -502,9 +502,8 @@ impl Members {
         Ok(())
     }
 
-    /// The leader raises the cluster's version to the lowest that a started member has. It does so
-    /// as soon as it knows of that member, because clients of a new cluster ask for the version
-    /// first.
+    /// On the leader, raises the cluster version to the lowest version among the started members. It does
+    /// not wait for all members, because clients of a new cluster ask for the version first.
     pub(super) fn decide_version(&mut self, view: &dyn View, proposer: &Proposer, raft: &mut Raft) {
         let leads = raft.role() == Role::Leader && !raft.is_installing();
         if !std::mem::take(&mut self.must_check_version) || !leads {
@@ -546,8 +545,8 @@ impl Node {
     }
 }
 
-/// Proposes a change whose caller has the permission, unless this member has to do something else
-/// first.
+/// Proposes a change whose caller is authorised, after the leader's own checks. A leader that is to
+/// be removed hands over first.
 fn offer_permitted(waiting: &AskedChange, context: &mut ChangeContext<'_, impl Store>) -> Offer {
     let raft = &mut *context.raft;
     if raft.role() == Role::Leader {
@@ -595,7 +594,7 @@ fn refuse(waiting: AskedChange, error: ChangeError, requests: &mut Requests, out
     let RequestId { member: to, sequence, incarnation } = waiting.command.id;
     match waiting.origin {
         Origin::ThisMember => requests.answer(waiting.command.id, Err(why)),
-        // A member of etcd has no message for a refusal.
+        // The change came from an etcd, whose protocol has no message for a refusal.
         Origin::Other(_) if to == MemberId(0) => {}
         Origin::Other(_) => {
             let message = Message::ChangeRefused(ChangeRefused { sequence, incarnation, why });

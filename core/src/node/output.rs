@@ -70,7 +70,7 @@ pub enum Effect {
     /// Answered by `Input::Installed`.
     Install {
         meta: SnapshotMeta,
-        /// The hard state for the first batch of the log.
+        /// The hard state to write in the first batch of the new log.
         hard_state: HardState,
     },
     /// Make the staged snapshot this member's durable state. The log contains the snapshot's last
@@ -108,7 +108,7 @@ pub enum Reclaim {
     SparseFiles,
 }
 
-/// The driver's buffer.
+/// A reusable buffer that the driver owns, and that the node fills with its output.
 #[derive(Debug, Default)]
 pub struct Output {
     pub effects: Vec<Effect>,

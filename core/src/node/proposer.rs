@@ -50,9 +50,9 @@ use queue::Queue;
 pub(super) enum IfLost {
     /// They are proposed to the next leader.
     ProposeAgain,
-    /// They are not proposed again, so their requests time out. This applies to the only voter,
-    /// which has no successor. It also applies if the leader does not check the terms of proposals:
-    /// that leader could still append the first copy, and the command would be applied twice.
+    /// They are not proposed again, so their requests time out. A sole voter does this, because no other
+    /// leader can follow. So does a member whose leader does not check the terms of proposals: that
+    /// leader could still append the first copy, and the command would be applied twice.
     GiveUp,
 }
 
@@ -92,7 +92,7 @@ impl Proposer {
         self.queue.push(&command);
     }
 
-    /// Proposes a command of this member's own at once, or not at all.
+    /// Proposes a command of this member's own, bypassing the queue. It is not retried if raft drops it.
     pub fn propose_unqueued(&self, op: Op, raft: &mut Raft) {
         raft.propose(self.dater.dated(&codec::encode_entry(&[self.own(op)]), raft));
     }
@@ -135,9 +135,8 @@ impl Proposer {
         }
     }
 
-    /// Proposes an entry with as many queued commands as it may have, and `audit` after them.
-    /// Returns the bytes of the queued commands, even if raft has dropped the entry; `None` if the
-    /// queue is empty.
+    /// Proposes an entry with as many queued commands as the limits allow, followed by `audit`. Returns
+    /// the bytes of those commands, even if raft has dropped the entry; `None` if the queue is empty.
     pub fn propose_next(
         &mut self,
         audit: Option<&Command>,
@@ -202,7 +201,7 @@ impl Proposer {
         self.in_flight.forget();
     }
 
-    /// All proposed commands leave as one log batch, which ends at `last`.
+    /// Notes that all proposed commands are being written as one log batch, which ends at `last`.
     pub fn batch_leaves(&mut self, now: Instant, last: Index) {
         self.gathering.close_batch(now, last);
     }

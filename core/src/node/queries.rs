@@ -11,9 +11,8 @@ use crate::raft::duties::{Condition, Conditions, Duty};
 use crate::time::Instant;
 
 impl Node {
-    /// The latest time for the next turn. While the maximum number of log batches is in flight,
-    /// queued commands need no turn of their own: the next flush and the next tick start one
-    /// anyway.
+    /// The latest time for the next turn. Queued commands do not bring it forward while the maximum
+    /// number of log batches is in flight: the next flush or tick starts a turn anyway.
     pub fn deadline(&self) -> Instant {
         self.plan(None).next_turn
     }
@@ -130,7 +129,7 @@ impl Node {
         self.takeover.is_etcd(peer, &self.members)
     }
 
-    /// Whether further revocations wait until the etcds have applied the committed ones.
+    /// Whether further lease revocations wait until the etcd members have applied the committed ones.
     pub fn awaits_etcds(&self) -> bool {
         self.leases.pace.room(self.is_beside_etcd()) == 0 && self.leases.lessor.reported() == 0
     }

@@ -30,8 +30,9 @@ impl Node {
         let (asks, mut after_sync): (Vec<_>, Vec<_>) =
             persisted.into_iter().partition(promises_nothing);
         if !self.raft.is_term_durable() {
-            // The only voter leads before its term is durable. After a power failure it may lead in
-            // the same term again, with other entries at indexes that its learners already have.
+            // Hold all messages back: a sole voter leads before its term is durable. After a power
+            // failure it could reuse the term, and write other entries at indexes that its learners
+            // already have.
             after_sync.append(&mut at_once);
         }
         at_once.extend(asks);

@@ -37,15 +37,15 @@ pub use fragments::Fragments;
 use log::LogRefill;
 use state::StateHealth;
 
-/// Stands for an unknown index of the virtual tail (the last entry that may have been
-/// acknowledged). The member may then have acknowledged any entry up to the tail's term.
+/// The index of the virtual tail (the last entry that may have been acknowledged) if it is unknown.
+/// The member may then have acknowledged any entry up to the tail's term.
 pub const UNKNOWN_END: Index = Index(u64::MAX);
 
 /// Election timeouts until a member first reports that it waits, and between two such reports.
 const FIRST_REPORT_TIMEOUTS: u32 = 3;
 const REPORT_TIMEOUTS: u32 = 30;
 
-/// Election timeouts between the first two attempts of a leader with damage to hand over.
+/// Election timeouts between a damaged leader's first and second attempt to hand over.
 const HAND_OVER_TIMEOUTS: u32 = 4;
 
 /// What a starting member has lost.
@@ -59,7 +59,7 @@ pub struct Losses {
     pub lacks_state: bool,
     /// The member has removed that state itself, to make room for a snapshot.
     pub has_discarded_state: bool,
-    /// The files are a copy, and `tail` is set for no other reason.
+    /// The files are a copy of a data directory, and that is the only reason why `tail` is set.
     pub is_copy: bool,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Repairs {
     rounds: usize,
     /// When the member next reports what it waits for. `None` while it waits for nothing.
     next_report: Option<Instant>,
-    /// When a leader next tries to hand over, and the pause after that. `None` without damage.
+    /// When a damaged leader next tries to hand over, and the following pause. `None` without damage.
     hand_over: Option<(Instant, Duration)>,
     /// The voters that this member has asked to take over. A voter with damage refuses silently.
     heirs: Vec<MemberId>,

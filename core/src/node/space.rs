@@ -69,13 +69,13 @@ pub(super) struct Space {
     /// The time at which a failed checkpoint is tried again, and the pause before it (law 3).
     retry_at: Option<Instant>,
     retry_pause: Duration,
-    /// No alarm is raised or cleared before this time, because the last proposal may be in flight. Without
-    /// a leader nothing is proposed either: proposals would pile up, and be stale when they are applied.
+    /// No alarm is proposed or cleared before this time, because the last proposal may be in flight. Nor
+    /// is anything proposed without a leader: proposals would pile up, and be stale when applied.
     quiet_until: Instant,
     /// This member has proposed an alarm, and has seen none raised since.
     awaits_alarm: bool,
     is_alarm_wanted: bool,
-    /// Requests that are refused when the alarm is raised.
+    /// Requests whose "no space" answer waits until the alarm is raised.
     refused: BTreeSet<u64>,
     /// Writes that have arrived during an alarm (law 4).
     pub held: HeldWrites,
@@ -129,9 +129,9 @@ impl Space {
         self.is_checkpoint_stuck = false;
     }
 
-    /// Whether a failed checkpoint is to be tried again now. A disk with room needs no attempt.
-    /// If another checkpoint is under way, a further pause begins, so that slow checkpoints do not
-    /// follow each other at once.
+    /// Whether a failed checkpoint is to be retried now. That is needed only while the disk is
+    /// full. If another checkpoint is under way, the pause starts again, so that slow checkpoints
+    /// do not run back to back.
     pub fn take_retry(&mut self, now: Instant, is_under_way: bool) -> bool {
         if !self.has_no_room {
             self.retry_pause = Duration::ZERO;
@@ -153,7 +153,8 @@ impl Space {
         (self.is_disk_full() && op.needs_space()) || crosses(op, machine.stored_bytes(), quota)
     }
 
-    /// Whether only an alarm forbids an operation, so that it must wait for a read index (law 4).
+    /// Whether only the alarm forbids an operation. It then waits for a read index to confirm that
+    /// (law 4).
     pub fn must_confirm_alarm(&self, op: &Op, machine: &Machine, quota: Option<u64>) -> bool {
         machine.raised().no_space && op.needs_space() && !self.has_no_room_for(op, machine, quota)
     }
@@ -189,7 +190,7 @@ impl Space {
         }
     }
 
-    /// Whether no alarm stops the puts, and this member has not proposed one (law 5).
+    /// Whether no NOSPACE alarm is active, and this member has not proposed one (law 5).
     fn lacks_alarm(&self, machine: &Machine) -> bool {
         !machine.raised().no_space && !self.awaits_alarm
     }
@@ -257,7 +258,7 @@ impl Space {
         }
     }
 
-    /// Whether the request with this number is refused when the alarm is raised.
+    /// Whether the request with this number waits for the alarm, to be answered "no space".
     pub fn refuses(&self, sequence: u64) -> bool {
         self.refused.contains(&sequence)
     }

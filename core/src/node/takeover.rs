@@ -56,7 +56,8 @@ impl Takeover {
         self.is_mixed() && !members.is_of_holdfast(peer)
     }
 
-    /// Whether any peer counts as a member of etcd. A member that joins knows no peers yet.
+    /// Whether any peer counts as a member of etcd. A joining member knows no peers yet, so in a
+    /// mixed cluster it assumes that one does.
     pub fn is_beside_etcd(&self, own: MemberId, raft: &Raft, members: &Members) -> bool {
         let all = || raft.voters().into_iter().chain(raft.learners());
         self.is_mixed()
@@ -112,10 +113,10 @@ impl Takeover {
     }
 }
 
-/// Detects lost entries by the commit index of an etcd leader, which covers only entries that the
-/// receiver has acknowledged. A commit index beyond this log thus shows a loss
-/// (`raft/older_copy.rs`). That leader never resends the entries, and would answer each refused
-/// append with the same append. Only a snapshot or the next leader repairs the log.
+/// Detects lost entries from an etcd leader's commit index. That index covers only entries that
+/// this member has acknowledged, so an index beyond this log shows a loss (`raft/older_copy.rs`).
+/// Only a snapshot or the next leader repairs the log. Until then this drops appends beyond the
+/// log's end: etcd would answer each refusal with the same append.
 fn name_lost_entry(mut message: RaftMessage, raft: &Raft) -> Option<RaftMessage> {
     let last = raft.last().index;
     if message.kind == RaftKind::Heartbeat && message.commit > last && message.commit_term.0 == 0 {

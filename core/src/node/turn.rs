@@ -36,7 +36,7 @@ use crate::store::{Fault, Store};
 use crate::time::Instant;
 use plan::Applies;
 
-/// What the previous turn has done, for the next plan.
+/// What the previous turn has done. The next turn's plan depends on it.
 #[derive(Default)]
 pub(super) struct LastTurn {
     /// The previous turn did a step of a physical compaction.
@@ -303,7 +303,7 @@ impl Node {
         self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
     }
 
-    /// Frees the memory of old log entries, and lets a checkpoint save old values.
+    /// Frees the memory of old log entries, and requests a checkpoint if unsaved values are old.
     fn release_aged(&mut self, now: Instant, store: &impl Store) {
         let replaced = self.machine.replaced_bytes();
         if self.unsaved.is_aged(now, replaced, store.index_bytes(), &self.config.limits) {
@@ -393,7 +393,7 @@ impl Node {
         }
     }
 
-    /// The state that decides about checkpoints. It borrows only `limits`.
+    /// Collects the inputs for the decision to checkpoint. The result borrows only `limits`.
     pub(super) fn checkpoint_context<'a>(
         &self,
         now: Instant,

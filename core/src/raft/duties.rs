@@ -22,7 +22,7 @@ pub enum Duty {
     SaveState,
     /// It tells its clients who leads.
     NameLeader,
-    /// It tells its clients its role in Raft. Otherwise it calls itself a follower.
+    /// It tells its clients its role in Raft. A member without this duty reports itself as a follower.
     NameRole,
     /// The member publishes its birth (data directory id), and replaces other members.
     ManageMembers,
@@ -46,7 +46,7 @@ pub enum Condition {
     ReplacesState,
     /// Its log ends before an entry that it may have acknowledged (`raft/older_copy.rs`).
     LacksEntries,
-    /// A peer has committed entries that its log lacks (`fencing/comparisons.rs`).
+    /// A peer has committed entries that this member's log lacks (`fencing/comparisons.rs`).
     Defers,
     /// It installs a snapshot in place of its log.
     Installs,
@@ -60,7 +60,7 @@ pub enum Condition {
     Forces,
     /// Its cluster may have members of etcd (`node/takeover.rs`).
     Mixed,
-    /// An assumption is broken (`fencing/findings.rs`).
+    /// It has found that an assumption of Holdfast does not hold (`fencing/findings.rs`).
     Fenced,
     /// It leaves the leadership to others if it can (`node/takeover/yielding.rs`).
     Yields,
@@ -73,22 +73,22 @@ pub enum Condition {
 const FORBIDDEN: [(Condition, &[Duty]); 13] = {
     use Duty::*;
     [
-        // An empty store must not reach the archive. It also does not show whether the cluster has etcds.
+        // An empty store must not be archived. Nor can it show whether the cluster has etcds.
         (Condition::LacksState, &[Lead, Apply, SaveState, ManageMembers, Archive, AlarmAsLearner]),
         (Condition::ReplacesState, &[Lead, Apply, SaveState]),
         (Condition::LacksEntries, &[Lead]),
         (Condition::Defers, &[Lead]),
         (Condition::Installs, &[TakePart, Lead]),
         (Condition::StandsAside, &[Lead]),
-        // Raft counts a removed member as a learner, and the errors of a learner do not apply to it.
+        // Raft counts a removed member as a learner, but its clients must not get a learner's errors.
         (Condition::Leaves, &[NameRole]),
         // The member's clients must move to another member.
         (Condition::OnlyVotes, &[NameLeader]),
         (Condition::Withdrawn, &[Serve]),
         (Condition::MissesChange, &[Lead]),
         (Condition::Forces, &[Apply]),
-        // A restore applies the entries of an archive by Holdfast's rules. A learner must not stop the
-        // writes of etcds.
+        // No archiving, because a restore would apply etcd's entries by Holdfast's rules. No alarm
+        // from a learner, because it would stop the writes of the etcds.
         (Condition::Mixed, &[ManageMembers, Archive, RecordTimes, AlarmAsLearner, LendRecords]),
         (
             Condition::Fenced,

@@ -45,8 +45,8 @@ impl Raft {
         self.lineage.as_ref().filter(|_| is_known)?.point(index)
     }
 
-    /// Adds this log's fingerprints to a message. Returns false if the message must be dropped: a
-    /// later leader may have replaced the entry that it names.
+    /// Adds this log's fingerprints to a message. Returns false if the message must be dropped,
+    /// because it names an entry that a later leader may have replaced.
     pub(crate) fn prove(&self, message: &mut RaftMessage) -> bool {
         let names_entry = message.kind == RaftKind::Append || message.is_acknowledgement();
         let index = if names_entry { message.log.index } else { self.last().index };

@@ -25,8 +25,8 @@ use crate::api::status::Role;
 use crate::api::withdrawal::Trouble;
 use crate::id::{Index, MemberId, Term};
 
-/// What this member knows of the members' fitness. Its times are ticks, so a pause of this process
-/// counts against no peer.
+/// What this member knows about which members work. Times are counted in ticks, so a pause of this
+/// process does not make a peer look slow.
 #[derive(Debug, Default)]
 pub(super) struct Fitness {
     ticks: usize,
@@ -35,7 +35,7 @@ pub(super) struct Fitness {
     /// The term and the tick at which each peer has last kept up.
     kept_up: BTreeMap<MemberId, (Term, usize)>,
     troubles: BTreeMap<MemberId, (Trouble, usize)>,
-    /// The tick of the last report of each peer that drops entries.
+    /// For each peer that drops entries, the tick at which it last reported that.
     paused: BTreeMap<MemberId, usize>,
 }
 
@@ -93,7 +93,7 @@ impl Raft {
         }
     }
 
-    /// A peer has answered in this leader's term. Its log had matched up to `before`.
+    /// Records a peer's answer in this leader's term. `before` is the peer's previous match index.
     pub(super) fn note_answer(&mut self, peer: MemberId, before: Index) {
         let least = before.next().min(self.commit()).max(Index(1));
         if self.matched(peer) >= Some(least) {

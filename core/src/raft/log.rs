@@ -34,7 +34,7 @@ use crate::message::repair::Fragment;
 pub struct WantedEntries {
     pub number: u64,
     pub from: Index,
-    /// One past the last.
+    /// One past the index of the last wanted entry.
     pub below: Index,
     /// The request is complete when it has this many bytes.
     pub bytes_max: u64,
@@ -61,7 +61,7 @@ struct Fetches {
 #[derive(Debug)]
 pub struct Log {
     first: u64,
-    /// Each term's first index, and the term itself, from the entry before `first` on.
+    /// The first index and the number of each term, starting with the entry before `first`.
     terms: Vec<(u64, u64)>,
     cached: u64,
     entries: VecDeque<Entry>,
@@ -73,7 +73,7 @@ pub struct Log {
     /// gets a snapshot.
     unreadable: u64,
     fetches: RefCell<Fetches>,
-    /// A member needs a later checkpoint than the present one.
+    /// A peer needs a snapshot that is newer than the present checkpoint.
     stale: Cell<bool>,
     /// The entry of the switch from etcd's log to Holdfast's, or 0. A member that has joined later
     /// does not begin with etcd's first state. So it needs a snapshot that includes this entry,
@@ -109,8 +109,8 @@ impl Log {
         log
     }
 
-    /// Extends a new log back before its checkpoint. `terms` has the entry before the first one on
-    /// the disk, and then the first entry of each later term.
+    /// Extends a new log backwards, to entries on the disk that precede its checkpoint. `terms` has
+    /// the entry before the first one on the disk, and then the first entry of each later term.
     pub(crate) fn extend_back(&mut self, terms: &[Position]) {
         let older = terms.iter().filter(|at| at.index < self.checkpoint.at.index);
         self.terms.splice(..0, older.map(|at| (at.index.0, at.term.0)));
@@ -194,14 +194,14 @@ impl Log {
         self.terms.insert(0, (first - 1, before));
     }
 
-    /// Keeps at most `bytes_max` of entries in memory, but all above `applied`.
+    /// Evicts old entries from memory until `bytes_max` remain, but no entry after `applied`.
     pub fn evict(&mut self, applied: Index, bytes_max: usize) {
         while self.bytes > bytes_max && self.cached <= applied.0 {
             self.evict_below(self.cached + 1);
         }
     }
 
-    /// Drops the entries up to an applied one from memory.
+    /// Drops the entries up to `upto` from memory. They must be applied.
     pub(crate) fn evict_old(&mut self, upto: Index) {
         self.evict_below(upto.min(self.last().index).0 + 1);
         self.entries.shrink_to(2 * self.entries.len());
@@ -213,7 +213,7 @@ impl Log {
         *self = Log::new(meta.clone(), hard_state, Vec::new());
     }
 
-    /// The requests for entries on disk since the last call.
+    /// Takes the requests for entries on disk that were made since the last call.
     pub fn take_wanted(&mut self) -> Vec<WantedEntries> {
         let fetches = self.fetches.get_mut();
         let wanted = std::mem::take(&mut fetches.wanted);
@@ -267,7 +267,7 @@ impl Log {
         self.terms.get(place.checked_sub(1)?).map(|(_, term)| *term)
     }
 
-    /// Entries from `low` on, if those that were read last begin there.
+    /// Returns entries from the last disk read, if that read begins at `low`.
     fn arrived(&self, low: u64, high: u64, bytes_max: u64) -> Option<Vec<Entry>> {
         let arrived = &self.fetches.borrow().arrived;
         let begins = arrived.first().is_some_and(|first| first.index == low);
@@ -361,7 +361,7 @@ impl Storage for Log {
     }
 }
 
-/// Entries below `high` until `bytes_max` are reached, but at least one.
+/// Takes entries below index `high` until they reach `bytes_max`, but at least one.
 fn limited(entries: impl Iterator<Item = Entry>, high: u64, bytes_max: u64) -> Vec<Entry> {
     let mut bytes = 0;
     let mut taken = Vec::new();

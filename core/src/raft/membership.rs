@@ -105,7 +105,7 @@ pub(super) struct ChangeToPair {
 /// A member that is refused as removed neither leads nor campaigns for a while (law 2).
 #[derive(Debug, Default)]
 pub(super) struct StandAside {
-    /// The ticks for which this member has stood aside since its start.
+    /// The total of ticks for which this member has stood aside since the process started.
     ticks: usize,
 }
 
@@ -168,8 +168,8 @@ impl Raft {
         self.call(Raw::become_follower);
     }
 
-    /// Keeps this member from leading and campaigning while a voter refuses it as removed, which
-    /// `is_refused` tells (law 2). Called once per tick.
+    /// Keeps this member from leading and campaigning while `is_refused`, which means that a voter
+    /// refuses it as a removed member (law 2). Called once per tick.
     pub(crate) fn stand_aside_if_refused(&mut self, is_refused: bool) {
         let own = self.raw.id();
         let stands_aside = is_refused

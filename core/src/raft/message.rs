@@ -152,7 +152,7 @@ pub fn conf_state(meta: &SnapshotMeta) -> eraftpb::ConfState {
     eraftpb::ConfState::from((ids(&meta.voters), ids(&meta.learners)))
 }
 
-/// The message that installs a snapshot which is complete on this member's disk.
+/// The message that installs a snapshot. The snapshot must be complete on this member's disk.
 pub fn install(from: MemberId, to: MemberId, term: Term, meta: &SnapshotMeta) -> eraftpb::Message {
     let snapshot = Some(meta.clone());
     to_raft(RaftMessage { snapshot, ..RaftMessage::new(RaftKind::Snapshot, from, to, term) })

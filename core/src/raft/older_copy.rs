@@ -56,7 +56,7 @@ pub(super) struct OlderCopies {
     lost: BTreeMap<MemberId, (Term, Position)>,
     /// The virtual tail: the last lost entry that this member may have acknowledged (law 4).
     tail: Option<Position>,
-    /// The last lost entry that a leader has named in this run.
+    /// The last lost entry that a leader has reported to this member since the process started.
     named: Position,
     /// The entry in `named`, until it is reported to the operator.
     untold: Option<Position>,
@@ -92,16 +92,16 @@ impl Raft {
         last.index < acknowledged
     }
 
-    /// Remembers the committed entry that a peer must regain before it may vote freely. That is not
-    /// necessary if this log has already dropped the entry: the other members have committed later
-    /// entries without the peer.
+    /// Remembers the committed entry that a peer must regain before it may vote freely. Does
+    /// nothing if this log has already dropped the entry, because the other members have then
+    /// committed later entries without the peer.
     fn remember_lost_entry(&mut self, peer: MemberId, last: Position, acknowledged: Index) {
         let index = acknowledged.min(self.commit());
         let Some(term) = self.log().term_at(index) else { return };
         let (counted, now) = (Position { term, index }, self.term());
         if last < counted {
-            // The peer may have lost entries earlier in this term, and may still lack an entry
-            // beyond this one.
+            // Keeps the later entry if a loss of this peer was already recorded in this term: the
+            // peer may still lack that entry.
             let before = self.older_copies.lost.get(&peer).filter(|(term, _)| *term == now);
             let counted = before.map_or(counted, |(_, before)| counted.max(*before));
             self.older_copies.lost.insert(peer, (now, counted));
@@ -147,8 +147,8 @@ impl Raft {
         }
     }
 
-    /// Records a vote for the leader of this term, which the next log batch saves. The member may
-    /// have given that vote and lost its record.
+    /// After a loss of entries, records a vote for this term's leader, which the next log batch
+    /// saves. The member may have cast that vote and lost the record of it.
     pub(super) fn keep_vote(&mut self) {
         if self.older_copies.tail.is_some() && self.raw.vote().is_none() {
             self.raw.vote_for_leader();
@@ -196,7 +196,7 @@ impl Raft {
         self.older_copies.tail
     }
 
-    /// The last lost entry that a leader has named in this run, or zero.
+    /// The last lost entry that a leader has reported since the process started, or zero.
     pub(crate) fn named_loss(&self) -> Position {
         self.older_copies.named
     }

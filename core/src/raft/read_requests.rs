@@ -29,12 +29,12 @@ const REMEMBERED: u64 = 64;
 #[derive(Debug, Default)]
 pub(super) struct ReadRequests(BTreeMap<MemberId, Taken>);
 
-/// The contexts that one run of a member has used.
+/// The read contexts that one incarnation of a member has used.
 #[derive(Debug)]
 struct Taken {
     incarnation: Incarnation,
     newest: u64,
-    /// Bit n says whether `newest - n` was taken.
+    /// Bit n says whether the context with the number `newest - n` was seen.
     bits: u64,
 }
 

@@ -117,7 +117,7 @@ impl<T> Reads<T> {
         self.indexed[shown..].iter().flat_map(|(_, readers)| readers)
     }
 
-    /// Lets [`Reads::confirmed`] return all its readers once more.
+    /// Makes [`Reads::confirmed`] return again the readers that it has already returned.
     pub(crate) fn confirm_again(&mut self) {
         self.confirmed_count = 0;
     }

@@ -26,9 +26,9 @@ impl Raft {
     pub(crate) fn continue_log(&mut self, entries: Vec<Entry>) {
         self.raw.append(entries);
         self.follow_log();
-        // A leader proposes a membership change only when the previous one is committed, so all but
-        // the last are committed. A member that ignored this could be elected by voters that are
-        // two changes behind.
+        // A leader proposes a membership change only when the previous one is committed, so all
+        // changes but the last are committed. Without this commit, the member could be elected by a
+        // configuration that is two changes behind.
         if let [.., committed, _] = &self.unapplied_changes()[..] {
             self.raw.commit_to(committed.at.index);
         }
@@ -49,8 +49,8 @@ impl Raft {
         self.raw.last_committed()
     }
 
-    /// The other voters, and the members that the unapplied changes in the log make voters. `None` if
-    /// these changes may leave this member as the only voter.
+    /// The other voters, plus the members that unapplied changes in the log would make voters.
+    /// `None` if these changes may leave this member as the only voter.
     pub(crate) fn possible_other_voters(&self) -> Option<BTreeSet<MemberId>> {
         let mut others: BTreeSet<_> = self.voters().into_iter().collect();
         let (mut removals, own) = (0, self.raw.id());
@@ -86,7 +86,8 @@ impl Raft {
         at.term.0 > 0 && self.raw.position(at.index) == at
     }
 
-    /// Commits an entry of the log that a snapshot includes. Returns false if it is not durable yet.
+    /// Commits up to `at`, an entry that a snapshot includes. Returns whether the log is durable up
+    /// to `at`.
     pub(crate) fn commit_if_durable(&mut self, at: Position) -> bool {
         self.advance_commit_to(at);
         self.raw.persisted() >= at.index

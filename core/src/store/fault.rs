@@ -18,7 +18,7 @@ use crate::id::MemberId;
 pub struct Fault {
     /// What could not be done.
     pub what: String,
-    /// The file, and the offset where it matters.
+    /// The file, and the offset in it if that is relevant.
     pub place: String,
     /// The cause, as the system or the check gave it.
     pub cause: String,
@@ -29,18 +29,18 @@ pub struct Fault {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// A file has the right checksum, and a format of a later release.
+    /// A file has a valid checksum, but its format is that of a later release.
     NewerFormat,
     DamagedState,
     DamagedLog,
-    /// The log is damaged, and no file has the member's last term and vote for certain.
+    /// The log is damaged, and no file is certain to have the member's last term and vote.
     LostVote,
-    /// No superblock says which member this is.
+    /// No copy of the superblock is valid, so the member's identity is unknown.
     LostBirth,
     /// A copy of a running member lacks a file of its state.
     IncompleteCopy,
-    /// A value cannot be read now, and the same read may succeed later. Has the system's error if
-    /// that error does not indicate damage.
+    /// A value cannot be read now, and the same read may succeed later. Carries the system's error,
+    /// unless that error indicates damage.
     Unreadable(Option<SystemError>),
     /// The system has refused an operation on the member's files.
     Disk(SystemError),
@@ -48,7 +48,7 @@ pub enum FaultKind {
     System(SystemError),
     /// The flags are wrong, or do not fit the files or the peers. The cause names the flags.
     Setting,
-    /// An assumption is broken. The case selects the remedy.
+    /// An assumption of Holdfast does not hold. The `Case` selects the remedy.
     Finding(Finding, Case),
     /// This process has no data, and the peers know it as a started member with this id.
     AlreadyStarted(Finding, MemberId),
@@ -56,9 +56,9 @@ pub enum FaultKind {
     Disowned,
     /// The initial check has found that the peers have other data.
     Diverged,
-    /// The data directory has changed while the start has looked at it.
+    /// The data directory changed while the starting member was examining it.
     DirectoryChanged,
-    /// No decision and no advice follows from the fault.
+    /// Any other fault. The code handles it in no special way, and gives no advice.
     Other,
 }
 
@@ -80,7 +80,7 @@ impl SystemError {
     }
 }
 
-/// The cause of a fault with its kind, from code that does not know the action or the place.
+/// A fault's cause and kind, made by code that does not know what has failed or where.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
@@ -107,7 +107,7 @@ impl fmt::Display for Cause {
 }
 
 impl Fault {
-    /// `what` at `place` failed for `cause`. No decision follows from such a fault.
+    /// A fault of no special kind: `what` has failed at `place` because of `cause`.
     pub fn new(
         what: impl Into<String>,
         place: impl Into<String>,
@@ -117,7 +117,7 @@ impl Fault {
         Fault { what, place, cause, kind: FaultKind::Other }
     }
 
-    /// `what` becomes the message of a log line, so it has no varying part.
+    /// A fault of the given kind. `what` is constant, because it becomes a log line's message.
     #[doc(hidden)]
     pub fn of(
         kind: FaultKind,
@@ -157,7 +157,7 @@ impl Fault {
         Fault::of(FaultKind::Unreadable(None), what, place, cause)
     }
 
-    /// Whether [`Fault::damage`] has made this fault.
+    /// Whether this fault is of the kind that [`Fault::damage`] makes.
     pub fn is_damage(&self) -> bool {
         matches!(self.kind, FaultKind::Unreadable(_))
     }
@@ -170,7 +170,7 @@ impl Fault {
         }
     }
 
-    /// The cause without the advice that may follow it, for a fault that has been overcome.
+    /// The first sentence of the cause, without advice. Used once a fault has been overcome.
     #[doc(hidden)]
     pub fn bare_cause(&self) -> &str {
         self.cause.split(". ").next().unwrap_or_default()

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The end of a sequence at the beginning of the present period.
+/// Remembers where a sequence ended when the present period began.
 #[derive(Debug)]
 pub struct Ageing<T> {
     period: Duration,

@@ -170,7 +170,7 @@ impl AnswerMemory {
 /// Most bytes that an answer may use without taking any from the budget.
 pub const ALLOWANCE_BYTES: usize = 64 << 10;
 
-/// Bytes that a reservation takes at once if it can, so that a long answer needs few steps.
+/// A reservation grows by this many bytes if it can, so that a long answer needs few steps.
 const STEP_BYTES: usize = 1 << 20;
 
 /// The memory of an answer that is being read.
@@ -184,7 +184,7 @@ pub struct Hold {
     taken: usize,
     /// Bytes of the answer's parts that are complete.
     kept: usize,
-    /// The length of the complete parts that were only counted.
+    /// Bytes of the answer's complete parts that were counted, but are not held in memory.
     unread: usize,
     /// An answer keeps its pairs up to this size, and only counts further ones.
     whole_bytes_max: usize,
@@ -205,19 +205,19 @@ impl Hold {
         self.whole_bytes_max.saturating_sub(self.kept)
     }
 
-    /// As [`Hold::is_too_long`], while pairs of this length are added to the answer.
+    /// Like [`Hold::is_too_long`], but also counts `pairs_len` bytes of pairs that are being added.
     pub(crate) fn is_too_long_with(&self, pairs_len: usize) -> bool {
         self.is_too_long || self.unread.saturating_add(pairs_len) > ANSWER_BYTES_MAX
     }
 
-    /// As [`Hold::keep`], for a part of this length that holds `held` bytes of memory.
+    /// Like [`Hold::keep`], for a part of `len` bytes of which only `held` are in memory.
     pub(crate) fn keep_part(&mut self, len: usize, held: usize) {
         self.keep(held);
         self.unread = self.unread.saturating_add(len.saturating_sub(held));
     }
 
-    /// Takes as much memory as the answer needs: `used` bytes, and those of its complete parts.
-    /// Returns false if the budget has too little now.
+    /// Reserves `used` bytes in addition to the answer's complete parts. Returns false if the
+    /// budget has too little memory now.
     pub fn cover(&mut self, used: usize) -> bool {
         let used = self.kept.saturating_add(used);
         self.is_too_long = used > self.memory.0.hold_bytes_max;
@@ -265,7 +265,7 @@ impl Hold {
         self.ticket.filter(|_| self.starved)
     }
 
-    /// Ends the growth of a complete answer.
+    /// Marks the answer as complete, so that its reservation grows no further.
     pub fn seal(mut self) -> Sealed {
         if let Some(ticket) = self.ticket.take() {
             let mut books = self.memory.books(self.is_large());

@@ -37,7 +37,7 @@ impl Arena {
         self.chunk.split().freeze()
     }
 
-    /// The bytes that `write` appends to an empty buffer.
+    /// Returns the bytes that the closure `write` appends to an empty buffer.
     pub fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         let mut scratch = std::mem::take(&mut self.scratch);
         scratch.clear();

@@ -24,7 +24,7 @@ pub struct Ticket(u64);
 #[derive(Debug)]
 pub struct FairQueue<G, F, T> {
     items: BTreeMap<Ticket, Item<G, F, T>>,
-    /// The first item of each flow, by the virtual time at which it is finished.
+    /// The first item of each flow, ordered by its virtual finish time.
     order: BTreeSet<(u128, Ticket)>,
     groups: BTreeMap<G, BTreeMap<F, Flow>>,
     /// The virtual time of the item that has left last.
@@ -43,7 +43,7 @@ struct Item<G, F, T> {
 #[derive(Debug)]
 struct Flow {
     tickets: BTreeSet<Ticket>,
-    /// The virtual times at which the first item begins and is finished.
+    /// The virtual start and finish times of the flow's first item.
     begun: u128,
     finished: u128,
 }

@@ -32,7 +32,8 @@ impl LossProbe {
         self.has_probed = true;
     }
 
-    /// Records a probe's answer that the message has not arrived. Returns whether the message is lost.
+    /// Records that the receiver has answered a probe with "not arrived". Returns whether the
+    /// message is lost.
     pub fn denied(&mut self) -> bool {
         std::mem::take(&mut self.has_probed) && !std::mem::take(&mut self.expects_old_answer)
     }

@@ -34,8 +34,8 @@ pub(super) fn grant(list: &mut Vec<Permission>, new: &Permission, shifts: Shifts
     }
 }
 
-/// A role with one permission for each range, in order. etcd can have several permissions for one
-/// range, and grants their union.
+/// Sorts a role's permissions, and merges those for the same range. etcd can have several
+/// permissions for one range, and grants their union.
 pub fn merged(mut role: Role) -> Role {
     role.permissions.sort();
     role.permissions.dedup_by(|later, kept| {
@@ -48,8 +48,8 @@ pub fn merged(mut role: Role) -> Role {
     role
 }
 
-/// Sorts a part of the list. `floor` is the pivot to its left. Each uneven partition causes a shuffle,
-/// and heapsort sorts the rest after `shuffles` of them.
+/// Sorts a part of the list. `floor` is the pivot to its left. Each uneven partition causes a
+/// shuffle. After `shuffles` shuffles, heapsort sorts the rest.
 fn sort<'a>(
     mut part: &'a mut [Permission],
     mut floor: Option<&'a [u8]>,

@@ -27,7 +27,7 @@ enum Access {
 }
 
 impl<'a> Inverted<'a> {
-    /// The ranges that this release checks.
+    /// The inverted ranges of `op` whose permissions `release` checks.
     pub fn of(op: &'a Op, release: Release) -> Inverted<'a> {
         let mut ranges = Inverted::default();
         match op {

@@ -27,7 +27,7 @@ pub fn is_mislabelled(view: &dyn View, id: MemberId) -> bool {
     view.table(Table::Meta, &label_key(id)).is_some()
 }
 
-/// The row of a learner that a snapshot of etcd lists as a voter.
+/// The table change that marks a learner as mislabelled: etcd's snapshot lists it as a voter.
 pub fn mislabel(id: MemberId) -> Change {
     Change::Set { table: Table::Meta, key: label_key(id), value: Bytes::new() }
 }

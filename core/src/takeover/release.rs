@@ -33,10 +33,11 @@ impl Release {
     /// The oldest release whose rules Holdfast knows.
     pub const OLDEST: Release = Release(3, 6, 0);
 
-    /// The newest release of each version with which `.ci/outside` has passed.
+    /// The newest patch release of each minor version that has passed the tests of `.ci/outside`.
     const TESTED: [Release; 2] = [Release(3, 6, 18), Release(3, 7, 5)];
 
-    /// The newest tested release, if this one is newer. A patch release can change the rules.
+    /// The newest tested release of this or an earlier minor version, if `self` is newer. Even a
+    /// patch release can change the rules.
     pub fn newer_than_tested(self) -> Option<Release> {
         let tested = Release::TESTED.into_iter().rfind(|it| it.version() <= self.version())?;
         (self > tested).then_some(tested)
@@ -72,7 +73,7 @@ impl Release {
         self >= Release(3, 6, 9)
     }
 
-    /// Whether a transaction has only puts that this release does not count for its quota.
+    /// Whether this release's quota check misses all puts of `txn`, because none is at the top level.
     pub(crate) fn overlooks_puts(self, txn: &Txn) -> bool {
         (self < Release(3, 6, 14) || self == Release(3, 7, 0))
             && !txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put(_)))

@@ -32,10 +32,10 @@ pub(super) struct Bounds {
     pub revisions: usize,
     /// Changes examined, plus one for each watcher that they may concern.
     pub changes: usize,
-    /// Bytes read, and counted again for each watcher that gets them.
+    /// Bytes read. An event's bytes count again for each watcher that gets it.
     pub bytes: usize,
-    /// The limit on bytes for the first revision. A stream must buffer a partly read revision, so a
-    /// small budget should not split a revision.
+    /// A separate byte limit for the first revision. It keeps a small budget from splitting a
+    /// revision, because a stream must buffer a partly read revision.
     pub first_bytes: usize,
     /// Watchers that get events.
     pub watchers: usize,
@@ -50,9 +50,9 @@ pub(super) struct EventBatch {
     pub resume_at: Option<RevSub>,
     /// The events for each watcher, in order.
     pub found: BTreeMap<i64, Vec<Event>>,
-    /// Changes that were spent, as [`Bounds`] counts them.
+    /// The changes that this pass has used, as [`Bounds`] counts them.
     pub changes: usize,
-    /// Bytes that were spent, as [`Bounds`] counts them.
+    /// The bytes that this pass has used, as [`Bounds`] counts them.
     pub bytes: usize,
 }
 
@@ -60,8 +60,8 @@ pub(super) struct EventBatch {
 /// and appends their ids. Returns how many watchers were asked.
 pub(super) type Wanted<'a> = dyn Fn(&[u8], Revision, bool, &mut Vec<i64>) -> usize + 'a;
 
-/// Reads past events from `from` up to `to`. `to` is the newest revision for watchers, the last
-/// loaded revision, or the large revision that contains `from`.
+/// Reads past events from `from` up to `to`. `to` is one of: the newest revision that watchers may
+/// get, the last loaded revision, or the large revision that contains `from`.
 pub(super) fn read(
     from: RevSub,
     to: Revision,

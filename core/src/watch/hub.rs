@@ -73,13 +73,13 @@ pub struct HubOptions {
     /// each revision that the watchers are behind. With 0 they read all past events.
     #[doc(hidden)]
     pub search_rows: usize,
-    /// Bytes of recent events kept in memory for all watchers. The positions of the changes that
-    /// searches have found may take a quarter as much.
+    /// Bytes of recent events kept in memory for all watchers. Searches for the changes of watched
+    /// keys may use a further quarter of this for their results.
     pub log_bytes: usize,
-    /// Most responses made in one poll. A stream with as many unsent answers is congested.
+    /// The most responses in one poll. A stream with this many unsent answers is congested.
     pub stream_responses_max: usize,
-    /// Most separate runs of events in the log that an up-to-date watcher can have queued. With
-    /// more, it falls behind and reads past events instead.
+    /// The most runs of consecutive events that a synced watcher can have queued. With more, it
+    /// falls behind and reads past events instead.
     pub queue_runs_max: usize,
     /// Events leave the log within half of this period, unless a watcher has queued them.
     #[doc(hidden)]
@@ -159,13 +159,13 @@ pub struct Hub {
     /// comes.
     ready: ReadyStreams,
     ticks: BTreeSet<(Instant, WatchStreamId)>,
-    /// The changes that events of the last publication have replaced, if a watcher wants them.
+    /// The previous versions that watchers want for the events of the last publication.
     previous: Vec<RevSub>,
     /// The first revision of each publication whose previous pairs are being loaded.
     loading: BTreeSet<Revision>,
-    /// Streams with watchers that wait for these pairs.
+    /// Streams with watchers that wait for the previous pairs in `loading`.
     held: BTreeSet<WatchStreamId>,
-    /// Whether the owner loads past events from the disk. The next fields: waiting and running loads.
+    /// Whether the hub's owner loads past events from disk. The next two fields track these loads.
     loads_events: bool,
     event_loads: VecDeque<EventLoad>,
     event_loads_running: usize,
@@ -224,8 +224,9 @@ impl Hub {
         self.streams.insert(stream, state);
     }
 
-    /// Lets a stream leave out the events of a revision that has more than about `whole_bytes_max`. Its
-    /// owner gets [`WatchResponse::unread`] instead, and must read and send them before later responses.
+    /// Makes a stream omit the events of any revision with more than about `whole_bytes_max` bytes.
+    /// The hub's owner gets [`WatchResponse::unread`] instead, and must read and send these events
+    /// before later responses.
     #[doc(hidden)]
     pub fn send_in_pieces(&mut self, stream: WatchStreamId, whole_bytes_max: usize) {
         if let Some(state) = self.streams.get_mut(&stream) {
@@ -233,7 +234,7 @@ impl Hub {
         }
     }
 
-    /// The state from which the last poll has read a revision, if that is compacted.
+    /// For a compacted `revision`, returns the kept state from which polls read it.
     #[doc(hidden)]
     pub fn compacted_state(&self, revision: Revision) -> Option<SharedView> {
         self.kept_states.share(revision).filter(|_| revision < self.announced.compacted)
@@ -244,7 +245,7 @@ impl Hub {
         self.options.fragment_bytes.saturating_sub(send::HEADER_BYTES + 1)
     }
 
-    /// The client of a stream asks something. Unknown streams are ignored.
+    /// Handles a request from the client of a stream. Unknown streams are ignored.
     pub fn request(&mut self, stream: WatchStreamId, request: WatchRequest, view: &impl View) {
         self.observe_compaction(view.mark());
         let (published, routes) = (self.published, &mut self.routes);
@@ -334,10 +335,10 @@ impl Hub {
         }
     }
 
-    /// Call this after [`Hub::published`], with the revision that was published before. Returns the
-    /// previous pairs that watchers need for the new events and that are on the disk. These watchers
-    /// get no new events until [`Hub::preloaded`] is called. Without this call, or if too many loads
-    /// are under way, a poll reads the pairs itself.
+    /// Returns a load of the previous pairs that watchers need for the new events and that are only
+    /// on disk. These watchers get no new events until [`Hub::preloaded`] is called. Call this
+    /// after [`Hub::published`]. `before` is the previously published revision. Without this call,
+    /// or if too many loads are under way, a poll reads the pairs itself.
     pub fn preload(&mut self, before: Revision, view: &impl View) -> Option<Preload> {
         self.previous.retain(|at| !view.is_in_memory(*at));
         let from = before.next();
@@ -346,7 +347,7 @@ impl Hub {
             .then(|| Preload::new(from, std::mem::take(&mut self.previous)))
     }
 
-    /// The [`Preload`] for the events from a revision on has ended.
+    /// Records the end of the [`Preload`] that began at revision `from`.
     pub fn preloaded(&mut self, from: Revision) {
         self.loading.remove(&from);
         for id in std::mem::take(&mut self.held) {
@@ -445,7 +446,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Whether the watchers of all changes up to a revision were found.
+    /// Whether all changes up to `revision` have been matched to their watchers.
     pub fn is_past(&self, revision: Revision) -> bool {
         self.announcing.is_none_or(|from| from.main > revision)
     }
@@ -495,7 +496,7 @@ impl Hub {
             whole_bytes_max: state.whole_bytes_max,
         };
         let polled = state.poll(&mut turn);
-        // A failed poll may have read a whole batch of past events.
+        // Charges a failed poll for a whole batch of past events, because it may have read that much.
         turn.budget.spend(1, if polled.is_ok() { 0 } else { self.options.catchup_bytes });
         self.event_loads.extend(state.take_wanted_load());
         if state.is_held() {
@@ -659,7 +660,7 @@ impl Hub {
     }
 }
 
-/// Whether `events` lead from one revision to another without a gap.
+/// Whether `events` cover all revisions after `from` up to `to`, without a gap.
 fn continues(events: &[Event], from: Revision, to: Revision) -> bool {
     let mut last = from;
     for event in events {

@@ -45,12 +45,12 @@ pub(super) struct KeptStates {
 
 struct Kept {
     view: SharedView,
-    /// The first and the last revision whose changes it has.
+    /// The first and the last revision whose changes this state has.
     first: Revision,
     last: Revision,
     /// Whether it was read since the last check.
     was_read: bool,
-    /// When it is dropped unless somebody reads.
+    /// When the state is dropped, unless a watcher reads it before then.
     until: Instant,
 }
 
@@ -85,7 +85,7 @@ impl KeptStates {
         self.states.iter().any(|kept| kept.has(revision))
     }
 
-    /// A state from which the caller now reads the changes of a revision.
+    /// Returns a kept state that has the changes of `revision`, and marks it as read.
     pub fn read(&mut self, revision: Revision) -> Option<&dyn View> {
         let kept = self.states.iter_mut().find(|kept| kept.has(revision))?;
         kept.was_read = true;

@@ -132,15 +132,15 @@ impl Loads {
         self.is_waiting
     }
 
-    /// The last revision that a poll may read, if `from` is loaded. Revisions written after the
-    /// load need no load, or a stream would never catch up with steady writes.
+    /// The last revision that a poll may read, if `from` is loaded. If the load reached the end of the
+    /// store, later revisions count as loaded. Otherwise steady writes would keep a stream behind.
     pub fn end_from(&self, from: Revision, newest: Revision) -> Option<Revision> {
         let loaded = self.loaded.as_ref().filter(|loaded| loaded.contains(&from))?;
         Some(if self.is_cut { newest.min(*loaded.end()) } else { newest })
     }
 
-    /// Makes the next poll ask for a new load. The last load did not include the previous versions
-    /// for a watcher with `prev_kv` that has joined since.
+    /// Makes the next poll ask for a new load. Call this when a watcher with `prev_kv` joins,
+    /// because the last load did not include its previous pairs.
     pub fn forget(&mut self) {
         self.loaded = None;
     }

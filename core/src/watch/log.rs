@@ -121,7 +121,7 @@ impl EventLog {
         &self.events[(seq - self.first) as usize].event
     }
 
-    /// The pair that an event has replaced. `read` is called only for the first caller.
+    /// The pair that an event has replaced. Calls `read` only if that pair is not cached yet.
     pub fn previous(
         &self,
         seq: u64,

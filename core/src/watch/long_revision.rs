@@ -58,7 +58,7 @@ pub(crate) fn read(
     Ok(false)
 }
 
-/// The next wanted events without their previous pairs, and the first change that was not examined.
+/// Returns the next wanted events, without previous pairs, and the first unexamined change.
 fn next_events(
     view: &dyn View,
     wanted: &WantedEvents,

@@ -28,7 +28,7 @@ use crate::mvcc::range::after;
 use crate::mvcc::{Budget, decode};
 use crate::store::View;
 
-/// Following a link costs about as much as examining this many rows.
+/// Following the link to a key's previous change costs about as much as examining this many rows.
 const ROWS_PER_LINK: usize = 32;
 
 /// The most batches of past events that a search reads ahead of its client. A stream that reads all
@@ -91,8 +91,8 @@ impl Drop for OwnChanges {
 /// A search in progress. Each step may get a newer view.
 #[derive(Debug)]
 pub(super) struct ChangeSearch {
-    /// The last element is being searched. Its keys are narrowed to those whose rows were not
-    /// examined yet.
+    /// The watchers left to search for, the current one last. Its key range shrinks to the rows
+    /// that were not examined yet.
     watched: Vec<WatchedKeys>,
     /// Whether all rows of that watcher were examined.
     is_scanned: bool,
@@ -150,7 +150,7 @@ impl ChangeSearch {
         self.has_given_up || self.watched.is_empty()
     }
 
-    /// The result of a search that has ended. The error is its last revision, if it has given up.
+    /// The result of a search that has ended. If it gave up, `Err` has the last revision of its range.
     pub fn into_changes(self) -> Result<OwnChanges, Revision> {
         if self.has_given_up { Err(*self.found.revisions.end()) } else { Ok(self.found) }
     }
@@ -158,7 +158,7 @@ impl ChangeSearch {
     /// Examines rows of the current watcher. Returns `None` if the search gives up.
     fn scan(&mut self, view: &dyn View, budget: &mut Budget) -> Option<()> {
         let WatchedKeys { keys, next, .. } = self.watched.last_mut()?;
-        // The range has at least as many rows as live keys.
+        // Gives up early if even the live keys, a lower bound for the rows, exceed the remaining work.
         self.rows_left.checked_sub(view.count(keys) as usize)?;
         let (mut rows, mut rest, mut has_room) = (0, None, true);
         view.scan(keys, &mut |key, row| {
@@ -194,7 +194,7 @@ impl ChangeSearch {
             Some(record)
         };
         let record = read(at, budget)?;
-        // A deletion lacks its link if it was repaired from a peer that had compacted it.
+        // A tombstone lacks `prev` if it was repaired from a peer that had compacted that version.
         if record.tombstone && record.prev.is_none() {
             return None;
         }

@@ -70,7 +70,7 @@ pub(super) fn event(
     Ok(WatchEvent { delete: event.delete, kv: event.kv.clone(), prev_kv })
 }
 
-/// The version of an event's key that lived before the event's revision (law 3).
+/// The version of the event's key before the event's revision, if the key existed then (law 3).
 fn before_revision(event: &Event, view: &dyn View) -> Result<Option<RevSub>, Fault> {
     let (mut prev, mut has_lived) = (event.prev, true);
     while let Some(at) = prev.filter(|at| at.main == event.at.main) {
@@ -80,9 +80,9 @@ fn before_revision(event: &Event, view: &dyn View) -> Result<Option<RevSub>, Fau
     Ok(prev.filter(|_| has_lived))
 }
 
-/// Takes the next events of a response, and returns them with their size. Without a limit these are
-/// all events. With a limit they are at most [`EVENTS_MAX`] and smaller than the limit, but at
-/// least one.
+/// Takes the next events of a response, and returns them with their size. Takes all events if there
+/// is no `limit`. Otherwise takes at least one and at most [`EVENTS_MAX`], and stays below `limit`
+/// bytes if it can.
 pub(super) fn piece(
     events: &mut Peekable<impl Iterator<Item = WatchEvent>>,
     limit: Option<usize>,
@@ -117,8 +117,8 @@ pub(super) fn fragments(mut whole: WatchResponse, limit: usize, out: &mut Vec<Wa
     }
 }
 
-/// Most events of a fragment. Deletions are so small that some forty thousand would fit, and making
-/// that many at once takes milliseconds.
+/// The most events in a fragment. About 40,000 deletions would fit by size, but building that many
+/// at once takes milliseconds.
 const EVENTS_MAX: usize = 8192;
 
 /// Most bytes of a response's header, watch id and flags. `net` adds ids to them, so the exact size

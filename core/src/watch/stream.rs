@@ -68,7 +68,7 @@ pub(super) struct Stream {
     /// When the stream reports progress next, and at which interval.
     pub tick: Instant,
     pub period: Duration,
-    /// The most bytes of a revision that a response keeps ([`Hub::send_in_pieces`](super::Hub)).
+    /// The most bytes of one revision that a response holds ([`Hub::send_in_pieces`](super::Hub)).
     pub whole_bytes_max: usize,
     /// Whether the stream is in the queue of streams that have something to send.
     is_ready: bool,
@@ -97,7 +97,7 @@ pub(super) struct PollContext<'a> {
     pub out: &'a mut Vec<WatchResponse>,
     /// `out` is filled up to this length. The last revision or response may exceed it.
     pub full: usize,
-    /// The most bytes of one revision that a response keeps.
+    /// The most bytes of one revision that a response holds in memory.
     pub whole_bytes_max: usize,
 }
 
@@ -120,7 +120,7 @@ impl PollContext<'_> {
         result
     }
 
-    /// Sends a watcher a placeholder response for its events between two changes of one revision.
+    /// Sends a watcher a placeholder for its events in the range `changes` of one long revision.
     fn send_long(
         &mut self,
         id: i64,
@@ -203,7 +203,7 @@ impl Stream {
         self.control.push_back(send::refusal(mark.revision, reason));
     }
 
-    /// Ends a watcher on the client's wish. Unknown ids are ignored.
+    /// Ends a watcher at the client's request. Unknown ids are ignored.
     pub fn cancel(&mut self, id: i64, mark: Mark, routes: &mut KeyIndex<Target>) {
         let Some(watcher) = self.watchers.remove(id) else { return };
         self.unregister(id, &watcher, routes);
@@ -301,7 +301,7 @@ impl Stream {
         self.unsynced.spared().map(|id| self.watchers[id].next(at)).min()
     }
 
-    /// Queues the periodic reports of progress, until `control_max` answers wait.
+    /// Queues the periodic progress reports. Stops when `control_max` answers are queued.
     pub fn report_progress(&mut self, revision: Revision, control_max: usize) {
         self.progress.report(&mut self.watchers, revision, &mut self.control, control_max);
     }
@@ -336,7 +336,7 @@ impl Stream {
         self.synced.has_held()
     }
 
-    /// Some previous pairs were loaded, so the watchers that wait try again.
+    /// Lets the watchers that wait for previous pairs try again, after a load has ended.
     pub fn release(&mut self) {
         self.synced.release();
     }

@@ -23,8 +23,8 @@ use crate::id::{RevSub, Revision};
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub keys: KeyRange,
-    /// The watcher gets no events before this revision. 0 if it began at the current revision,
-    /// while no changes waited to be matched to watchers.
+    /// The watcher gets no events before this revision. 0 if the client gave no start revision and
+    /// all published changes were already matched to watchers.
     pub start: Revision,
     /// The watcher gets no progress report before this revision is reached.
     begun: Revision,
@@ -43,7 +43,7 @@ pub(super) struct Watcher {
 
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// It is up to date, except for the queue.
+    /// The watcher is up to date, except for the events in this queue.
     Synced(Queue),
     /// The watcher reads past events.
     Behind {
@@ -65,7 +65,7 @@ pub(super) struct Queue {
 
 impl Watcher {
     /// A watcher with the client's options. `revision` is the published revision. `announcing` says
-    /// that its changes are still being matched to watchers.
+    /// that changes up to `revision` are still being matched to watchers.
     pub fn new(create: WatchCreate, revision: Revision, announcing: bool) -> Watcher {
         let (start, begun) = match create.start {
             0 if announcing => (revision.next(), revision),
@@ -91,14 +91,14 @@ impl Watcher {
         }
     }
 
-    /// Whether its filters and its start accept a change of its keys.
+    /// Whether a change of a watched key passes the watcher's filters and its start revision.
     pub fn accepts(&self, at: Revision, delete: bool) -> bool {
         let filtered = if delete { self.no_delete } else { self.no_put };
         !filtered && at >= self.start
     }
 
-    /// Describes its events from the change `first` to `last`, which are of one revision. `compacted`
-    /// decides whether they have previous pairs.
+    /// A placeholder for the watcher's events from `first` to `last`, within one revision. They get
+    /// previous pairs only if that revision is after `compacted`.
     pub fn unread(&self, (first, last): (RevSub, RevSub), compacted: Revision) -> Unread {
         let Watcher { no_put, no_delete, fragment, .. } = *self;
         let (keys, prev_kv) = (self.keys.clone(), self.prev_kv && last.main > compacted);

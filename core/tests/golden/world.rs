@@ -272,7 +272,7 @@ fn codec_bytes(words: &mut Words<'_>) -> Printed {
     let command = Command::new(RequestId::default(), Identity::default(), op);
     let data = codec::encode_entry(std::slice::from_ref(&command));
     assert_eq!(codec::decode_entry(&data), Ok(vec![command]), "the codec is its own inverse");
-    // Version, count, and the sixteen zero bytes of the request id are left out.
+    // Skips the entry's version, its command count, and the request id of sixteen zero bytes.
     let hex: Vec<String> = data[18..].iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(vec![hex.join(" ")])
 }

@@ -79,8 +79,8 @@ impl Pair {
         Identity { user, auth_revision: self.model.users().revision() - back }
     }
 
-    /// Asserts that the state machine refuses an operation exactly if the model does for lack of
-    /// permission, and with the same error. Returns whether the operation is allowed.
+    /// Asserts that the state machine denies permission for an operation exactly when the model
+    /// does, and with the same error. Returns whether the operation is allowed.
     fn agree_on(&self, who: &Identity, op: &Op) -> bool {
         let decided = self.model.permit(who, op);
         let store = &self.member.store;
@@ -165,8 +165,7 @@ fn without_token(mut reply: AuthReply) -> AuthReply {
     reply
 }
 
-/// Permissions for bob: all ways in which their ranges can lie around the range `[b, d)` and the
-/// key `c`.
+/// Sets of permissions for bob, in all positions relative to the range `[b, d)` and the key `c`.
 fn shapes() -> Vec<(&'static str, Vec<Permission>)> {
     let one = |key: &'static str, end: &'static str, kind| Permission {
         key: Bytes::from_static(key.as_bytes()),
@@ -407,7 +406,7 @@ fn every_call_is_allowed_or_refused_as_in_the_model() {
                 *(if may { &mut allowed } else { &mut refused }) += 1;
             }
         }
-        // All operations ran on copies of this store.
+        // The store is unchanged, because all operations ran on copies of it.
         assert_eq!(pair.member.store.mark().revision, Revision(4), "{shape}");
     }
     assert!(allowed > 10_000 && refused > 10_000, "{allowed} allowed, {refused} refused");

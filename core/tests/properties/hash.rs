@@ -228,8 +228,8 @@ fn a_hash_searches_the_versions_of_a_key_once_and_within_each_steps_budget() {
             break;
         }
     }
-    // 2,000 records, and two searches of 128 younger versions: one to see that the key lives, one for
-    // its old records.
+    // The work is 2,000 records, and two searches of 128 newer versions: one to see that the key
+    // exists, one for its old records.
     assert!((22..=25).contains(&steps), "{steps} steps of {STEP}");
 }
 

@@ -30,7 +30,7 @@ fn new_member() -> Member {
     Member::new(Limits { compaction_batch: 2, ..Limits::default() })
 }
 
-/// A member of a cluster with a first state, so that it computes digests.
+/// A member whose store has a cluster's genesis state, so that it computes digests.
 fn founded_member() -> Member {
     let mut member = new_member();
     member.store.absorb(&mut machine::genesis(&[]));
@@ -148,7 +148,7 @@ fn changes(member: &Member, applied: &Applied) -> Vec<Change> {
     let changes = applied.events.iter().map(|event| {
         assert_eq!(event.at.main, applied.revision, "events belong to the new revision");
         let (key, kv) = (event.key.clone(), event.kv.clone());
-        // The model has the pair from before the revision, as watchers get it.
+        // For a deletion, the model has the pair from before the whole revision, as watchers get it.
         let first = applied.events.iter().find(|other| other.key == key).unwrap_or(event);
         let prev = if event.delete { first.prev } else { event.prev };
         Change { at: event.at, key, delete: event.delete, kv, prev: prev.map(pair) }

@@ -89,7 +89,7 @@ impl Model for Search {
         if catch_unwind(AssertUnwindSafe(|| next.take(step, turns))).is_err() {
             next.ledger.breaches.insert(Breach::Panic);
         }
-        // Prunes a state that equals another state but has spent more of the budget: it leads nowhere new.
+        // Prunes a state that the model also reaches for less budget: it leads nowhere new.
         let lossless = step.lossless().and_then(|step| {
             let mut other = cluster.clone();
             catch_unwind(AssertUnwindSafe(|| other.take(step, turns))).ok().map(|()| other)
@@ -115,7 +115,7 @@ impl Model for Search {
 }
 
 impl Search {
-    /// Locks the runner through which all product code executes. Planted bugs are switched on per thread.
+    /// Switches on this search's planted bug in the current thread, and locks the runner of the nodes.
     fn turns(&self) -> std::sync::MutexGuard<'_, Turns> {
         assert!(cfg!(feature = "mutants") || self.bug == 0, "this build has no planted bugs");
         #[cfg(feature = "mutants")]

@@ -69,7 +69,7 @@ impl View for Watched {
         self.inner.count(keys)
     }
 
-    /// A snapshot answers this from the counts in its branches.
+    /// Counts no rows, because a real snapshot finds the key from the counts in its tree's branches.
     fn nth_key(&self, keys: &KeyRange, place: u64) -> Option<Bytes> {
         self.inner.nth_key(keys, place)
     }
@@ -371,8 +371,8 @@ fn each_step_of_a_read_stays_within_its_budget() {
     assert_eq!(scan.into_answer().kvs.len(), 100);
 }
 
-/// Writes the keys out of key order. There are more keys than a read fetches in one batch, which it
-/// sorts by revision.
+/// Writes the keys out of key order. A read fetches pairs in batches that it sorts by revision, and
+/// the keys here fill more than one batch.
 #[test]
 fn pairs_come_in_key_order_whatever_order_they_are_read_in() {
     const KEYS: usize = 20_011;
@@ -539,7 +539,7 @@ fn a_repeated_list_is_shared_and_never_stale() {
     assert!((most - 2..most).contains(&after), "only the piece of the key that has changed is new");
 }
 
-/// The answers of writes are previous pairs, and ranges between the writes of a transaction.
+/// Covers both kinds of data in a write's answer: previous pairs, and ranges within a transaction.
 #[test]
 fn writes_give_the_same_answers_with_any_memory_budget_as_with_none() {
     let mut world = World::with_keys(3000);

@@ -74,7 +74,7 @@ pub fn range() -> impl Strategy<Value = Range> {
     )
 }
 
-/// Operations about members that ordinary entries carry: the cluster version, and a member's start.
+/// Cluster operations in normal log entries: setting the cluster version, and a member's start.
 fn told() -> impl Strategy<Value = Op> {
     (any::<u64>(), any::<u64>(), any::<(u8, u8)>()).prop_map(|(id, birth, (major, minor))| {
         let version = Version { major, minor };

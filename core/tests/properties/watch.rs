@@ -54,8 +54,8 @@ struct Model {
     owed: VecDeque<Owed>,
     next_id: i64,
     progress_asked: usize,
-    /// A request for progress must be answered, because at that time no answer was pending and all
-    /// watchers had begun.
+    /// A progress request must be answered, because when it was made, no answer was pending and all
+    /// watchers had reached their start revisions.
     progress_due: bool,
 }
 
@@ -240,7 +240,7 @@ impl Model {
         }
     }
 
-    /// Checks that a stream which is not reported as ready misses nothing.
+    /// Checks that a stream which is not reported as ready has got all its answers and events.
     fn check_idle(&mut self, hub: Revision, store: &NaiveStore) {
         assert!(self.owed.is_empty(), "a request was not answered");
         assert!(!self.progress_due, "W12: progress was not answered");
@@ -434,7 +434,7 @@ impl World {
         assert!(idle || announcing, "ticks are served and nobody is ready");
     }
 
-    /// Finds watchers for a part of the changes that were published without their events.
+    /// Matches watchers to some of the changes that were published without their events.
     fn announce(&mut self) {
         let mut budget = self.budget;
         self.hub.announce(&self.store, &mut budget).expect("the store is healthy");
@@ -493,7 +493,7 @@ impl World {
         }
     }
 
-    /// Polls until no stream is ready. Then no watcher may miss anything.
+    /// Polls until no stream is ready. Every watcher must then have all its events.
     fn poll_until_idle(&mut self) {
         while self.hub.is_announcing() {
             self.announce();

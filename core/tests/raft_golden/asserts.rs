@@ -180,7 +180,8 @@ fn a_message_with_a_forged_sender_is_ignored() {
     assert_eq!(cluster.status(leader).term, term);
 }
 
-/// Without a leader, the streams that require one end. So their clients move to the remaining member.
+/// A member that names no leader ends the streams that require one. So their clients move to the
+/// remaining member.
 #[test]
 fn a_removed_member_that_only_waits_to_vote_names_no_leader() {
     let mut cluster = Cluster::new(2);

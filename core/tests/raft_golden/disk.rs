@@ -41,7 +41,7 @@ pub struct Disk {
     pub hold_sync: bool,
     pub hold_ship: bool,
     pub hold_install: bool,
-    /// A snapshot fits only in place of the state.
+    /// The disk has room for a snapshot only if the present state is discarded first.
     pub lacks_room: bool,
     pub has_discarded_state: bool,
 }
@@ -112,12 +112,12 @@ impl Disk {
         }
     }
 
-    /// The entries before the checkpoint. The first one only supplies the term that precedes the rest.
+    /// The terms of the log kept on disk. The first entry only supplies the term before the rest.
     pub fn kept(&self) -> KeptLog {
         KeptLog { terms: self.entries.iter().map(|entry| entry.at).collect(), batches: Vec::new() }
     }
 
-    /// The disk loses the last `count` entries, although it has called them durable.
+    /// The disk loses the last `count` entries, although it has reported them as durable.
     pub fn lose(&mut self, count: usize) {
         self.entries.truncate(self.entries.len() - count);
     }

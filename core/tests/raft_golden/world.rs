@@ -72,7 +72,7 @@ pub struct World {
     pub force_new: Option<MemberId>,
     /// The member whose next start finds its state damaged.
     pub stateless: Option<MemberId>,
-    /// The member that knows no messages about full disks.
+    /// The member that acts as an older release: it gets no messages about full disks.
     pub old: Option<MemberId>,
     /// A script has made the data of the members differ.
     is_parted: bool,
@@ -179,7 +179,7 @@ impl World {
         ids
     }
 
-    /// Tells a member whether its disk has no room for the log to grow.
+    /// Tells a member whether its disk is full, so that the log cannot grow.
     pub fn tell_space(&mut self, id: MemberId, full: bool) {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         slot.inbox.push_back(Input::Space { full });

@@ -63,8 +63,8 @@ pub fn fuzz(options: &Options) -> Result<(), String> {
 fn cargo_fuzz(verb: &str) -> Command {
     let mut cargo = Command::new("rustup");
     cargo.args(["run", "nightly", "cargo", "fuzz", verb]).current_dir(workspace());
-    // `cargo run` sets these variables. They name the stable cargo, and would make build scripts
-    // run again.
+    // Removes the variables that `cargo run` sets. They refer to the stable cargo, and would make
+    // build scripts run again.
     let is_own = |name: &str| {
         name == "CARGO" || name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
     };

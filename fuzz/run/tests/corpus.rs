@@ -13,7 +13,7 @@ const MUTATIONS: usize = 200;
 /// The number of mutations for targets that are cheap to run and hard to get right.
 const MUTATIONS_MANY: usize = 5000;
 
-/// libFuzzer names its inputs by their SHA-1. Git and these tests leave them out.
+/// libFuzzer names the inputs that it finds by their SHA-1. Git and these tests ignore such files.
 const SHA1_DIGITS: usize = 40;
 
 fn folder(target: &str) -> PathBuf {

@@ -18,8 +18,7 @@ use crate::choices::Choices;
 
 const DEPTH_MAX: u8 = 3;
 
-/// Makes a request. `kind` is a number from 0 to 25. The more interesting requests have several
-/// numbers.
+/// Makes a request. `kind` is from 0 to 25, and several values select each important request.
 pub(super) fn query(kind: u8, choices: &mut Choices<'_>, model: &Model) -> Query {
     match kind {
         0..=6 => Query::Write(Write::Put(put(choices))),

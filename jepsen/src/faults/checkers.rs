@@ -24,7 +24,7 @@ pub(crate) struct Checker {
     pub name: &'static str,
     /// What must hold, as one sentence.
     pub law: &'static str,
-    /// The workload without which the checker has nothing to judge.
+    /// The workload whose operations this checker needs.
     pub needs: Option<Workload>,
     pub check: fn(&[Operation]) -> Verdict,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Anomaly {
 }
 
 impl Verdict {
-    /// Records an anomaly. One cause often has thousands of effects, so only the first are kept.
+    /// Records an anomaly. Keeps only the first few, because one cause often has thousands of effects.
     fn report(&mut self, text: String, operations: impl IntoIterator<Item = usize>) {
         const ANOMALIES_MAX: usize = 10;
         if self.anomalies.len() < ANOMALIES_MAX {

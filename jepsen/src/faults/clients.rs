@@ -39,7 +39,7 @@ pub(crate) struct Setting {
 }
 
 pub(crate) struct Clients {
-    /// Tells the clients to end. The value says whether the cluster serves.
+    /// Tells the clients to end. The value says whether the cluster is serving requests.
     stop: oneshot::Sender<bool>,
     ended: oneshot::Receiver<(Vec<Operation>, Result<(), String>)>,
 }
@@ -70,7 +70,7 @@ impl Clients {
     /// Ends the operation history, with the final reads if the cluster serves. Returns the
     /// operations. The error is an unexplained "compacted" refusal, or the step that timed out.
     pub async fn finish(self, is_serving: bool) -> (Vec<Operation>, Result<(), String>) {
-        // If sending fails, the next line notices it.
+        // If sending fails, the clients have panicked, and the next line reports that.
         let _ = self.stop.send(is_serving);
         self.ended.await.expect("the clients do not panic")
     }
@@ -106,7 +106,8 @@ async fn run(
     }
     let is_serving = stopped.await.unwrap_or(false);
     shared.is_ending.set(true);
-    // Each call has a time limit. A writer that was cancelled would not record its last write.
+    // Waits for the writers, whose calls all time out. Cancelling one would lose the record of its
+    // last write.
     writers.join_all().await;
     if !is_serving {
         return Ok(());
@@ -141,7 +142,7 @@ async fn wait_for_expiry(session: &mut Session) {
 async fn read_every_member(session: &mut Session, consistency: Consistency) -> Result<i64, String> {
     let mut revision = 0;
     let observer = session.shared.setting.observer.clone();
-    // A take-over leaves one endpoint without a member.
+    // Skips members that are down: after a take-over, one endpoint has no member.
     for at in (0..session.members()).filter(|at| !observer.is_down(*at)) {
         let read = async {
             loop {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// How much longer faults last with the Go client, which needs two seconds to detect a silent watch.
+/// Faults last this much longer with the Go client, which needs two seconds to detect a silent watch.
 pub(super) const LONGER: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl GoClient {
     /// Returns when the client has watches on all members. `tls` is the folder of the certificates.
     pub fn start(program: &Path, urls: &[String], tls: &Path) -> Result<GoClient, String> {
         let mut command = Command::new(program);
-        // The library logs each failed call otherwise.
+        // Without this variable, the client library logs each failed call.
         command.args(urls).env("ETCD_CLIENT_DEBUG", "fatal");
         for (name, file) in [("CACERT", "ca.crt"), ("CERT", "own.crt"), ("KEY", "own.key")] {
             command.env(format!("ETCDCTL_{name}"), tls.join(file));

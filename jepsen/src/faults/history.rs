@@ -61,7 +61,7 @@ pub(crate) enum Call {
     Unlock {
         key: String,
     },
-    /// One response to a watcher that has had all events before the revision `from`.
+    /// One response to a watcher that already has all events before the revision `from`.
     Watch {
         prefix: String,
         from: i64,
@@ -116,7 +116,7 @@ pub(crate) struct Answer {
     pub seen: Vec<Version>,
     /// The changes that the request made.
     pub written: Vec<Version>,
-    /// The seconds that a lease has from now on. It is 0 if the lease is gone.
+    /// The lease's remaining TTL in seconds, or 0 if the lease is gone.
     pub ttl: i64,
 }
 

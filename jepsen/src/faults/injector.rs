@@ -80,7 +80,7 @@ impl<'a> Injector<'a> {
         }
         sleep(Duration::from_millis(900)).await;
         self.rest(Duration::from_millis(1_500)).await?;
-        // Some members start while the other faults last.
+        // Sometimes restarts the members that are down while the other faults are still active.
         if faults.len() > 1 && !faults.contains(&Fault::FullDisk) && self.dice.once_in(2) {
             self.start_missing()?;
             self.rest(Duration::from_secs(2)).await?;
@@ -183,7 +183,7 @@ impl<'a> Injector<'a> {
     }
 
     fn kill(&mut self, victims: &[usize]) -> Result<String, String> {
-        // A kill must not hide that its victim has ended by itself.
+        // Checks first that no member has exited by itself, because the kill would hide that.
         self.check_alive()?;
         self.testbed.kill(victims);
         Ok(format!("SIGKILL for {}", members(victims)))

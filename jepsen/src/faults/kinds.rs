@@ -46,7 +46,7 @@ pub enum Fault {
     Compaction,
     /// All members are restored from a snapshot.
     Restore,
-    /// A member changes from the earlier program to the present one.
+    /// A member is upgraded from the earlier release to the present one.
     Upgrade,
     /// The folder `member` of a running process is swapped for a copy.
     SwappedFolder,
@@ -61,7 +61,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Whether the fault takes data or a member away. Only one such fault happens at a time.
+    /// Whether the fault removes data or a member. At most one such fault is active at a time.
     pub(super) fn takes_data(self) -> bool {
         use Fault::*;
         matches!(self, DamagedFile | LostFile | LostDisk | Membership | Restore)
@@ -73,8 +73,8 @@ impl Fault {
         matches!(self, Fault::OlderCopy | Fault::RunningCopy | Fault::UnpackedBackup)
     }
 
-    /// Whether the fault needs the whole log in the folder `member`. Earlier releases refuse links,
-    /// and the faults of folders move or hide only that folder.
+    /// Whether the fault needs the log to be in the folder `member`. Upgrades do, because earlier
+    /// releases refuse links. Folder faults do, because they move or hide only that folder.
     pub(super) fn needs_plain_placement(self) -> bool {
         self == Fault::Upgrade || self.misplaces_folder()
     }
@@ -83,16 +83,16 @@ impl Fault {
         matches!(self, Fault::SwappedFolder | Fault::MovedFolder | Fault::LateMount)
     }
 
-    /// Whether the fault lets the leader stay.
+    /// Whether the fault causes no change of the leader.
     pub(super) fn is_calm(self) -> bool {
         matches!(self, Fault::ClockJump | Fault::Compaction)
     }
 
-    /// Whether both faults may happen at the same time, within what `docs/TROUBLESHOOTING.md` promises.
+    /// Whether Holdfast must survive both faults at once, according to `docs/TROUBLESHOOTING.md`.
     pub(super) fn goes_with(self, other: Fault) -> bool {
         let allows = |one: Fault, other: Fault| match one {
             Fault::Restore => other == Fault::ClockJump,
-            // The leader must reach the older copy before the copy votes.
+            // A rolled-back member is safe only if the leader contacts it before it votes.
             _ if one.rolls_back() => other.is_calm(),
             // A member that is stopped for the upgrade needs log space for the handover.
             Fault::Upgrade => other != Fault::FullDisk,
@@ -138,7 +138,7 @@ pub enum Workload {
     Kubernetes,
 }
 
-/// Where the log of a member lies.
+/// Where a member's log is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 #[non_exhaustive]
 pub enum Placement {
@@ -150,7 +150,7 @@ pub enum Placement {
     WalDirOutside,
     /// `member/wal` is moved at the first restart, and an absolute link takes its place.
     AbsoluteLink,
-    /// The same with a relative link.
+    /// Like the absolute link, but the link is relative.
     RelativeLink,
 }
 

@@ -42,11 +42,11 @@ pub(crate) struct Observer {
 
 struct Seen {
     members: Vec<Member>,
-    /// The role of each member that is down or paused.
+    /// For each member: `Some` while the test has killed or paused it.
     imposed: Vec<Option<Role>>,
     /// The times at which probes were acknowledged.
     served: Vec<Duration>,
-    /// The highest revision for which a compaction was sent.
+    /// The highest revision that a compaction request has named.
     compacted: i64,
 }
 

@@ -29,23 +29,23 @@ pub struct Options {
     /// The faults that rounds choose from; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub faults: Vec<Fault>,
-    /// Each round has one kind of fault, so that the table shows the cost of each kind.
+    /// Injects only one kind of fault in each round, so that the table shows the cost of each kind.
     #[arg(long)]
     pub alone: bool,
     /// The workloads that rounds choose from; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub workloads: Vec<Workload>,
-    /// The places of the log that members choose from; by default all.
+    /// The possible locations of a member's log; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub placements: Vec<Placement>,
-    /// Counts the failed calls and silent watches of etcd's Go client with all endpoints. Faults then
-    /// last four seconds longer. Without Go, this client is skipped.
+    /// Runs etcd's Go client against all endpoints, and counts its failed calls and silent watches.
+    /// Faults then last four seconds longer. Without Go, this client is skipped.
     #[arg(long)]
     pub go_client: bool,
     /// Whether clients and members use TLS.
     #[arg(long, default_value = "mixed")]
     pub tls: TlsUse,
-    /// What lies between the members. Rounds with delay or loss always use the proxy.
+    /// How the members are connected. Rounds with delay or loss always use the proxy.
     #[arg(long, default_value = "auto")]
     pub network: Network,
     /// No round begins after this time. The default is 10, unless --rounds is given.
@@ -54,13 +54,13 @@ pub struct Options {
     /// The largest number of rounds.
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     pub rounds: Option<u32>,
-    /// A round injects faults for this time, and until each of its faults has had its turn.
+    /// The seconds for which a round injects faults. It goes on until it has tried each of its faults.
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u32).range(1..=600))]
     pub seconds: u32,
     /// The seed of the first round; by default the id of this process. Later rounds count up.
     #[arg(long)]
     pub seed: Option<u64>,
-    /// The folder for pages, and for the data and logs of rounds. Those of failed rounds stay.
+    /// The folder for HTML pages, and for the data and logs of rounds. Failed rounds keep their files.
     #[arg(long, value_name = "DIR", default_value = "target/faults")]
     pub out: PathBuf,
     /// Writes a page for each round, and not only for failed ones.
@@ -82,7 +82,7 @@ pub enum TlsUse {
     Mixed,
 }
 
-/// What lies between the members.
+/// How the members are connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Network {
     /// A TCP proxy, which needs no root.
@@ -94,7 +94,7 @@ pub enum Network {
 }
 
 impl Options {
-    /// Reads the flags as the command line has them after `faults`.
+    /// Parses the flags that follow `faults` on the command line.
     pub fn from_flags(flags: impl IntoIterator<Item: Into<OsString>>) -> Result<Options, String> {
         let words = ["faults".into()].into_iter().chain(flags.into_iter().map(Into::into));
         Options::try_parse_from::<_, OsString>(words).map_err(|error| error.to_string())
@@ -141,7 +141,7 @@ fn given_or_all<T: ValueEnum + Ord>(given: &[T]) -> Vec<T> {
     BTreeSet::from_iter(values.iter().cloned()).into_iter().collect()
 }
 
-/// A word as a shell takes it.
+/// Quotes a word for a shell, if that is necessary.
 fn quoted(word: String) -> String {
     let is_plain = word.chars().all(|letter| letter.is_alphanumeric() || "/.,-_".contains(letter));
     if is_plain { word } else { format!("'{}'", word.replace('\'', r"'\''")) }

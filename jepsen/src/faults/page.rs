@@ -49,7 +49,7 @@ pub(super) fn finding(checker: &Checker, anomaly: &Anomaly, history: &[Operation
     }
 }
 
-/// The first anomaly of each checker with its operations, and the cluster's own failure, if any.
+/// Describes each checker's first anomaly with its operations, and any failure of the cluster itself.
 pub(crate) fn findings_as_text(record: &Record) -> Vec<String> {
     const OPERATIONS_MAX: usize = 12;
     let mut firsts = Vec::from_iter(&record.anomalies);

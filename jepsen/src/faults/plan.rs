@@ -30,7 +30,7 @@ pub(super) struct Plan {
     pub faults: Vec<Fault>,
 }
 
-/// What the program and the machine allow.
+/// The faults and settings that the tested program and this machine support.
 pub(super) struct Possible {
     pub faults: Vec<Fault>,
     pub side: Side,
@@ -47,7 +47,7 @@ impl Plan {
         let edge_threads = dice.below(3) * u64::from(is_holdfast);
         let has_auto_replace = dice.once_in(2) && is_holdfast;
         let mut workloads = shuffled(&mut dice, options.workloads());
-        // The first seeds of a short run have all workloads, so that every checker gets evidence.
+        // Only every fourth seed drops workloads, so that even a short run exercises every checker.
         if seed % 4 == 3 && options.workloads.is_empty() {
             workloads.truncate(4);
         }

@@ -64,7 +64,7 @@ impl Program {
         self.help.contains(flag)
     }
 
-    /// The command of `etcdutl`.
+    /// The command that runs `etcdutl`, or Holdfast's equivalent.
     pub fn util(&self) -> Command {
         if self.side == Side::Etcd {
             return Command::new(self.path.with_file_name("etcdutl"));
@@ -146,7 +146,7 @@ fn build(workspace: &Path) -> Result<PathBuf, String> {
     cargo.args(["build", "--release", "--locked", "-p", "holdfast-server", "--bin", "holdfast"]);
     // Two workspaces in one target folder would overwrite each other's program.
     cargo.args(["--target-dir", "target"]).current_dir(workspace).stderr(Stdio::inherit());
-    // `cargo run` sets these variables. Build scripts would see them as a change, and run again.
+    // Removes the variables that `cargo run` sets. Build scripts would see a change, and run again.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

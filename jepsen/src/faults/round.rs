@@ -31,7 +31,7 @@ pub(crate) struct Record {
     pub histories: Vec<Vec<Operation>>,
     pub members: Vec<Member>,
     pub injected: Vec<holdfast_report::Fault>,
-    /// What went wrong with the cluster itself, and when. That ends a round.
+    /// A failure of the cluster itself, and its time. Such a failure ends the round.
     pub breakdown: Option<(Duration, String)>,
     /// The anomalies, each with the name of its checker.
     pub anomalies: Vec<(&'static str, Finding)>,
@@ -127,8 +127,8 @@ impl Round<'_> {
             let faults = self.combine(&possible);
             due.retain(|fault| !faults.contains(fault));
             self.episode(&faults).await?;
-            // Retries alone each fault that other faults have prevented, such as a compaction
-            // without a majority.
+            // Retries, on its own, each fault that other faults have prevented (say, a compaction
+            // without a majority).
             for fault in faults {
                 if self.record.missed(&[fault]).next().is_some() {
                     self.episode(&[fault]).await?;
@@ -154,8 +154,8 @@ impl Round<'_> {
             Episode { faults: Vec::new(), began: self.now(), outage: None, noticed: None };
         let outcome = async {
             let injected = self.injector.inject(faults, &mut episode.faults).await;
-            // The Go client measures even if a member has exited by itself, as etcd does. So the
-            // error is returned later.
+            // Returns an error of the injection only later, so that the Go client also measures
+            // episodes in which a member has exited by itself, as etcd does.
             if client.is_some() {
                 tokio::time::sleep(go_client::LONGER).await;
             }

@@ -27,7 +27,7 @@ pub struct Summary {
 
 #[derive(Debug, Default)]
 struct FaultTotals {
-    /// Whether a whole round has planned this fault, and could not inject it.
+    /// Whether a round has planned this fault, and has never managed to inject it.
     was_missed: bool,
     injected: usize,
     survived: usize,

@@ -75,8 +75,8 @@ pub(super) struct Testbed<'a> {
 }
 
 impl<'a> Testbed<'a> {
-    /// Prepares the members, and starts none. With namespaces, the calling thread leaves the
-    /// machine's network for good. With late mounts, it also leaves the machine's mounts.
+    /// Prepares the members, but starts none. With network namespaces, the calling thread leaves
+    /// the host's namespace for good. With late mounts, it also leaves the host's mount namespace.
     pub fn new(
         plan: &'a Plan,
         programs: &'a Programs,
@@ -147,7 +147,7 @@ impl<'a> Testbed<'a> {
         self.link_log(at)?;
         let (mut command, is_filtered) = (self.command(at), self.plan.has_disk_filter());
         let (cluster, network) = (&mut self.cluster, &self.network);
-        // The process inherits the namespace and the filter of the thread that starts it.
+        // The process inherits the network namespace and the seccomp filter of the thread that starts it.
         let listener = on_own_thread(|| {
             if let Network::Namespaces(namespaces) = network {
                 namespaces.join(at)?;
@@ -243,9 +243,9 @@ impl<'a> Testbed<'a> {
             .iter()
             .any(|is| plan.has(*is));
         let flags = [
-            // A member that was away for a few seconds needs a snapshot.
+            // With so few entries kept, a member that was away for a few seconds needs a snapshot.
             ("--snapshot-catchup-entries", Some("100".to_owned())),
-            // Earlier releases know only these names.
+            // Uses the `--experimental-` names, because earlier releases know no others.
             ("--experimental-edge-threads", Some(plan.edge_threads.to_string())),
             ("--experimental-disk-driver", plan.has_disk_filter().then(|| "pool".to_owned())),
             ("--experimental-auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
@@ -265,7 +265,7 @@ impl<'a> Testbed<'a> {
     }
 }
 
-/// Runs `work` on a new thread, because it changes its thread permanently.
+/// Runs `work` on a new thread, for work that changes its thread permanently.
 pub(super) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let ended = std::thread::scope(|scope| scope.spawn(work).join());
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -16,11 +16,11 @@ use crate::harness::etcd::gateway::{Gateway, base64, list};
 /// A key and its value, both in Base64.
 pub(super) type Pair = (String, String);
 
-/// What the members must have: a prefix of the acknowledged puts.
+/// What the members must have: the first acknowledged puts, without a gap.
 #[derive(Clone, Default)]
 pub(super) struct Expected {
     pub puts: Vec<Pair>,
-    /// The length of the shortest acceptable prefix.
+    /// The least number of these puts that the members must have.
     pub least: usize,
 }
 
@@ -30,7 +30,7 @@ impl Expected {
         self.least = self.puts.len();
     }
 
-    /// Checks what a client has read. Every later read must show the same prefix.
+    /// Checks the pairs that a client has read. Every later read must also show these pairs.
     pub fn check_read(&mut self, found: &[Pair]) -> Result<(), String> {
         let right = found.iter().zip(&self.puts).take_while(|(found, put)| found == put).count();
         let (count, least, most) = (found.len(), self.least, self.puts.len());

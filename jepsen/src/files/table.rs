@@ -35,7 +35,7 @@ impl Procedure {
     }
 }
 
-/// Parses the procedures. `differences` is the document that must have the text of each named difference.
+/// Parses the procedures. Each difference that they name must appear in the document `differences`.
 pub(super) fn parse(table: &str, differences: &str) -> Result<Vec<Procedure>, String> {
     let (mut procedures, mut functions) = (Vec::<Procedure>::new(), String::new());
     let mut variants = Vec::new();

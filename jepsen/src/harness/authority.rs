@@ -80,7 +80,7 @@ impl Authority {
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// A revocation list with this serial number alone, in DER.
+    /// A revocation list in DER that has only this serial number.
     pub fn revoke(&self, serial: u64) -> Vec<u8> {
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from(serial),

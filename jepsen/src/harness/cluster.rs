@@ -47,7 +47,7 @@ impl Cluster {
         Ok(Cluster { _folder: Some(folder), ..Cluster::new(layout) })
     }
 
-    /// Makes members and clients show each other these certificates.
+    /// Enables mutual TLS with these certificates, for members and for clients.
     pub fn use_tls(&mut self, tls: Tls) {
         self.scheme = Scheme::Https;
         self.layout.flags.extend(tls.flags());
@@ -91,7 +91,7 @@ impl Cluster {
         self.layout.arguments_with(self.scheme, at)
     }
 
-    /// The command of a member. A flag that is added to it replaces an earlier one of that name.
+    /// The command that starts a member. A flag added to it overrides an earlier one of the same name.
     pub fn command(&self, at: usize) -> Command {
         let mut command = Command::new(&self.layout.binary);
         command.args(self.arguments(at));
@@ -149,7 +149,6 @@ impl Cluster {
         self.processes.iter().flatten().map(Process::pid).collect()
     }
 
-    /// Sends a signal to a member.
     pub fn signal(&self, at: usize, signal: Signal) -> Result<(), Error> {
         let sent = self.process(at).ok_or_else(|| self.not_started(at))?.signal(signal);
         sent.map_err(|cause| Error(format!("a signal to {}: {cause}", self.layout.name(at))))

@@ -18,7 +18,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Writes the text without escapes, so that a failed `expect` shows the log line by line.
+/// Writes the text without escapes, so that a failed `expect` shows a quoted member's log line by line.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

@@ -27,8 +27,8 @@ pub struct Etcd {
     /// The number of member indexes used so far.
     used: usize,
     pub has_v2: bool,
-    /// Whether this release's rules for checking a put in a transaction can be inferred from its
-    /// files. Late releases of 3.4 to 3.6 have the rules of 3.7.
+    /// Whether etcd's files reveal how this release checks the permissions of a put in a
+    /// transaction. They do not for late patch releases of 3.4 to 3.6, which have the rules of 3.7.
     pub has_known_rules: bool,
     /// The program that restores a snapshot, if the folder has one.
     restorer: Option<PathBuf>,
@@ -69,8 +69,8 @@ impl Etcd {
         until(&what, || Gateway::serving(self.members.layout.ports[at].0))
     }
 
-    /// Makes each voter write an entry that changes nothing. Its log then has all earlier entries,
-    /// and says that they are committed.
+    /// Sends a write without effect through each voter. Each voter's log then has all earlier
+    /// entries, and records them as committed.
     pub fn persist_commit_index(&self) {
         for at in self.voters() {
             let nothing = json!({ "key": base64("no such key") });
@@ -112,7 +112,7 @@ impl Etcd {
         self.launch(at, &[]);
     }
 
-    /// Adds a voter. As with kubeadm, it may be a learner first.
+    /// Adds a voter. With `as_learner` it joins as a learner and is then promoted, as with kubeadm.
     pub fn join(&mut self, as_learner: bool) {
         self.remove_learners();
         let (at, root) = (self.next_place(), self.root(self.voters()[0]));
@@ -122,13 +122,13 @@ impl Etcd {
                 .call("cluster/member/add", json!({ "peerURLs": [url], "isLearner": as_learner }));
             self.id_of(&root, at).map(|id| (id, self.voters()))
         });
-        // The new member compares its member list with that of any other member.
+        // Waits until all peers list the new member, because it compares its member list with any one's.
         for peer in peers.iter().filter(|_| as_learner || peers.len() > 1) {
             until("all know the member", || self.id_of(&self.root(*peer), at));
         }
         self.launch_added(at);
         until("the member votes", || {
-            // Old versions do not pass a token on to the leader, so each member is asked.
+            // Asks each member, because old versions do not forward the auth token to the leader.
             for peer in peers.iter().filter(|_| as_learner) {
                 let _ = self.root(*peer).call("cluster/member/promote", json!({ "ID": id }));
             }
@@ -137,7 +137,7 @@ impl Etcd {
         let port = self.members.layout.ports[at].0;
         until("the member answers", || Gateway::log_in(port, "root", ROOT_PASSWORD).ok());
         if Gateway::serving(port).is_none() {
-            // etcd 3.4.16 accepts no token until a restart, if a snapshot has enabled authentication.
+            // If a snapshot has enabled authentication, etcd 3.4.16 refuses all tokens until it restarts.
             self.stop(at);
             self.launch(at, &[]);
         }
@@ -171,7 +171,7 @@ impl Etcd {
         });
     }
 
-    /// Gives up all members but one, with `--force-new-cluster`.
+    /// Restarts one member with `--force-new-cluster`, which drops all other members.
     pub fn force_new(&mut self, at: usize) {
         self.remove_learners();
         self.stop_all();
@@ -205,7 +205,7 @@ impl Etcd {
         self.used - 1
     }
 
-    /// The flag of a member that begins a cluster alone.
+    /// The flag with which a member founds a cluster of one.
     fn alone(&self, at: usize) -> String {
         format!("--initial-cluster={}", self.members.initial_cluster(&[at]))
     }

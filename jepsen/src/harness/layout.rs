@@ -54,7 +54,7 @@ impl Layout {
         self.dir.join(self.name(at))
     }
 
-    /// The folder with a member's `wal` and `data`, unless it has taken over the data of etcd.
+    /// The folder `member`. It has `wal` and `data`, unless the member has taken over etcd's data.
     pub fn member_dir(&self, at: usize) -> PathBuf {
         self.data_dir(at).join("member")
     }
@@ -134,8 +134,8 @@ pub(super) fn free_ports(members: usize) -> io::Result<Vec<(u16, u16)>> {
     (0..members).map(|_| Ok((free_port()?, free_port()?))).collect()
 }
 
-/// Finds a free port. It lies below the ports that the kernel uses for outgoing connections,
-/// because such a connection could take the port while its member is down.
+/// Finds a free port below the kernel's ephemeral range. Within that range, an outgoing connection
+/// could take the port while its member is down.
 pub fn free_port() -> io::Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u32 = 10_000;

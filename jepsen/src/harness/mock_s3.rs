@@ -58,8 +58,8 @@ pub fn answer<S: Read + Write>(
     stream.flush()
 }
 
-/// The environment variables for a client of this mock, followed by `changes`. Without an endpoint
-/// and keys, the client would contact other machines.
+/// The environment variables for a client of this mock, followed by `changes`. They set an endpoint
+/// and keys, without which the client would contact other machines.
 pub fn variables(endpoint: &str, changes: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
     let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
     let all = [&[("AWS_ENDPOINT_URL", endpoint)][..], &keys, changes].concat();

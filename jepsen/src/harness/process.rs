@@ -19,7 +19,7 @@ use super::Layout;
 pub struct Process {
     child: Child,
     pid: Pid,
-    /// Whether the exit status was collected. Another process may have the id after that.
+    /// Whether the exit status was collected. After that, the kernel may reuse the process id.
     is_reaped: bool,
 }
 
@@ -52,7 +52,6 @@ impl Process {
         drop(self);
     }
 
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         if self.is_reaped {
             return Err(Errno::SRCH.into());
@@ -81,7 +80,7 @@ impl Process {
     }
 
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        // An error would mean that other code has waited for the child. There is no such code.
+        // This fails only if other code has reaped the child, and no other code does.
         let status = self.child.try_wait().ok()??;
         self.note_reaped();
         Some(status)
@@ -115,8 +114,8 @@ impl Drop for Process {
     }
 }
 
-/// Kills all programs that the harness has started. A panic hook calls this, because an abort drops
-/// nothing.
+/// Kills all programs that the harness has started. A panic hook calls this, because an abort runs
+/// no destructors.
 pub fn kill_all() {
     for pid in running().change(std::mem::take) {
         if let Some(pid) = Pid::from_raw(pid) {
@@ -125,7 +124,7 @@ pub fn kill_all() {
     }
 }
 
-/// Starts a shell that kills the harness's programs when this process ends, also by SIGKILL.
+/// Starts a shell that kills the harness's programs when this process ends, even by SIGKILL.
 ///
 /// The kernel's parent-death signal cannot do that. It is sent when the parent *thread* ends, and
 /// members with a namespace or a seccomp filter are started by short-lived threads.
@@ -141,7 +140,7 @@ pub fn kill_all_at_exit() -> io::Result<()> {
 /// The child processes that have not been reaped yet.
 struct Running {
     pids: BTreeSet<i32>,
-    /// The input of the shell of [`kill_all_at_exit`].
+    /// The standard input of the shell that [`kill_all_at_exit`] has started.
     killer: Option<ChildStdin>,
 }
 

@@ -19,7 +19,7 @@ impl Side {
         }
     }
 
-    /// The text of an error in this side's cluster.
+    /// Prefixes an error with the name of this side.
     pub fn blame(self, error: &Error) -> String {
         format!("{} {error}", self.name())
     }

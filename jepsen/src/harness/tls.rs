@@ -78,7 +78,7 @@ impl Tls {
         Tls::read(there)
     }
 
-    /// Reads the files of a folder.
+    /// Reads the certificates and the key in a folder.
     pub fn read(folder: &str) -> Result<Tls, String> {
         let folder = PathBuf::from(folder);
         let certificate = |name: &str| {
@@ -112,7 +112,7 @@ impl Tls {
             .map(|(flag, name)| format!("--{flag}={}", self.folder.join(name).display()))
     }
 
-    /// A client of the HTTPS server at this port, which waits for each part of an answer for `patience`.
+    /// A client of the HTTPS server at this port. `patience` is the timeout for each read.
     #[doc(hidden)]
     pub fn https(&self, port: u16, patience: std::time::Duration) -> super::Https {
         super::Https::new(&self.client, port, patience)

@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// Like [`Cluster::wait_for_end`].
+    /// The blocking form of [`Cluster::wait_for_end`].
     pub fn blocking_wait_for_end(&mut self, at: usize) -> Result<ExitStatus, Error> {
         let began = Instant::now();
         loop {
@@ -102,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// Repeats the caller's own test of whether a member is ready, until the test returns a value.
+    /// Repeats the caller's readiness check of a member, until the check returns a value.
     ///
     /// # Errors
     /// A process ends, or the member is not ready in time.

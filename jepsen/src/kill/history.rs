@@ -36,7 +36,7 @@ pub enum Outcome {
     },
 }
 
-/// A *single*: a key that is written once.
+/// A key that is written only once. The code calls such a key a *single*.
 #[derive(Clone, Copy, Debug)]
 pub struct Single {
     pub put: Outcome,
@@ -44,13 +44,13 @@ pub struct Single {
     pub delete: Option<Outcome>,
 }
 
-/// One attempt to compare and swap a register (a key that is written many times).
+/// One compare-and-swap attempt on a register (a key that is written many times).
 #[derive(Clone, Copy, Debug)]
 pub struct Swap {
     pub register: usize,
     /// The revision of the value that was read, or 0 if the register did not exist.
     pub before: i64,
-    /// The swap whose value was read.
+    /// The number of the swap that wrote the value which this one has read.
     pub parent: Option<u64>,
     pub outcome: Outcome,
 }
@@ -71,7 +71,7 @@ pub struct Totals {
     pub unknown: u64,
     /// How often each error of a call has occurred.
     pub errors: BTreeMap<String, u64>,
-    /// Calls that failed although their member was not killed.
+    /// Calls that failed although the member that they went to was not killed.
     pub failed_by_living: u64,
 }
 
@@ -173,7 +173,7 @@ impl History {
         }
     }
 
-    /// Checks the result of a linearizable read of a write-once key by the connection that owns the key.
+    /// Checks a linearizable read of a write-once key. The reader is the connection that owns the key.
     pub fn saw_single(
         &mut self,
         (connection, number): (usize, usize),
@@ -224,8 +224,7 @@ impl History {
         self.error(&format!("member {} was not killed: {text}", member + 1));
     }
 
-    /// Returns a problem if `pair` cannot be the state of a write-once key after all calls for the
-    /// key have ended.
+    /// Describes the problem if `pair` is not a valid final state of a write-once key.
     pub fn single_problem(
         &self,
         connection: usize,
@@ -292,7 +291,7 @@ pub fn single_key(connection: usize, number: usize) -> Bytes {
     format!("u/{connection:02}/{number:07}").into()
 }
 
-/// The connection and the number in the name of a write-once key.
+/// Parses the connection and the number from the name of a write-once key.
 pub fn single_of(key: &[u8]) -> Option<(usize, usize)> {
     let name = std::str::from_utf8(key).ok()?.strip_prefix("u/")?;
     let (connection, number) = name.split_once('/')?;

@@ -114,7 +114,7 @@ fn check_register(history: &History, register: usize, pair: Option<&KeyValue>) -
         {
             problems.push(format!("swap {id} is stored at r{revision}: {swap:?}"));
         }
-        // Each step leads to an earlier revision, so the walk ends.
+        // Requires each step to lead to an earlier revision, so that the walk ends.
         if !line.insert(id) || swap.before >= revision {
             problems.push(format!("swap {id} follows itself at r{revision}: {swap:?}"));
             break;

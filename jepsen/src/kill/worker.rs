@@ -22,8 +22,7 @@ const RECONNECT: Duration = Duration::from_millis(30);
 /// The state that the connections and the test share.
 pub struct Shared {
     pub history: RefCell<History>,
-    /// When this many writes are acknowledged, the connections only read. This limits the number of
-    /// writes of the test.
+    /// Once this many writes are acknowledged, the connections only read.
     pub writes_max: Cell<u64>,
     pub stop: Cell<bool>,
     /// How often each member was killed.

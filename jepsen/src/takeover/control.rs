@@ -28,11 +28,11 @@ use past::Past;
 use phases::PHASES;
 use writers::{Service, Writers};
 
-/// What kubeadm sets, beside names, URLs and certificates.
+/// The flags that kubeadm sets, apart from names, URLs and certificates.
 const KUBEADM_FLAGS: &str = "--feature-gates=InitialCorruptCheck=true --snapshot-count=10000 \
     --watch-progress-notify-interval=5s";
 
-/// The flags of the control.
+/// The flags of the control experiment.
 #[derive(Debug, Args)]
 pub struct Options {
     /// The program holdfast.
@@ -132,7 +132,7 @@ impl Trial<'_> {
         patiently(|| self.terminal.run(&format!("ETCDCTL_ENDPOINTS={url} holdfast ctl {words}")))
     }
 
-    /// A number of a member's status, by its JSON pointer.
+    /// Returns a number from a member's status, selected by a JSON pointer.
     fn status(&mut self, place: usize, pointer: &str) -> Result<u64, String> {
         let status = super::operator::json(&self.ask(place, "endpoint status -w json")?)?;
         status[0]["Status"]

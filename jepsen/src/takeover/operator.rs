@@ -27,7 +27,7 @@ use crate::dice::Dice;
 const DUE: [&str; 4] =
     ["holdfast under etcd", "etcd under holdfast", "etcd leader", "holdfast leader"];
 
-/// Without elections and failures, one direction of the take-over has 11 steps.
+/// A limit on the steps in one direction of the take-over. Without elections and failures there are 11.
 const STEPS_MAX: usize = 30;
 
 const NEWCOMER: &str = r#" --name "$NAME" --peer-urls "$PEER_URL" --client-urls "$CLIENT_URL""#;
@@ -114,7 +114,7 @@ impl Operator {
         }
     }
 
-    /// Does the steps of `takeover next` or `takeover back`, until `last` is the next one.
+    /// Does the steps of `takeover next` or `takeover back` (`way`), and stops before the step `last`.
     fn walk(&mut self, way: &str, program: &str, last: &str) -> Result<(), String> {
         let mut due = DUE.to_vec();
         for _ in 0..STEPS_MAX {
@@ -131,8 +131,8 @@ impl Operator {
             if self.terminal.unused.contains(&dry_run) {
                 patiently(|| self.terminal.run(&dry_run))?;
             }
-            // A failed command may have added the learner. Repeating it prints the learner's start
-            // command again.
+            // A failed command may still have added the learner. The repeated command then prints
+            // the learner's start command again.
             let adds = step == "add" || rows(&status).len() > self.members.len();
             let flags = if adds {
                 self.prepare_newcomer(program)?;
@@ -176,8 +176,8 @@ impl Operator {
         has_switched.then_some(()).ok_or(format!("the switch has not happened: {status}"))
     }
 
-    /// The last steps with kubeadm: an ordinary member change replaces the extra member, after the
-    /// switch to Holdfast's log.
+    /// The last steps with kubeadm. After the switch to Holdfast's log, an ordinary membership
+    /// change replaces the extra member.
     fn replace_spare(&mut self) -> Result<(), String> {
         let place = self.prepare_newcomer("holdfast")?;
         let added = patiently(|| {
@@ -204,8 +204,8 @@ impl Operator {
             self.crash(victims)?;
         }
         match self.terminal.end(&line, process) {
-            // etcd refuses member changes within 5 s of a new connection. The command must wait for
-            // that by itself.
+            // etcd refuses member changes within 5 s of a new connection. The command must wait
+            // that out by itself, so without kills this error fails the run.
             Err(why) if victims.is_empty() && why.contains("unhealthy cluster") => Err(why),
             output => Ok(output.map_err(|why| self.failures.push(why)).ok()),
         }

@@ -27,12 +27,12 @@ pub(super) const TESTING_FLAGS: &str = "--heartbeat-interval=50 --election-timeo
     --corrupt-check-time=3s --compact-hash-check-time=3s \
     --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true";
 
-/// No line of a log may have one of these texts.
+/// Texts that must not appear in any member's log.
 const FORBIDDEN: [&str; 5] =
     ["panicked", "panic:", "\"level\":\"panic\"", "differ from etcd's", "\"alarm\":\"CORRUPT\""];
 
-/// etcd panics with this text if a client asks for its status just after its own removal, also in a
-/// cluster without Holdfast. The operator notices the end of any member that was not removed.
+/// etcd panics with this text if a client asks for its status just after its removal, even without
+/// Holdfast. Ignoring the text is safe: the operator notices if any other member exits.
 const REMOVED_ETCD: &str = "failed to find local ID in cluster members";
 
 pub(super) struct Site {

@@ -83,8 +83,7 @@ impl Terminal {
     }
 }
 
-/// A shell that `exec`s the command, so that signals reach the command. It has none of the user's
-/// settings.
+/// A shell without the user's settings. It `exec`s the command, so that signals reach the command.
 pub(super) fn shell(folder: &Path, line: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", &format!("exec /usr/bin/env {line} \"$@\""), "sh"]).current_dir(folder);

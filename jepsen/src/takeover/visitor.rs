@@ -34,7 +34,7 @@ const KEPT: i64 = 400;
 /// What the threads of a run tell each other.
 pub(super) struct Progress {
     pub is_ending: AtomicBool,
-    /// Whether the take-over has failed. Nobody waits for the cluster then.
+    /// Whether the take-over has failed, so that no thread should wait for the cluster any more.
     pub has_failed: AtomicBool,
     /// The revision from which Kubernetes' watch resumes.
     pub needed: AtomicI64,

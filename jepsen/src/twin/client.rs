@@ -41,7 +41,7 @@ use wire::{CallMetadata, Item, Ongoing};
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(12);
 
-/// How long the next step waits for the first answer of a call through the gateway.
+/// The longest wait for a gateway call's first answer, before the next step may run.
 const OPENING: Duration = Duration::from_millis(350);
 
 /// The idle timeouts after which no more lines of an answer are expected.
@@ -131,7 +131,7 @@ impl ClusterClient {
         Ok(())
     }
 
-    /// The address of the member that gets a request which names no member.
+    /// The address of the default member, which gets the requests that name no member.
     pub(super) fn first_address(&self) -> SocketAddr {
         self.addresses[0]
     }
@@ -219,8 +219,7 @@ impl ClusterClient {
         schema::decode(&answer, &method.output)
     }
 
-    /// Runs a step. `expected` is the number of lines that the other cluster has answered, if that
-    /// is known.
+    /// Runs a step. `expected` is the number of lines in the other cluster's answer, if that is known.
     ///
     /// # Errors
     /// The step cannot run on either cluster.
@@ -300,7 +299,7 @@ impl ClusterClient {
         }])
     }
 
-    /// Posts JSON as it is.
+    /// Posts JSON to the gateway without checking or converting it.
     async fn post(
         &mut self,
         caller: &Caller,
@@ -315,7 +314,7 @@ impl ClusterClient {
             streams: method.streams,
         };
         let call = Ongoing::post(self.door(caller)?, request, self.ticket(caller));
-        // Without quotes the JSON has `ID:`, as the text format does.
+        // Removes the quotes, so that later code finds `ID:` in JSON as it does in the text format.
         let request = body.replace('"', "");
         Ok(self.collect(call, &method, caller.member, Some(&request)).await)
     }
@@ -359,8 +358,8 @@ impl ClusterClient {
         let bytes = schema::encode(&self.names.resolve(message), &method.input)?;
         let call = Ongoing::start(self.door(caller)?, method.clone(), self.ticket(caller), bytes);
         let begun = Instant::now();
-        // Calls through the gateway have connections of their own, so the next step could overtake
-        // this one.
+        // Waits for a first answer. Each gateway call has its own connection, so the next step
+        // could overtake it.
         while method.json.is_some() && call.received.is_empty() && begun.elapsed() < OPENING {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -380,7 +379,7 @@ impl ClusterClient {
         }
         let bytes = schema::encode(&self.names.resolve(message), &going.method.input)?;
         if let Some(sender) = &going.call.sender {
-            // If the call has ended meanwhile, the received items show that.
+            // Ignores an error: if the call has ended, its received items show that.
             drop(sender.send(bytes));
         }
         Ok(())

@@ -58,7 +58,7 @@ pub enum Area {
     Mixed,
     /// Keys, watches and leases through the gRPC proxy, while users and roles change.
     Proxy,
-    /// The same with --namespace.
+    /// Like the proxy area, with --namespace.
     Namespace,
     /// Command lines of `ctl`.
     Ctl,
@@ -89,7 +89,8 @@ impl Area {
     pub(super) fn setting(self) -> Setting {
         let proxy =
             |namespace: &str| Setting { proxy: Some(namespace.into()), ..Setting::default() };
-        // The ids of a member and its cluster depend on this URL, which a lone member never dials.
+        // Both sides get this peer URL, so that they derive the same member and cluster ids. A lone
+        // member never dials it.
         let same_ids = ["--initial-advertise-peer-urls", "--initial-cluster=m1"];
         let same_ids = same_ids.map(|flag| format!("{flag}=http://127.0.0.1:1")).into();
         match self {
@@ -106,7 +107,7 @@ impl Area {
     }
 }
 
-/// The facts that etcd's answers have shown so far.
+/// What the generator has learnt from etcd's answers so far.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
     /// etcd's newest revision.
@@ -170,7 +171,7 @@ impl Generator {
         self.elsewhere(first)
     }
 
-    /// At least one step of an area.
+    /// Generates at least one step of an area.
     fn steps(&mut self, area: Area) -> Vec<Step> {
         let Generator { draw, members, schema, .. } = self;
         match area {
@@ -228,10 +229,10 @@ impl Generator {
     }
 }
 
-/// The step that must come next, so that no later answer depends on the time.
+/// Returns an extra step that must follow `step`, if later answers would otherwise depend on timing.
 fn follow_up(step: &Step, answer: &str) -> Option<Step> {
-    // Both servers derive the id of a new member from its URLs and the current second, and refuse
-    // an id that was used before. The wait runs once for each server, so more than a second passes.
+    // Both servers derive a new member's id from its URLs and the current second, and refuse an id that
+    // was used before. This wait runs once on each side, so more than a second passes in total.
     if answer.contains(",member{") {
         return Some(Act::Wait(510).into());
     }
@@ -250,9 +251,8 @@ pub struct Draw {
     pub known: Known,
 }
 
-/// The keys. They are few, so that many requests use the same ones. Some are neighbours in byte
-/// order, or prefixes of others. There are at most twelve, because Go's sort is stable only for so
-/// few elements.
+/// The keys. They are few, so that many requests use the same ones. Some are neighbours in byte order, or
+/// prefixes of others. There are at most twelve, because Go's sort is not stable for more.
 const KEYS: [&str; 12] =
     ["a", "a/1", "a/2", "a\\000", "b", "b/1", "c", "ca", "cb", "d", "\\000", "\\377"];
 
@@ -328,7 +328,7 @@ impl Draw {
         }
     }
 
-    /// A field with this probability, otherwise nothing.
+    /// Returns the result of `field` in `percent` of the cases, and otherwise an empty string.
     pub fn maybe(&mut self, percent: u64, field: impl FnOnce(&mut Draw) -> String) -> String {
         if self.chance(percent) { format!(",{}", field(self)) } else { String::new() }
     }

@@ -91,8 +91,8 @@ async fn state(side: &mut ClusterClient) -> Result<(u64, Vec<String>), String> {
         let pairs = told(side, "KV.Range", &range).await;
         let is_compacted = pairs.contains("has been compacted");
         lines.push(pairs);
-        // A server remembers the hashes up to its last compactions, and a restored server does not.
-        // So hashes are only compared for the revisions after the last compaction.
+        // Compares hashes only after the last compaction. For earlier revisions the original server
+        // remembers hashes, and the restored one does not.
         if kept > 0 {
             lines.push(told(side, "Maintenance.HashKV", &format!("revision:{revision}")).await);
         }

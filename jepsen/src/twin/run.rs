@@ -31,7 +31,7 @@ pub struct Outcome {
     pub listed: BTreeMap<&'static str, usize>,
     /// The differences after each server has restored the other one's snapshot.
     pub restored: Vec<String>,
-    /// The message about a server that has died.
+    /// The error message, if a server has died.
     pub died: Option<String>,
 }
 
@@ -83,8 +83,8 @@ pub async fn compare(
     Ok(outcome)
 }
 
-/// Whether two answers differ only in the hash after a compaction that has left no key.
-/// DIFFERENCES.md lists this case. The answers do not show whether a key is left, so etcd is asked.
+/// Whether two answers differ only in the hash after a compaction that has left no key, a case that
+/// DIFFERENCES.md lists. Asks etcd whether a key is left, because the answers do not show it.
 async fn is_hash_of_no_key(
     reference: &mut ClusterClient,
     theirs: &[String],

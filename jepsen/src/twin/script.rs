@@ -30,16 +30,16 @@ pub struct Entry {
     pub lines: Vec<String>,
 }
 
-/// The cluster of a script, and the way in which clients reach it.
+/// The cluster that a script needs, and how clients connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub members: usize,
     pub flags: Vec<String>,
     /// Whether calls go through the JSON gateway, for the methods that it supports.
     pub json: bool,
-    /// Members and clients show each other certificates.
+    /// Whether members and clients use mutual TLS.
     pub tls: bool,
-    /// The namespace of a gRPC proxy in front of the member; may be empty.
+    /// `Some` puts a gRPC proxy with this namespace in front of the member. The namespace may be empty.
     pub proxy: Option<String>,
 }
 
@@ -61,7 +61,7 @@ pub struct Script {
 pub use Script as Table;
 
 impl Script {
-    /// Reads a file.
+    /// Reads a script from a file.
     ///
     /// # Errors
     /// The file cannot be read, or is not a script.
@@ -71,7 +71,7 @@ impl Script {
         Script::parse(&text).map_err(|what| format!("{}: {what}", path.display()))
     }
 
-    /// Reads text.
+    /// Parses the text of a script.
     ///
     /// # Errors
     /// A line is invalid.

@@ -45,7 +45,7 @@ pub struct Client {
     line: Arc<Mutex<Line>>,
     /// When all calls end with a timeout.
     deadline: Option<Instant>,
-    /// Why there is no connection; `None` if the client does not report causes to the user.
+    /// Why no endpoint is connected. `None` if this client does not tell the user such causes.
     unreached: Option<Arc<Unreached>>,
 }
 
@@ -56,7 +56,7 @@ enum Destination {
 }
 
 impl Destination {
-    /// Whether the member is known not to serve. Its connection may not have noticed that yet.
+    /// Whether the member is known to have stopped serving, even if its connection is still open.
     fn is_down(&self) -> bool {
         matches!(self, Destination::Local(member) if !member.is_serving())
     }
@@ -94,7 +94,7 @@ pub struct Failure {
 
 impl Failure {
     /// Turns the failure into a command's exit, with `code` and the message that `words` makes. A
-    /// failed login ignores both: it has the same exit in all commands.
+    /// failed login uses neither, because it has the same exit in all commands.
     pub fn exit(self, code: i32, words: impl FnOnce(&str) -> String) -> Exit {
         match self.is_login {
             true => self.into(),
@@ -145,8 +145,8 @@ impl Next {
             _ if fault.is_unsent => Next::MoveOn,
             _ if LOGIN_ENDED.contains(&text) => Next::LogIn,
             _ if text == FOR_VOTERS && has_others => Next::MoveOn,
-            // The only member refuses all clients. A retry would wait for its first HTTP/2 frame,
-            // and this error would be lost.
+            // The only endpoint refuses all clients. A retry would hang until that member sends an
+            // HTTP/2 frame, and the caller would never see this error.
             _ if serves_nobody(text) && !has_others => Next::GiveUp,
             _ if serves_nobody(text) => Next::MoveOn,
             Code::Unavailable if is_repeatable => Next::MoveOn,
@@ -187,15 +187,14 @@ impl Client {
         Client { line: Arc::default(), ..self.clone() }
     }
 
-    /// A client of the same members, with another caller and a connection of its own.
+    /// A client of the same members, with other credentials and a connection of its own.
     #[doc(hidden)]
     pub fn with_caller(&self, caller: Caller) -> Client {
         let options = Arc::new(Options { caller, ..Options::clone(&self.options) });
         Client { options, ..self.with_own_connection() }
     }
 
-    /// A clone that tells the user why no endpoint is connected: when a call times out, and after a
-    /// long wait.
+    /// Makes the client tell the user why no endpoint is connected, after a timeout or a long wait.
     #[doc(hidden)]
     pub fn explaining(self) -> Client {
         Client { unreached: Some(Arc::default()), ..self }
@@ -229,7 +228,7 @@ impl Client {
         self.in_time(self.link()).await.map(drop)
     }
 
-    /// Makes a call.
+    /// Makes a unary call, and retries it where that is safe.
     ///
     /// # Errors
     /// See the laws at the head of this file.
@@ -300,8 +299,8 @@ impl Client {
         serves_nobody(text) || !failure.is_login && may_pass
     }
 
-    /// Whether a retry can get past `message`, an error about an outdated identity. A user can log
-    /// in again, and a member identifies a certificate anew for each call.
+    /// Whether a retry can fix `message`, an error about outdated credentials. A user can log in
+    /// again. A client certificate needs no login, because the member checks it for each call.
     fn can_renew_identity(&self, message: &str) -> bool {
         match self.options.caller {
             Caller::User(..) => LOGIN_ENDED.contains(&message),
@@ -353,14 +352,14 @@ impl Client {
         }
     }
 
-    /// Gives up the connection in use, whose member does not answer. Does nothing while a new
-    /// connection is being made, or if the client has just left a member.
+    /// Gives up the current connection, because its member does not answer. Does nothing while a
+    /// new connection is being made, or if the client has just left a member.
     pub fn move_on(&self) {
         self.move_on_if(|_| true);
     }
 
-    /// Gives up the connection in use if `is_meant` agrees. Does not wait for the lock, which a
-    /// task that connects holds until some member answers.
+    /// Gives up the current connection if `is_meant` returns true. Does not wait for the lock,
+    /// because a connecting task holds it until some member answers.
     fn move_on_if(&self, is_meant: impl FnOnce(&Line) -> bool) {
         if let Ok(mut line) = self.line.try_lock()
             && is_meant(&line)
@@ -375,8 +374,8 @@ impl Client {
         self.move_on_if(|line| line.uses(link));
     }
 
-    /// After a failure, prepares the next call: it may go to another endpoint, and logs in again. A
-    /// watch that resumed with an old token would be refused permanently.
+    /// Prepares the next call after a failure: may leave the endpoint, and forces a new login.
+    /// Without that login, a watch could resume with an old token, and be refused permanently.
     async fn note(&self, fault: &Fault, link: &Link) {
         let next = Next::after(fault, true, self.targets.len() > 1);
         if next == Next::MoveOn {
@@ -462,8 +461,8 @@ impl Client {
         }
     }
 
-    /// Connects to the first endpoint that answers. The attempts begin with the endpoint `first`.
-    /// Also returns the index of the endpoint. Fails only if all members are local and gone.
+    /// Connects to whichever endpoint answers first, trying them from the index `first` on. Also returns
+    /// that endpoint's index. Fails only if all members are local and have stopped for good.
     ///
     /// Each endpoint is retried independently, so a silent one does not delay the others.
     fn dial(&self, first: usize) -> BoxFuture<'_, Result<(Link, usize), Failure>> {
@@ -487,7 +486,7 @@ impl Client {
                     self.explain();
                 }
                 if let Some(at) = untried.next() {
-                    // An endpoint counts as silent until its first attempt ends.
+                    // An endpoint counts as timed out until its first attempt ends.
                     self.note_unreached(at, &ErrorKind::TimedOut.into());
                     attempts.spawn(attempt(at, None));
                 }
@@ -599,7 +598,7 @@ async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
     }
     let stream = target.connect().await;
     let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
-    // A silent server gets a health check only after all other endpoints have been tried.
+    // Delays the health check of a silent server until all other endpoints have been tried.
     let probe_after = Some(PATIENCE * 2 * options.endpoints.len() as u32);
     Link::open_probing(stream, &endpoint, options.receive_max, probe_after).await
 }
@@ -617,8 +616,8 @@ fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> {
     A::decode(message).map_err(|cause| Status::internal(format!("the answer is broken: {cause}")))
 }
 
-/// Converts bytes for a protobuf `string` field. Invalid UTF-8 is refused with the message of
-/// etcd's client, and not replaced.
+/// Converts bytes for a protobuf `string` field. Invalid UTF-8 is not replaced: it causes the same
+/// error as in etcd's client.
 pub fn text(bytes: &[u8]) -> Result<String, Status> {
     String::from_utf8(bytes.to_vec()).map_err(|_| {
         Status::internal("grpc: error while marshaling: string field contains invalid UTF-8")
@@ -668,8 +667,8 @@ pub fn has_login_ended(reason: &str) -> bool {
     LOGIN_ENDED.iter().any(|message| reason.ends_with(message))
 }
 
-/// Whether `text` is the error of a member that sends all clients to other members. Such a member
-/// has not carried out the call.
+/// Whether `text` is the error of a fenced or withdrawn member, which serves no clients. Such a
+/// member has not carried out the call.
 fn serves_nobody(text: &str) -> bool {
     [Rejection::Fenced, Rejection::Withdrawn].iter().any(|why| why.text() == text)
 }
@@ -688,7 +687,7 @@ pub fn error_text(status: &Status) -> String {
 /// etcd's answer to a login while authentication is off.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
-/// etcd's answer if users or roles have changed since it has identified the caller.
+/// etcd's answer if users or roles have changed since the caller was authenticated.
 const USERS_CHANGED: &str = "etcdserver: revision of auth store is old";
 
 /// etcd's answers to a caller whose login has expired.

@@ -35,13 +35,13 @@ impl Exit {
         Exit { code, text: String::new() }
     }
 
-    /// The message alone, for use within another message.
+    /// The bare message, for use within another message.
     pub fn sentence(&self) -> &str {
         let text = self.text.strip_prefix("Error: ").unwrap_or(&self.text);
         text.trim_end()
     }
 
-    /// An exit for wrong flags or words, with the usage.
+    /// An exit for wrong flags or arguments, with the usage text.
     pub fn with_usage(sentence: String, usage: String) -> Exit {
         Exit { code: Exit::ERROR, text: format!("Error: {sentence}\n{usage}\n") }
     }

@@ -28,8 +28,8 @@ impl Proxy {
         use base64::prelude::{BASE64_STANDARD, Engine};
         use percent_encoding::percent_decode_str;
 
-        // If a password contains `/`, `?` or `#`, the text before that character would be taken for
-        // the host.
+        // Refuses a path, query or fragment. It may come from a `/`, `?` or `#` in a password, and
+        // the text before that character would then be taken for the host.
         let is_bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
         if !matches!(url.scheme(), "http" | "https") || !is_bare {
             return None;

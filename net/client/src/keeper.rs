@@ -44,13 +44,13 @@ pub enum Renewal {
 struct Stream {
     asks: mpsc::Sender<pb::LeaseKeepAliveRequest>,
     answers: Answers<pb::LeaseKeepAliveResponse>,
-    /// Whether a request is unanswered. Its late answer could be mistaken for that of a later
-    /// request, and the lease's remaining time would be overestimated.
+    /// Whether a request on this stream is unanswered. If the stream were reused, the late answer could
+    /// be mistaken for that of a later request, and the lease's remaining time be overestimated.
     is_busy: bool,
 }
 
 impl Keeper {
-    /// Keeps a lease alive that has `ttl` left, if this is known.
+    /// Keeps the lease `id` alive. `ttl` is its remaining time, if that is known.
     pub fn new(client: &Client, id: i64, ttl: Option<Duration>) -> Keeper {
         let now = Instant::now();
         let due = now + ttl.unwrap_or_default() / 3;

@@ -23,8 +23,7 @@ pub mod watches;
 /// The version of etcd's API that the client asks for.
 pub const API_VERSION: &str = "3.7";
 
-/// The end of the range of all keys that start with `prefix`; `\0`, which means no end, if no key
-/// is above them.
+/// The range end for all keys that start with `prefix`. It is `\0` (no end) if no key is above them.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let Some(last) = prefix.iter().rposition(|byte| *byte < 0xff) else { return vec![0] };
     let mut end = prefix[..=last].to_vec();

@@ -32,7 +32,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-/// A connection over which the server has sent something.
+/// An HTTP/2 connection on which the server has already sent its first bytes.
 #[derive(Clone, Debug)]
 pub struct Link {
     grpc: Grpc<Channel>,
@@ -67,8 +67,8 @@ impl Link {
         Link::open_probing(stream, endpoint, receive_max, None).await
     }
 
-    /// Like [`Link::open`], but sends a health check if the server is silent for `probe_after`. A member
-    /// that is fenced, or that sends its clients to other members, sends nothing until it gets a call.
+    /// Like [`Link::open`], but sends a health check if the server is silent for `probe_after`. A
+    /// fenced or withdrawn member, which serves no clients, sends nothing until it gets a call.
     pub(crate) async fn open_probing(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         endpoint: &Endpoint,
@@ -79,7 +79,7 @@ impl Link {
         let failure = Arc::new(OnceLock::new());
         let once = Once(Some(MonitoredStream { stream, said, failure: failure.clone() }));
         let channel = endpoint.connect_with_connector(once).await.map_err(io::Error::other)?;
-        // The callers have checked the size of the requests.
+        // Sets no limit on requests, because the callers have already checked their size.
         let grpc = Grpc::new(channel).max_encoding_message_size(usize::MAX);
         let link = Link { grpc: grpc.max_decoding_message_size(receive_max), phase: phase.clone() };
         let probe = async {
@@ -174,8 +174,8 @@ impl Link {
 }
 
 impl Fault {
-    /// Tells errors that the server has sent from errors of the connection. Errors of the
-    /// connection get the messages of etcd's client.
+    /// Distinguishes the server's errors from connection errors, and words the latter as etcd's
+    /// client does.
     pub fn of(status: Status) -> Fault {
         let causes = || std::iter::successors(status.source(), |cause| (**cause).source());
         if causes().any(|cause| cause.is::<Unsent>()) {
@@ -252,7 +252,7 @@ impl Error for Unsent {}
 struct MonitoredStream<T> {
     stream: T,
     said: watch::Sender<Phase>,
-    /// The error of TLS that has ended the stream. With TLS 1.3, a client learns only at its first
+    /// The TLS error that has ended the stream. With TLS 1.3, a client learns only at its first
     /// read that the server refuses its certificate.
     failure: Arc<OnceLock<String>>,
 }

@@ -15,7 +15,7 @@ use tonic::transport::Endpoint;
 use crate::options::{Caller, Options, RECEIVE_MAX};
 use crate::secure::{ClientTls, Secure};
 
-/// The message of a call whose members have all stopped for good.
+/// The error message of a call when all of the client's members have stopped for good.
 pub const GONE: &str = "all members of this client have stopped";
 
 pub trait LocalMember: Debug + Send + Sync {

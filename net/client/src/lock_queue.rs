@@ -77,7 +77,8 @@ impl Place {
             success: ops(Request::RequestPut(put)),
             failure: ops(Request::RequestRange(own)),
         };
-        // No other client uses this key. If it exists, an earlier attempt has created it.
+        // A retry is safe: no other client uses this key, so if it exists, an earlier attempt has
+        // created it.
         let answer = client.ask_idempotent(&method::TXN, &request).await?;
         let made_at = |at: usize| match answer.responses.get(at)?.response.as_ref()? {
             Response::ResponseRange(found) => found.kvs.first().map(|kv| kv.create_revision),

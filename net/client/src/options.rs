@@ -10,8 +10,8 @@ use crate::secure::Secure;
 pub struct Options {
     /// The endpoints to connect to. There is at least one.
     pub endpoints: Vec<String>,
-    /// How long one attempt to connect may take. 0 means no limit. Every attempt gets at least 20
-    /// seconds, as in etcd's client.
+    /// How long one attempt to connect may take. 0 means no limit. Other values below 20 seconds
+    /// count as 20 seconds, as in etcd's client.
     pub dial_timeout: Duration,
     /// How often to check that the connection is alive, and how long to wait for the answer. An
     /// interval of 0 means never, and a wait of 0 means 20 seconds.
@@ -31,8 +31,7 @@ impl Options {
     }
 }
 
-/// The interval between pings and the wait for their answers, as etcd's client derives them from
-/// its settings; `None` for no pings.
+/// Adjusts the ping interval and the ping timeout as etcd's client does. `None` means no pings.
 #[doc(hidden)]
 pub fn pings((interval, wait): (Duration, Duration)) -> Option<(Duration, Duration)> {
     let wait = if wait.is_zero() { PING_WAIT } else { wait };

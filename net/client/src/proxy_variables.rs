@@ -12,8 +12,7 @@
 
 use crate::http_proxy::{Proxy, in_network, ip, is_loopback};
 
-/// The proxy for `address` (`host:port`), if it has one. `variable` returns the value of a variable
-/// that is set.
+/// The proxy to use for `address` (`host:port`), if any. `variable` looks up an environment variable.
 pub(crate) fn proxy_for(
     address: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -49,9 +48,8 @@ fn parse(value: &str) -> Result<Proxy, &'static str> {
     Ok(Proxy { is_secure: false, ..proxy.ok_or(refusal)? })
 }
 
-/// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a
-/// domain with an optional port. A domain that begins with `.` or `*.` covers only the names below
-/// it.
+/// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, an address or a domain. The
+/// last two may have a port. A domain that begins with `.` or `*.` covers only its subdomains.
 fn covers(exception: &str, host: &str, port: &str) -> bool {
     if exception == "*" {
         return true;

@@ -47,9 +47,9 @@ pub struct ClientTls {
     pub cacert: String,
     pub cert: String,
     pub key: String,
-    /// Whether an endpoint without a scheme is called without TLS, unless a file is given.
+    /// Whether an endpoint without a scheme is called without TLS. Any TLS file overrides this.
     pub insecure_transport: bool,
-    /// Whether every certificate of a server is accepted.
+    /// Whether the server's certificate is accepted without verification.
     pub skip_verify: bool,
     /// Tells the user why a handshake has failed.
     pub report: fn(&str),
@@ -121,8 +121,8 @@ impl Secure {
         Secure { domain: Some(domain.to_owned()), preferred: true, ..self }
     }
 
-    /// Adapts the settings to a client's endpoints. If the first endpoint is reached without an
-    /// HTTP proxy, all are, as in etcd's client. That includes endpoints that are learnt later.
+    /// Adapts the settings to a client's endpoints. If the first endpoint needs no HTTP proxy, no
+    /// endpoint gets one, not even those learnt later. etcd's client does the same.
     #[doc(hidden)]
     pub fn for_endpoints(self, endpoints: &[String]) -> Secure {
         let first = endpoints.first().and_then(|endpoint| Target::of(endpoint).ok());
@@ -286,8 +286,8 @@ impl std::error::Error for NoTunnel {}
 /// an hour for a server that has lost its power, and the calls would wait, too.
 const UNHEARD_MS_MAX: u32 = 30_000;
 
-/// Sends the certificate that its files hold, as etcd's client does. The files can be renewed while
-/// a proxy or a mirror runs.
+/// A client certificate that is reloaded from its files, as in etcd's client. So the files can be
+/// renewed while a proxy or a mirror runs.
 #[derive(Debug)]
 struct ReloadedCertificate {
     files: KeyFiles,

@@ -32,7 +32,7 @@ pub struct Watches {
     stream: Option<Stream>,
     /// Messages that were received and not yet returned.
     told: VecDeque<WatchMessage>,
-    /// Since when all members have been reporting that there is no leader.
+    /// The time since which members have answered only that there is no leader.
     leaderless: Option<Instant>,
     /// Whether the user has logged in again since the last watch was created (law 4).
     is_login_new: bool,
@@ -85,7 +85,7 @@ impl Watches {
         self.wanted.is_empty() && self.told.is_empty()
     }
 
-    /// Sends a progress request. Each watch reports the answer.
+    /// Sends a progress request. Its answer becomes a message for each watch.
     pub fn ask_progress(&mut self) {
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     }
@@ -187,8 +187,8 @@ impl Watches {
         }
     }
 
-    /// Whether a new stream would fail, too. During an election, a cluster has no leader for a
-    /// while.
+    /// Whether a failure is permanent. "No leader" counts as permanent only once it has lasted
+    /// longer than an election.
     fn is_final(&mut self, failure: &Failure) -> bool {
         if failure.status.message() == NO_LEADER {
             return self.leaderless.get_or_insert_with(Instant::now).elapsed() > ELECTION_MAX;
@@ -216,8 +216,8 @@ impl Stream {
         wanted: &BTreeMap<i64, pb::WatchCreateRequest>,
     ) -> Result<Stream, Failure> {
         let (asks, queue) = mpsc::channel(wanted.len() + ASKS_MAX);
-        // The server answers a new stream only together with its first message, so the messages are
-        // queued first.
+        // Queues the requests before opening the stream, because the server sends its response
+        // headers only with its first message.
         for create in wanted.values() {
             let request = Some(RequestUnion::CreateRequest(create.clone()));
             let sent = asks.try_send(pb::WatchRequest { request_union: request });
@@ -228,8 +228,8 @@ impl Stream {
     }
 }
 
-/// The watch that an answer with `id` belongs to. A refusal has no requested id, and belongs to the
-/// oldest request. Other answers may come in any order from a proxy.
+/// Finds the watch that an answer with `id` belongs to. Looks up the id, because a proxy may
+/// reorder answers. A refusal lacks the requested id, and belongs to the oldest request.
 fn answered(asked: &mut VecDeque<i64>, id: i64) -> i64 {
     let at = asked.iter().position(|asked| *asked == id).unwrap_or(0);
     asked.remove(at).unwrap_or(id)
@@ -241,7 +241,7 @@ fn resume(start: i64, answer: &pb::WatchResponse) -> i64 {
     let seen = answer.events.iter().filter_map(|event| event.kv.as_ref());
     match seen.map(|kv| kv.mod_revision).max() {
         Some(seen) => start.max(seen + 1),
-        // A watch for new changes starts after the revision at which the server has created it.
+        // A creation's header revision moves only a watch that has no start revision.
         None if revision == 0 || (answer.created && start != 0) => start,
         None => start.max(revision + 1),
     }

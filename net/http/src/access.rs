@@ -26,7 +26,7 @@ use crate::reply::{Reply, error};
 pub struct Allowed(Option<BTreeSet<String>>);
 
 impl Allowed {
-    /// As in etcd, an empty list or a list with `*` allows everything. A list with an empty name does not.
+    /// As in etcd, an empty list or a list with `*` allows everything. A list of only "" does not.
     pub fn of<T: Into<String>>(names: impl IntoIterator<Item = T>) -> Allowed {
         let names: BTreeSet<String> = names.into_iter().map(Into::into).collect();
         let is_open = names.is_empty() || names.contains("*");
@@ -92,8 +92,8 @@ impl Access {
         Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
     }
 
-    /// Refuses a request from a web page of another origin, if it comes with a client certificate
-    /// or calls the JSON gateway, and `--cors` does not allow it (laws 2 and 3).
+    /// Refuses a cross-origin request that `--cors` does not allow, if it comes with a client
+    /// certificate or calls the JSON gateway (laws 2 and 3).
     pub fn foreign_request<B>(&self, request: &Request<B>, over: Transport) -> Option<Reply> {
         let fields = request.headers();
         let rule = match over {
@@ -114,7 +114,8 @@ impl Access {
         Some(error(StatusCode::FORBIDDEN, &text))
     }
 
-    /// Whether `--cors` lists an origin. The flag demands a port, and browsers omit the default one.
+    /// Whether `--cors` lists an origin. Default ports are optional here: the flag demands a port,
+    /// but browsers omit a default one.
     fn names(&self, origin: &HeaderValue) -> bool {
         let Ok(origin) = origin.to_str() else { return false };
         let port = if origin.starts_with("https://") { ":443" } else { ":80" };
@@ -151,7 +152,7 @@ pub fn is_foreign(fields: &HeaderMap, over: Transport) -> bool {
         (Some(b"same-origin"), _) | (None | Some(b"none"), None) => false,
         (Some(_), _) => true,
         (None, Some(origin)) => {
-            // A proxy may terminate TLS in front of a plain port.
+            // Accepts an `https` origin on a plain port, too, because a proxy may terminate TLS.
             let plain = origin.strip_prefix(b"http://").filter(|_| over == Transport::Plain);
             let place = origin.strip_prefix(b"https://").or(plain);
             place.is_none() || place != field("host")
@@ -164,7 +165,7 @@ pub fn is_call(path: &str) -> bool {
     path.starts_with("/v3/")
 }
 
-/// `host` of `host:port`; an address of IPv6 without its brackets.
+/// The host of `host:port`. An IPv6 address loses its brackets.
 pub fn name_of(place: &str) -> &str {
     match place.strip_prefix('[').and_then(|rest| rest.split_once("]:")) {
         Some((address, _)) => address,

@@ -13,7 +13,7 @@ use std::task::Poll;
 pub struct Activity {
     /// Whether bytes have arrived since the last request.
     pub reads: Rc<Reads>,
-    /// Grows with each request and each piece of an answer.
+    /// A counter that grows with each request and each piece of an answer.
     steps: Cell<u64>,
     /// The number of requests that are being answered, and of answers that can take any time.
     busy: Cell<usize>,
@@ -37,8 +37,8 @@ impl Activity {
         poll_fn(|_| if self.is_broken_off.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    /// Returns when the connection has had no complete request for too long. `period` waits for one
-    /// timeout for request headers.
+    /// Returns when the connection has had no complete request for too long. Each call of `period`
+    /// sleeps for one request-header timeout.
     pub async fn watch<F: Future>(&self, period: impl Fn() -> F, idle_periods_max: u32) {
         let mut idle = 0;
         loop {
@@ -76,7 +76,7 @@ impl Reads {
     }
 }
 
-/// Marks its connection as busy as long as it exists, because the client waits for an answer.
+/// Marks a connection as busy while this value exists, because the client waits for an answer.
 #[derive(Debug)]
 pub struct Busy(Rc<Activity>);
 

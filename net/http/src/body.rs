@@ -13,7 +13,7 @@ use hyper::body::{Frame, SizeHint};
 
 use crate::activity::{Activity, Busy};
 
-/// The most bytes that hyper gets at a time, because it copies them.
+/// The most bytes passed to hyper at a time. They are limited because hyper copies them.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub struct Body {
@@ -48,7 +48,7 @@ impl Body {
         matches!(&self.kind, Kind::Pieces(_, has_failed) if has_failed.get())
     }
 
-    /// Whether the body was complete from its beginning.
+    /// Whether the body is a complete buffer, and not a stream.
     pub fn is_whole(&self) -> bool {
         matches!(self.kind, Kind::Whole(_))
     }

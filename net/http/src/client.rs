@@ -44,7 +44,7 @@ impl Client {
         Box::pin(async move {
             let (sender, connection) = handshake(TokioIo::new(stream)).await?;
             let mut task = JoinSet::new();
-            // An error of the connection is dropped here. The request or the response body reports it.
+            // The connection's error is ignored: the request or the response body reports it too.
             spawn(&mut task, Box::pin(connection.map(drop)));
             Ok(Client { sender, task })
         })
@@ -91,7 +91,7 @@ pub fn fetch(
     })
 }
 
-/// Reads a body of at most this many bytes.
+/// Reads a whole body. Fails if it has more than `bytes_max` bytes.
 pub async fn collect(body: Incoming, bytes_max: usize) -> Result<Bytes, String> {
     Ok(Limited::new(body, bytes_max).collect().await.map_err(|error| error.to_string())?.to_bytes())
 }

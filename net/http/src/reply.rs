@@ -23,7 +23,7 @@ pub fn plain(status: StatusCode, body: String) -> Reply {
     reply
 }
 
-/// An error as Go's HTTP library writes it: with a line feed.
+/// An error response as Go's HTTP library writes it: `text`, then a line feed.
 pub fn error(status: StatusCode, text: &str) -> Reply {
     plain(status, format!("{text}\n"))
 }

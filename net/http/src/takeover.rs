@@ -15,7 +15,8 @@ use crate::reply::Reply;
 
 /// One member's side of etcd's peer protocol.
 pub trait EtcdProtocol {
-    /// Whether the state is that of a mixed cluster (founded by etcd), and does not list this member yet.
+    /// Whether this member's state belongs to a cluster that etcd founded, and does not list this
+    /// member yet.
     fn is_joining(&self) -> bool;
 
     /// Fetches the body of an HTTP endpoint at a peer's URLs, whether the peer is etcd or Holdfast.
@@ -27,7 +28,7 @@ pub trait EtcdProtocol {
         path: &'a str,
     ) -> LocalBoxFuture<'a, Result<Option<Bytes>, String>>;
 
-    /// The release of a peer that is an etcd. It is empty while the peer does not answer.
+    /// The version of a peer that runs etcd. The text is empty while the peer does not answer.
     fn etcd_release(&self, peer: MemberId) -> Option<String>;
 
     /// Begins to serve a connection at a peer URL. `identified` is called when a request shows that
@@ -43,7 +44,7 @@ pub trait EtcdVisit {
     /// Waits until the connection has been idle for long, or its stream is stuck.
     fn abandoned(&self) -> LocalBoxFuture<'_, ()>;
 
-    /// Whether [`EtcdVisit::answer`] is for this request.
+    /// Whether [`EtcdVisit::answer`] handles this request.
     fn takes(&self, request: &Request<Incoming>) -> bool;
 
     /// Answers a request. `members` makes the response body for `/members`.

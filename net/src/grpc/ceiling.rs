@@ -26,8 +26,8 @@ use crate::http2::Pressure;
 
 const LIGHT_BYTES: usize = 16 << 10;
 
-/// Smaller changes of a connection's memory are not counted at once, so that workers rarely write to
-/// their shared counters.
+/// A connection's memory is counted in steps of this size, so that workers rarely write to their
+/// shared counters.
 const STEP_BYTES: usize = LIGHT_BYTES;
 
 /// The ceiling. Clones share it.
@@ -66,8 +66,8 @@ impl Ceiling {
         u32::try_from(self.0.bytes_max / 16).unwrap_or(u32::MAX)
     }
 
-    /// Sets the ceiling to `bytes`, the memory that the rest of the process leaves. The minimum is
-    /// a quarter of the initial ceiling plus `answers`, the bytes of large answers (law 3).
+    /// Sets the ceiling to `bytes`, the memory that the rest of the process leaves free. The ceiling is
+    /// at least a quarter of its initial value plus `answers`, the bytes of large answers (law 3).
     pub fn leave(&self, bytes: usize, answers: usize) {
         let least = (self.0.bytes_max / 4).saturating_add(answers);
         self.0.bytes.store(bytes.min(self.0.bytes_max).max(least), Relaxed);
@@ -95,7 +95,7 @@ impl Ceiling {
         counted
     }
 
-    /// The pressure on a connection for which `counted` bytes are counted.
+    /// The memory pressure on a connection that holds `counted` bytes.
     pub(super) fn pressure(&self, counted: usize) -> Pressure {
         if counted == 0 {
             return Pressure::None;

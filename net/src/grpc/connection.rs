@@ -49,8 +49,8 @@ const SEGMENT: usize = 65_000;
 /// a millisecond of work. Then other connections run, also those that have only just received data.
 const WRITTEN_MAX: usize = 8 * SEGMENT;
 
-/// The fewest bytes that a backlogged connection may write per wake-up. With smaller writes, the
-/// cost of the writes would exceed the cost of the bytes.
+/// The smallest write allowance of a backlogged connection per wake-up. With less, the fixed cost
+/// of a write would exceed the cost of its bytes.
 const WRITTEN_MIN: usize = 16 << 10;
 
 /// The longest duration of each step in which a connection is closed: writing the remaining output,
@@ -64,8 +64,8 @@ enum Phase {
     /// The written output is flushed, and the client is told that no more follows. This takes at
     /// most [`LINGER`], because TLS may hold records for a client that does not read.
     Ending(Served, Sleep),
-    /// The client reads the rest. Data that it still sends is read and dropped, because closing the
-    /// socket with unread data would reset the connection.
+    /// Waits while the client reads the remaining output. Its input is read and dropped, because
+    /// closing the socket with unread data would reset the connection.
     Lingering(Served, Sleep),
 }
 
@@ -221,7 +221,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Task<IO> {
         Ok(read || more || roomy || shared.take_ring())
     }
 
-    /// Reads once; true if something came.
+    /// Reads from the socket once. True if bytes arrived or the client has closed its side.
     fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut bytes = self.streams.read_buffer.borrow_mut();
         let most = if self.streams.is_refusing() { SHORT_READ } else { bytes.len() };
@@ -357,7 +357,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Drop for Task<IO> {
         connection.hang_up();
         self.events.append(connection.events());
         drop(connection);
-        // The borrow fails only if the services themselves drop this task, and then they need not be told.
+        // The borrow fails only if the services themselves drop this task. They then need no events.
         let mut services = self.services.try_borrow_mut().ok();
         let told = !self.events.is_empty();
         for event in self.events.drain(..) {

@@ -27,7 +27,7 @@ use crate::http2::{HttpFields, HttpHead, HttpPart, HttpStreamId, Reason};
 /// retry them.
 pub const HTTP_REQUESTS_MAX: usize = 1024;
 
-/// The most requests of one connection that hold a [permit](HttpAnswer::turn) to build an answer.
+/// How many requests of a connection may hold a [permit](HttpAnswer::turn) to build an answer.
 const TURNS_MAX: usize = 8;
 
 pub struct HttpRequest {
@@ -49,7 +49,7 @@ impl HttpBody {
     }
 }
 
-/// An answer that has not begun.
+/// The handle for answering one HTTP request, before the response headers are sent.
 pub struct HttpAnswer {
     parts: mpsc::Sender<HttpPart>,
     /// Tells the connection when the answer is dropped, even while parts of it are still queued.
@@ -58,7 +58,7 @@ pub struct HttpAnswer {
     turns: Arc<Semaphore>,
 }
 
-/// An answer whose head is sent.
+/// Writes the body of a response whose headers were sent.
 pub struct HttpWriter(HttpAnswer);
 
 impl HttpAnswer {
@@ -121,7 +121,7 @@ type Carrier = Pin<Box<dyn Future<Output = ()>>>;
 pub(super) struct HttpRequests {
     server: HttpServer,
     open: Vec<(HttpStreamId, Carrier)>,
-    /// Counts the requests at the server: each holds a clone.
+    /// Each request that the HTTP server is handling holds a clone, so the clones count them.
     counted: Arc<()>,
     turns: Arc<Semaphore>,
 }

@@ -22,8 +22,8 @@ use super::Sleep;
 pub struct LoopTimer(Option<(Instant, Sleep)>);
 
 impl LoopTimer {
-    /// Waits until `deadline`, or until an earlier timer that is still set. `set` creates a timer
-    /// for `deadline` if there is none. The timer stays set if this future is dropped.
+    /// Waits until `deadline`, or until an earlier timer that is still set fires. Without such a
+    /// timer, `set` creates one for `deadline`. The timer stays set if this future is dropped.
     pub async fn until(&mut self, deadline: Instant, set: impl Fn() -> Sleep) {
         poll_fn(|cx| self.poll(cx, deadline, &set)).await;
     }
@@ -63,7 +63,7 @@ mod tests {
                 timer.poll(&mut Context::from_waker(Waker::noop()), Instant(deadline), set);
             (waited.is_ready(), timers.get())
         };
-        // The results are: whether the wait has ended, and how many timers were set by then.
+        // `wait` returns whether the wait has ended, and how many timers were set so far.
         for (deadline, set) in [(100, 1), (100, 1), (200, 1), (50, 2), (70, 2)] {
             assert_eq!(wait(deadline, || Box::pin(pending())), (false, set), "at {deadline}");
         }

@@ -35,11 +35,10 @@ use holdfast_core::time::Instant;
 
 use crate::http2::{LargeRequest, MemoryUse};
 
-/// The minimum for the number of bytes that a stream may be given at a time.
+/// The lowest value that `message_max` returns.
 const MESSAGE_MIN: usize = 1 << 10;
 
-/// How long a connection pauses for each refused call. The time is shorter if it renews leases
-/// (laws 4 and 5).
+/// How long a connection pauses for each refused call, unless it renews leases (laws 4 and 5).
 const REFUSAL_TIME: Duration = Duration::from_micros(40);
 const RENEWING_REFUSAL_TIME: Duration = Duration::from_micros(10);
 /// A timer cannot measure a shorter pause. Such a pause is added to the next one.
@@ -128,7 +127,7 @@ impl Pools {
         self.waiting.push((connection, ()), request.bytes as u64, (connection, request))
     }
 
-    /// Removes a request that has ended from the queue, so that it does not use up its connection's share.
+    /// Removes an ended request from the queue, so it does not use up its connection's share.
     pub fn withdraw(&mut self, ticket: Ticket) {
         self.waiting.remove(ticket);
     }
@@ -138,8 +137,8 @@ impl Pools {
         (self.granted < self.bytes).then(|| self.waiting.pop())?
     }
 
-    /// The most bytes that each of `streams` streams may be given at a time. `None` while the pool for
-    /// unsent messages has room.
+    /// The most bytes that the services may send at a time on each of `streams` streams. `None` (no
+    /// limit) while the pool for unsent messages has room.
     pub fn message_max(&self, streams: usize) -> Option<usize> {
         let is_full = self.unsent >= self.unsent_bytes;
         is_full.then(|| (self.unsent_bytes / streams.max(1)).max(MESSAGE_MIN))

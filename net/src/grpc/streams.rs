@@ -134,14 +134,14 @@ pub struct Streams {
     ends: OnceCell<Rc<dyn EndListener>>,
     tallies: Arc<CallStatistics>,
     now: Cell<Instant>,
-    /// The client's address of the call that was cancelled last.
+    /// The client address of the most recently cancelled call.
     left: Cell<Option<SocketAddr>>,
     /// `None` if the connections do not share their memory.
     pools: Option<RefCell<Pools>>,
     ceiling: Ceiling,
 }
 
-/// A table of this size is never shrunk.
+/// A table with at most this many entries is never shrunk.
 const PLACES_KEPT: usize = 4096;
 
 #[derive(Default)]
@@ -235,8 +235,7 @@ impl Streams {
         self.now.get()
     }
 
-    /// The address of a call's client. The call must be open, or the last event must have cancelled
-    /// it.
+    /// The address of a call's client. The call must be open, or be the most recently cancelled one.
     pub fn remote(&self, stream: StreamId) -> Option<SocketAddr> {
         let table = self.table.borrow();
         let entry = table.entries.get(stream.place());
@@ -261,8 +260,8 @@ impl Streams {
         drop(self.ends.set(listener));
     }
 
-    /// Tells the listener when this call ends. Until then the call's entry has a disguised id, so a normal
-    /// lookup misses it. Only a miss has to check for a disguised id, so other calls cost nothing more.
+    /// Asks that the listener be told when this call ends. The call's entry gets a disguised id, so a
+    /// normal lookup misses it. Only a miss checks for such an id, so other calls are not slowed down.
     pub fn watch_end(&self, stream: StreamId) {
         if let Some((_, entry)) = self.table.borrow_mut().find(stream) {
             entry.id = hidden(stream);
@@ -636,7 +635,7 @@ mod tests {
         assert!(streams.accept_event(&FromClient::HalfClosed { stream: watched }));
         assert!(streams.accept_event(&FromClient::Cancelled { stream: gone }));
         assert!(!streams.accept_event(&FromClient::Cancelled { stream: gone }));
-        // The connection has no such slot. The listener is told anyway.
+        // These calls have no stream in the connection. The listener is still told of their end.
         for (stream, last) in [(watched, false), (watched, true), (plain, true)] {
             streams.reply(Reply::Message { stream, message: "x".into(), last });
             assert_eq!(

@@ -159,8 +159,8 @@ impl TtlCounts {
     }
 }
 
-/// A histogram of the durations of calls. It has all bucket bounds of all of etcd's histograms of
-/// calls, so each of them can be computed from this one.
+/// A histogram of call durations. Its buckets include every bound of etcd's call histograms, so
+/// each of those histograms can be computed from this one.
 #[derive(Debug)]
 pub struct Latency {
     buckets: [Count; BOUNDS.len() + 1],
@@ -250,7 +250,7 @@ fn bucket(us: u64) -> usize {
     usize::from(first) + behind.iter().take_while(|bound| **bound < us).count()
 }
 
-/// The first possible bucket of a duration, by the number of binary digits of the duration.
+/// The lowest bucket that a duration can fall into, indexed by the duration's bit length.
 const FIRST: [u8; 65] = {
     let mut first = [0; 65];
     let mut digits = 1;
@@ -273,7 +273,7 @@ const VERSION_BYTES_MAX: usize = 32;
 /// Unary calls and streams by the API version that their clients send.
 #[derive(Debug, Default)]
 pub struct Versions {
-    /// The first versions that clients have sent.
+    /// The first distinct versions that clients have sent, in order of arrival.
     names: [OnceLock<Box<str>>; VERSIONS_MAX],
     /// Unary calls and streams of each version. The last two elements count calls without a
     /// version, and calls with any other version.

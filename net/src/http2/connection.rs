@@ -60,7 +60,7 @@ use sharing::Sharing;
 pub(super) use sharing::{Grant, Parking};
 pub(crate) use sharing::{LargeRequest, MemoryUse};
 
-/// After this many decompressed bytes the services get the messages before more frames are handled.
+/// Once this many bytes are decompressed, further frames wait until the services have the messages.
 const UNPACKED_MAX: usize = 1 << 20;
 
 /// The initial size of HTTP/2's windows (RFC 9113, 6.9.2).
@@ -133,7 +133,7 @@ fn calm(text: &'static str) -> Broken {
 /// How much of the connection's handshake has been received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// This many bytes of the preface.
+    /// This many bytes of the preface have arrived.
     Preface(usize),
     /// The whole preface. SETTINGS must follow.
     Settings,
@@ -147,8 +147,7 @@ pub struct Connection {
     phase: Phase,
     /// The first bytes of an incomplete frame.
     tail: Vec<u8>,
-    /// Received frames that wait until the output has room, or until the services have got their
-    /// messages.
+    /// Received frames that wait until the output has room, or the services have taken their events.
     rest: Vec<u8>,
     block: Block,
     decoder: Decoder,
@@ -174,7 +173,7 @@ pub struct Connection {
     unsent: usize,
     /// The number of streams with messages in their queues.
     streams_waiting: usize,
-    /// When the client was last known to take its answers, and whether it has taken any since.
+    /// When the client was last known to read its answers, and whether it has read any since.
     moved_at: Instant,
     has_moved: bool,
     pings: PingLimit,
@@ -339,8 +338,8 @@ impl Connection {
     /// follow.
     pub fn wrote(&mut self, count: usize) {
         if count > 0 && !self.wants_input() {
-            // The socket is not being read, so even a ping's answer would go unseen. A client that
-            // takes output therefore counts as alive.
+            // Nothing is being read from the socket, so a ping's answer would go unseen. A client
+            // that accepts output therefore counts as alive.
             self.clock.heard(self.now);
         }
         self.out.advance(count);
@@ -416,8 +415,8 @@ impl Connection {
             if self.tail.len() < whole {
                 return Ok(bytes);
             }
-            // Without `head`, only the frame's header has just become complete. The next pass reads
-            // the frame's length from it.
+            // If `head` is `None`, this pass has only completed the frame's header. The next pass
+            // reads the frame's length from it.
             let Some(head) = head else { continue };
             let mut tail = std::mem::take(&mut self.tail);
             self.frame(head, &tail[HEAD..], names)?;
@@ -478,8 +477,8 @@ impl Connection {
         if often { Err(calm("too many streams are cancelled")) } else { Ok(()) }
     }
 
-    /// Counts a frame for a closed stream against the rate limit for cancellations, unless the
-    /// server's ending of a call explains the frame.
+    /// Counts a frame for a closed stream against the rate limit for cancellations. Frames that may
+    /// have been in flight when the server ended a call are exempt (`late_frames`).
     fn count_late_frame(&mut self) -> Result<(), Broken> {
         let Some(left) = self.late_frames.checked_sub(1) else { return self.count_cancel() };
         self.late_frames = left;
@@ -531,9 +530,9 @@ impl Connection {
         }
     }
 
-    /// Whether to return received bytes to the connection's window: if they are half of the window,
-    /// or at least as many as the client may still send. The second case matters when full streams
-    /// hold most of the window.
+    /// Whether to send a WINDOW_UPDATE for the connection. It is due when the handled bytes reach
+    /// half of the window, or reach what the client may still send. The second case matters when
+    /// full streams hold most of the window.
     fn returns_window(&self) -> bool {
         let half = self.recv_unreturned >= self.options.connection_window / 2;
         half || self.recv_unreturned > 0 && i64::from(self.recv_unreturned) >= self.recv_window

@@ -97,7 +97,7 @@ impl Tag {
             3 => Tag::MethodPost,
             4 | 5 => Tag::PathOther,
             6 | 7 => Tag::Scheme,
-            // `:status` in a request, `content-length` without a number, `transfer-encoding`.
+            // Invalid in a request: `:status`, an empty `content-length`, and `transfer-encoding`.
             8..=14 | 28 | 57 => Tag::Malformed,
             23 => Tag::Authorization,
             31 => Tag::ContentTypeOther,

@@ -143,7 +143,7 @@ pub(super) fn put_head(out: &mut Vec<u8>, kind: Kind, flags: u8, place: (u32, us
     out.extend_from_slice(&[a, b, c, kind.byte(), flags, d, e, f, g]);
 }
 
-/// Writes the length of the frame whose head begins at `at` and whose payload ends at `out`'s end.
+/// Fills in the length of the frame that begins at `at` and extends to the end of `out`.
 #[inline]
 pub(super) fn close(out: &mut [u8], at: usize) {
     let [_, length @ ..] = ((out.len() - at - HEAD) as u32).to_be_bytes();
@@ -193,7 +193,7 @@ mod tests {
             let kind = Kind::of(byte);
             assert_eq!(head, Head { length: 0x01_02_03, kind, flags: 5, stream: MAX_31 });
         }
-        // The reserved bit before the stream is ignored.
+        // The reserved bit before the stream id is ignored.
         assert_eq!(Head::read(&[0, 0, 0, 9, 0, 0xff, 0xff, 0xff, 0xff]).stream, MAX_31);
     }
 

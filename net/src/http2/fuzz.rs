@@ -140,8 +140,8 @@ impl Run {
             }
             3 => {
                 let length = byte();
-                // These bytes may contain window updates, which are not counted. So the check of
-                // the window ends here.
+                // These bytes may contain window updates that `data_left` would miss. So the check
+                // of the window is turned off.
                 self.data_left = i64::MAX / 2;
                 self.receive(take(program, usize::from(length)));
             }
@@ -190,7 +190,7 @@ impl Run {
 
     fn receive(&mut self, bytes: &[u8]) {
         self.read_along(Side::Client, bytes);
-        // A frame of the program may be a window update, too.
+        // A frame that the fuzzer has made may be a WINDOW_UPDATE, too.
         if bytes.len() == 13 && bytes[3] == 8 && bytes[8] == 0 && self.read_max > 1 {
             self.data_left = i64::MAX / 2;
         }
@@ -207,7 +207,7 @@ impl Run {
         let reply = if size == 0 && last {
             Reply::End { stream, status: GrpcStatus { code: Code::NotFound, message: "%".into() } }
         } else {
-            // Half of the message is shared if it is large.
+            // In a large message, the second half is shared instead of copied.
             let mut message = PayloadBuilder::sharing(BytesMut::new());
             message.extend_from_slice(&vec![1; size - size / 2]);
             message.share(&vec![1; size / 2].into());
@@ -266,8 +266,8 @@ impl Run {
             | FromClient::Cancelled { stream }
             | FromClient::Writable { stream } => *stream,
         };
-        // An event may belong to a call that was answered after the event was made, unless the
-        // event is `Cancelled`.
+        // Only `Cancelled` is checked. Other events may belong to a call that was answered after
+        // they were queued.
         if matches!(event, FromClient::Cancelled { .. }) {
             assert!(self.names.slots.remove(&name.0).is_some(), "a call ends once: {event:?}");
         }
@@ -298,7 +298,7 @@ impl Run {
         {
             partial.drain(..whole);
         }
-        // The answer to a request that is not gRPC is a text.
+        // Only a gRPC message begins with 0 or 1. Other requests are answered with plain text.
         let is_cut = matches!(partial.first(), Some(0 | 1));
         assert!(!(is_cut && head.kind == Kind::Headers), "trailers follow whole messages");
     }
@@ -352,7 +352,7 @@ mod tests {
             let mut program = vec![0, 1, 0, 0];
             let mut next = 3_u8;
             for (op, stream, [a, b, c]) in steps {
-                // One of the last streams, since the earlier ones have mostly ended.
+                // Picks one of the newest streams, because most older ones have ended.
                 let stream = next - 2 - 2 * (stream % (next / 2).min(6));
                 match op {
                     0..8 if next < 250 => {

@@ -48,9 +48,9 @@ const EXTRA: u8 = 1 << 2;
 const NAME: u8 = 1 << 3;
 const COMMENT: u8 = 1 << 4;
 
-/// Each block takes some microseconds, however short it is, and compressors make blocks of at least
-/// 2 KiB. So a message may have `BLOCKS_FREE` blocks, and one more for each `BLOCK_BYTES` of its
-/// compressed length.
+/// Each deflate block takes some microseconds, however short it is. Real compressors make blocks of
+/// at least 2 KiB. So a message may have `BLOCKS_FREE` blocks, and one more for each `BLOCK_BYTES`
+/// of its compressed length.
 const BLOCKS_FREE: usize = 64;
 const BLOCK_BYTES: usize = 1 << 10;
 
@@ -83,8 +83,8 @@ impl Flaw {
     }
 }
 
-/// Decompresses a message of a client, if it has at most `bytes_max` bytes. All decompressed bytes
-/// are added to `made`, also those of a refused message.
+/// Decompresses a client's message, and refuses it if the result exceeds `bytes_max`. The number of
+/// decompressed bytes is added to `made`, even for a refused message.
 pub(super) fn inflate_message(
     compressed: &[u8],
     bytes_max: usize,
@@ -135,8 +135,8 @@ struct Unpacking {
 
 impl Unpacking {
     fn new(packed: &[u8], bytes_max: usize) -> Unpacking {
-        // A gzip member ends with its uncompressed length. If that is wrong, the highest
-        // compression ratio limits the memory that is taken.
+        // A gzip member ends with its uncompressed length. The client may lie, so the highest
+        // possible compression ratio also limits the allocation.
         let promised = packed.last_chunk().map_or(0, |length| u32::from_le_bytes(*length)) as usize;
         let expected = promised.min(bytes_max).min(packed.len().saturating_mul(RATIO_MAX));
         Unpacking {
@@ -234,8 +234,7 @@ fn trailer_of(checksum: u32, length: usize) -> [u8; 8] {
 /// Compresses the answers of a call whose client uses gzip, before they enter the stream's queue.
 #[derive(Default)]
 pub(super) struct Compressor {
-    /// Messages that wait to be compressed. The first one lacks the bytes that were already
-    /// compressed.
+    /// Messages that wait to be compressed. Of the first one, only the unprocessed rest is here.
     waiting: VecDeque<Waiting>,
     bytes: usize,
     packing: Option<Packing>,
@@ -243,8 +242,8 @@ pub(super) struct Compressor {
 
 enum Waiting {
     Message(Payload),
-    /// A part of a long message. It is not compressed, because its prefix is sent before the rest is
-    /// read. It only waits for the messages before it.
+    /// A part of a long message. It is not compressed, because the message's length is sent before
+    /// the rest is read. It is queued here only to keep the messages in order.
     Part(Piece),
 }
 
@@ -279,7 +278,7 @@ impl Compressor {
         }
     }
 
-    /// Compresses at most [`STEP_BYTES`] more. Returns the first message if it is complete then.
+    /// Compresses up to [`STEP_BYTES`] more bytes. Returns the first message once it is complete.
     pub(super) fn step(&mut self) -> Option<Piece> {
         let Waiting::Message(message) = self.waiting.front_mut()? else {
             let Waiting::Part(part) = self.waiting.pop_front()? else { return None };
@@ -387,7 +386,7 @@ mod tests {
         pieces.iter_mut().map(sent).collect()
     }
 
-    /// The message that a client gets from a piece.
+    /// The bytes of a piece as the client receives them.
     fn sent(piece: &mut Piece) -> Bytes {
         let mut out = super::super::outbox::Outbox::new(usize::MAX);
         piece.write(piece.left(), &mut out);
@@ -405,7 +404,7 @@ mod tests {
         (status.code, status.message)
     }
 
-    /// etcd 3.7.1 answers these bytes with these texts.
+    /// The expected texts are those that etcd 3.7.1 returns for the same bytes.
     #[test]
     fn damaged_gzip_is_refused_with_etcds_error_texts() {
         let good = compressed(b"hello, hello, hello");

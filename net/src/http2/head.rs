@@ -17,10 +17,10 @@ use super::gzip::Compressor;
 use super::hpack::Field;
 use crate::call::{Code, GrpcStatus, Metadata, Method};
 
-/// The size that each header field counts in addition to its bytes (RFC 9113, 6.5.2).
+/// The overhead that each field adds to the size of a header list (RFC 9113, 6.5.2).
 const FIELD_OVERHEAD: usize = 32;
 
-/// An error repeats at most this many bytes of a client's text.
+/// An error message quotes at most this many bytes of a client's text.
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// The headers of a valid call.
@@ -32,7 +32,7 @@ pub(super) struct Head {
     pub(super) timeout: Option<Duration>,
     /// Whether the client may compress its messages with gzip, and gets compressed answers.
     pub(super) gzip: bool,
-    /// The number of bytes that the client will send, if it states one.
+    /// The request's `content-length`.
     pub(super) content_length: Option<u64>,
 }
 
@@ -66,7 +66,7 @@ pub struct HttpHead {
     pub path: Vec<u8>,
     /// The fields without the pseudo-headers. Some may be missing if the path is a method of gRPC.
     pub fields: HttpFields,
-    /// The number of bytes that the client will send, if it states one.
+    /// The request's `content-length`.
     pub content_length: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ pub(super) enum Request {
 }
 
 impl Request {
-    /// The memory that the stream needs for this value until the request is complete.
+    /// The heap memory that the stream holds for these headers until the request is complete.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Request::Call(head) => head.heap_bytes(),
@@ -110,7 +110,7 @@ pub(super) struct NotGrpc {
     pub(super) http: u16,
     /// The corresponding gRPC status.
     pub(super) status: GrpcStatus,
-    /// The number of bytes that the client will send, if it states one.
+    /// The request's `content-length`.
     pub(super) content_length: Option<u64>,
 }
 
@@ -135,8 +135,8 @@ pub(super) struct HeadReader {
     pub(super) http_requests: Option<HttpMode>,
 }
 
-/// The fields that were read of a request. The struct is moved and cleared for each request, so it
-/// is small.
+/// The header fields read so far. The struct is kept small, because it is moved and cleared for
+/// each request.
 #[derive(Debug, Default)]
 struct Fields {
     size: usize,
@@ -158,7 +158,8 @@ struct Fields {
     rare: Option<Box<Rare>>,
 }
 
-/// Texts of fields that no valid call has, for error messages and for plain HTTP requests.
+/// Header values that no valid gRPC call has. They are kept for error messages and for plain HTTP
+/// requests.
 #[derive(Debug, Default)]
 struct Rare {
     method: Option<String>,
@@ -166,7 +167,7 @@ struct Rare {
     timeout: Option<String>,
     encoding: Option<String>,
     path: Vec<u8>,
-    /// All fields that follow the first field that no valid call has.
+    /// The fields that arrived after the request was found not to be a valid gRPC call.
     fields: HttpFields,
 }
 

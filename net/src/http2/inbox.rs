@@ -20,7 +20,7 @@ const RESERVE_FACTOR: usize = 4;
 /// Copies a message that has arrived whole in one chunk.
 pub(super) type Keep<'a> = dyn FnMut(&[u8]) -> Bytes + 'a;
 
-/// The incoming bytes of one call.
+/// Assembles the messages of one call from its incoming bytes.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     prefix: [u8; PREFIX],
@@ -28,7 +28,7 @@ pub(super) struct Inbox {
     body: Vec<u8>,
 }
 
-/// The largest size of a call's messages, and whether the client may compress them.
+/// The size limit for a call's messages, and whether the client may compress them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MessageRules {
     pub(super) bytes_max: usize,
@@ -50,7 +50,7 @@ impl Inbox {
         self.prefix[0] == PACKED
     }
 
-    /// The number of bytes that have arrived of the incomplete message.
+    /// How many bytes of the incomplete message have arrived.
     pub(super) fn held(&self) -> usize {
         self.body.len()
     }
@@ -88,7 +88,7 @@ impl Inbox {
             return Ok(Some(keep(part)));
         }
         if self.body.capacity() - self.body.len() < part.len() {
-            // More frames will probably follow. A prefix alone reserves nothing.
+            // Reserves room for the frames that will probably follow. A prefix alone reserves nothing.
             let expected = RESERVE_FACTOR * (self.body.len() + part.len()) - self.body.len();
             let allowed = part.len().saturating_add(rules.following_max);
             self.body.reserve_exact(wanted.min(expected).min(allowed));

@@ -28,17 +28,18 @@ pub struct Http2Options {
     pub connection_window: u32,
     /// A stream whose client reads slowly is full at this many unsent bytes.
     pub stream_bytes_max: usize,
-    /// The largest memory for incomplete requests, and for the metadata and slots of all open
-    /// calls, on all streams of a connection.
+    /// A connection's memory limit for incomplete requests, and for the metadata and slots of its
+    /// open calls.
     pub unfinished_bytes_max: usize,
-    /// With this many unsent bytes on all streams, every stream with unsent bytes is full. If very
-    /// many calls wait for their client, too, no new call is accepted.
+    /// Once a connection has this many unsent bytes, each of its streams with unsent bytes is full.
+    /// If very many calls also wait for the client to read, new calls are refused.
     pub unsent_bytes_max: usize,
     /// With this many bytes waiting for the socket, nothing is read from the client, and no more
     /// messages are written to the output.
     pub output_bytes_max: usize,
-    /// How often a client may cancel streams that it has just opened, violate the rules of a stream,
-    /// make calls that are refused at once, and send frames for streams that it knows to be closed.
+    /// One rate limit for a client that cancels streams that it has just opened, violates the rules
+    /// of a stream, makes calls that are refused at once, or sends frames for streams that it knows
+    /// are closed.
     pub cancels: Rate,
     /// How often a client may send frames without effect.
     pub idle_frames: Rate,
@@ -70,8 +71,8 @@ impl Default for Http2Options {
             unfinished_bytes_max: 256 << 20,
             unsent_bytes_max: 64 << 20,
             output_bytes_max: 256 << 10,
-            // A cancelled call costs about as much as an answered one. So this rate only limits
-            // floods.
+            // A cancelled call costs about as much as an answered one, and answered calls have no
+            // rate limit. So this rate is high, and only stops floods.
             cancels: Rate { burst: 10_000, per_second: 5_000 },
             idle_frames: Rate { burst: 1_000, per_second: 100 },
             handshake_timeout: Duration::from_secs(20),

@@ -25,7 +25,7 @@ pub(super) struct Outbox {
     pub(super) bytes: Vec<u8>,
     /// How many of `bytes` are sent.
     sent: usize,
-    /// Shared parts of messages, each with the position in `bytes` before which it belongs.
+    /// Parts of messages that are not copied, each with the offset in `bytes` where it is inserted.
     shared: VecDeque<(usize, Bytes)>,
     shared_bytes: usize,
     room: usize,
@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    /// The waiting output, as a write of `slices` buffers sees it.
+    /// The bytes that one vectored write of `slices` buffers would send.
     fn seen(out: &Outbox, slices: usize) -> Vec<u8> {
         out.parts().take(slices).collect::<Vec<_>>().concat()
     }

@@ -35,7 +35,7 @@ impl Piece {
         Piece { prefix: prefix(body.len()), sent: 0, body }
     }
 
-    /// Creates the first piece of a message, which `rest` more bytes complete.
+    /// Creates the first piece of a message. `rest` more bytes follow in later pieces.
     pub(super) fn first(body: Payload, rest: usize) -> Piece {
         Piece { prefix: prefix(body.len() + rest), sent: 0, body }
     }

@@ -17,7 +17,7 @@ use holdfast_core::time::Instant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// The largest number at once.
+    /// The most events that are allowed at once.
     pub burst: u32,
     pub per_second: u32,
 }
@@ -25,14 +25,14 @@ pub struct Rate {
 #[derive(Debug)]
 pub(super) struct Bucket {
     rate: Rate,
-    /// Billionths of a token. Each event takes one token.
+    /// The available tokens, in billionths. Each event takes one token.
     tokens: u64,
     at: Instant,
 }
 
 const TOKEN: u64 = 1_000_000_000;
 
-/// After a gap between two reads, the rate and the burst are multiplied by this.
+/// `catch_up` allows this many times the events that the rate and the burst would allow.
 const CATCH_UP_FACTOR: u64 = 10;
 
 impl Bucket {
@@ -52,8 +52,8 @@ impl Bucket {
         true
     }
 
-    /// Allows the events that may have piled up during `gap`, beyond the burst. Several gaps do not add
-    /// up.
+    /// Adds tokens, even beyond the burst, for events that piled up while nothing was read for
+    /// `gap`. Several gaps do not add up.
     pub(super) fn catch_up(&mut self, gap: Duration) {
         let gap = u64::try_from(gap.as_nanos()).unwrap_or(u64::MAX);
         let piled = gap.saturating_mul(u64::from(self.rate.per_second));
@@ -82,8 +82,8 @@ impl PingLimit {
         PingLimit { min, last: None, strikes: 0, answered: false }
     }
 
-    /// Allows the next ping, because a part of an answer was sent. Clients that measure their
-    /// bandwidth ping then.
+    /// Allows the next ping, because answer data was sent. Clients that measure their bandwidth
+    /// respond to data with a ping.
     #[inline]
     pub(super) fn forgive(&mut self) {
         self.answered = true;

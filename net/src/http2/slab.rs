@@ -26,7 +26,7 @@ use crate::call::{GrpcStatus, StreamId};
 /// The number of closed streams that are remembered.
 const RECENT: usize = 64;
 
-/// A slab with at most this many slots keeps them when none is used. It keeps fewer while memory is scarce.
+/// An empty slab with at most this many slots is not shrunk. The limit is lower while memory is scarce.
 pub(super) const SLOTS_KEPT: usize = 256;
 pub(super) const SLOTS_KEPT_UNDER_PRESSURE: usize = 16;
 
@@ -39,7 +39,7 @@ pub(super) struct Stream {
     /// HTTP/2's id; 0 when the slot is free.
     pub(super) id: u32,
     pub(super) opened: Instant,
-    /// The id by which the services know the call, once they have got it.
+    /// The id by which the services know the call. `None` until the call is passed to them.
     pub(super) name: Option<StreamId>,
     /// Whether the services have given their last reply.
     pub(super) answered: bool,
@@ -70,18 +70,16 @@ pub(super) struct Stream {
     pub(super) message: Option<bytes::Bytes>,
     /// Received bytes that are not handled while the stream is full.
     pub(super) held: Vec<u8>,
-    /// Bytes of the message in the connection's sum of unfinished requests, until the services get
-    /// the call.
+    /// What the message adds to the connection's `unfinished` bytes, until the services get the call.
     pub(super) counted: usize,
-    /// Bytes of the head and the slot in the connection's sum of unfinished requests, until the
-    /// stream ends.
+    /// What the headers and the slot add to the connection's `unfinished` bytes, until the stream ends.
     pub(super) kept: usize,
     /// The memory that the services hold for the call, in addition to the fixed amount per call.
     pub(super) of_services: u32,
     /// Whether the request exceeds its window, and whether its client may send the rest.
     pub(super) grant: Grant,
     pub(super) parking: Parking,
-    /// Whether the stream's messages count against the connection's allowance for slow readers.
+    /// Whether the stream's messages use up the connection's credit (law 4 of `connection/sharing.rs`).
     pub(super) uses_credit: bool,
 
     /// Bytes that the client allows us to send.
@@ -198,7 +196,7 @@ struct Recent {
 #[derive(Default)]
 pub(super) struct Slab {
     streams: Vec<Stream>,
-    /// The free slots. Some of them may have been removed from the end of `streams`.
+    /// The free slots. Some may lie beyond the end of `streams`, if it has shrunk.
     free: Vec<u32>,
     /// The slots in use. When a slot is freed, the last one takes its place.
     open: Vec<u32>,
@@ -265,7 +263,7 @@ impl Slab {
         self.remember(id, by_us);
     }
 
-    /// The memory of the free slots, except those that a slab always keeps.
+    /// The memory of the free slots, not counting the slots that a slab always keeps.
     pub(super) fn unused_bytes(&self) -> usize {
         (self.streams.len() - self.open.len()).saturating_sub(SLOTS_KEPT_UNDER_PRESSURE)
             * STREAM_BYTES
@@ -341,7 +339,7 @@ mod tests {
         let mut slab = Slab::default();
         let ids = (0..1000).map(|number| 2 * number + 1);
         let slots: Vec<u32> = ids.map(|id| slab.insert(id)).collect();
-        // This order moves slots within the list. Slots 500 and 7 stay open.
+        // Removing in this order moves slots within the open list. Slots 500 and 7 stay open.
         let (left, right) = slots.split_at(500);
         for slot in left.iter().rev().chain(&right[1..]).filter(|slot| **slot != 7) {
             slab.remove(*slot, true);

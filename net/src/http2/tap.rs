@@ -148,7 +148,7 @@ impl Tap {
                 return None;
             }
         }
-        // A member begins HTTP/2 with the length of its short SETTINGS frame.
+        // In HTTP/2, a member's first byte is 0: the high byte of its SETTINGS frame's length.
         if !*is_http2.get_or_insert(from == Side::Member && first == 0) {
             let bytes = unread.split().freeze();
             let part = self.gateway_part(from, &bytes);

@@ -13,12 +13,12 @@ const PATHS: [&str; 6] = [
 ];
 
 /// Parses `data` as JSON of several request types, and as encoded messages. Panics only if an
-/// accepted request is written as JSON that is refused, or that has another meaning.
+/// accepted request does not survive a round trip through JSON.
 pub fn fuzz_json(data: &[u8]) {
     for path in PATHS {
         let route = Route::find(path).expect("there is such a path");
         for kind in [&route.request, &route.answer] {
-            // The result is ignored: the call only must not panic.
+            // The result is ignored: this only checks that the call does not panic.
             drop(to_json(kind, data, &mut Vec::new()));
         }
         let Ok(message) = to_message(&route.request, data) else { continue };

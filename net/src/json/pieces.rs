@@ -18,7 +18,7 @@ const HEAD_BYTES_MAX: usize = 15;
 
 #[derive(Debug)]
 pub struct JsonPieces {
-    /// The messages around the next field, the innermost last.
+    /// The messages that enclose the next field, the innermost last.
     open: Vec<Level>,
     kept: BytesMut,
 }

@@ -58,7 +58,7 @@ const UNEXPECTED: &str = "unexpected token ";
 /// Reads the fields of an object into `out`.
 struct Object<'a> {
     kind: &'a MessageDescriptor,
-    /// The number of messages that are open, with this one.
+    /// The nesting depth: the number of open messages, including this one.
     depth: usize,
     out: &'a mut Vec<u8>,
 }
@@ -80,7 +80,7 @@ impl<'de> Visitor<'de> for Object<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         if self.depth > DEPTH_MAX {
-            // The same refusal as over gRPC.
+            // The error is the same as for a gRPC request.
             return Err(Error::custom(Rejection::TooManyOps));
         }
         let (mut fields, mut oneofs) = (BTreeSet::new(), BTreeSet::new());
@@ -166,8 +166,8 @@ impl Value<'_> {
         true
     }
 
-    /// Reads the JSON of a field that takes numbers. serde_json would round a number that has a
-    /// fraction or an exponent.
+    /// Reads a numeric field from its raw JSON text, because serde_json would round a number that
+    /// has a fraction or an exponent.
     fn numeric<E: Error>(self, json: &str) -> Result<bool, E> {
         match json.as_bytes().first() {
             Some(b'n') => self.visit_unit(),
@@ -288,8 +288,8 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 }
 
-/// Parses a whole number from a text, which must be exactly one JSON number. This works on the
-/// digits, because a floating-point number has only 53 bits.
+/// Parses `text`, which must be exactly one JSON number, as a whole number. It works on the digits,
+/// because an `f64` has only 53 bits of precision.
 fn number(text: &str) -> Option<i128> {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let is_digit = |one: char| one.is_ascii_digit();

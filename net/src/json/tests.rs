@@ -95,7 +95,7 @@ fn numbers_are_read_from_json_numbers_or_strings() {
     read::<pb::MoveLeaderRequest>(r#"{"targetID":-1}"#).expect_err("it has no sign");
 }
 
-/// The results are those of etcd 3.7.1.
+/// The expected results are those of etcd 3.7.1.
 #[test]
 fn numbers_with_an_exponent_or_a_fraction_are_exact() {
     let long = format!("12{}e-50", "0".repeat(50));
@@ -224,7 +224,7 @@ fn invalid_json_is_refused_with_its_position() {
     assert!(invalid.is_err(), "text is UTF-8");
 }
 
-/// The test has the stack size of the threads that convert large messages.
+/// The test runs with the same stack size as the threads that convert large messages.
 #[test]
 fn json_nesting_has_the_same_depth_limit_as_grpcs_decoder() {
     let convert = |levels: usize| {

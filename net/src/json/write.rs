@@ -25,7 +25,7 @@ pub fn to_json(
 #[derive(Debug)]
 pub(super) struct Object {
     has_fields: bool,
-    /// The field whose list is open.
+    /// The number of the repeated field whose JSON array is still open.
     list: Option<u32>,
 }
 

@@ -284,7 +284,7 @@ fn refusal_reasons() -> impl Iterator<Item = Rejection> {
     ChangeRefused::REASONS.into_iter().chain([Rejection::Unhealthy])
 }
 
-/// Adapts a refusal for a peer before protocol 10, which knows only one reason for too few voters.
+/// Adapts a refused change for a peer before protocol 10, which does not know `Unhealthy`.
 pub(super) fn with_older_reason(mut refused: ChangeRefused) -> Message {
     if refused.why == Rejection::Unhealthy {
         refused.why = Rejection::NotEnoughStarted;
@@ -306,8 +306,8 @@ fn take_refused(fields: &mut Fields) -> Result<ChangeRefused, FrameError> {
     Ok(ChangeRefused { sequence, incarnation, why: why.ok_or(fields.bad("reason"))? })
 }
 
-/// A probe of a snapshot transfer is sent as an empty chunk with this file number. No snapshot has
-/// so many files, so receivers of every protocol answer with the position that they need next.
+/// A probe of a snapshot transfer is an empty chunk with this file number. No snapshot has so many
+/// files, so receivers of any protocol version answer with the position that they need next.
 const PROBED_FILE: u32 = u32::MAX;
 
 fn put_transfer(transfer: &Transfer, out: &mut BytesMut) {

@@ -52,10 +52,10 @@ pub struct LocalPeer {
 
 #[derive(Clone, Debug)]
 pub struct LinkOptions {
-    /// The member that a dialler expects. An acceptor usually accepts any member: on `Opened` its owner
-    /// looks the peer up in the member list, and calls [`Link::refuse`] if the peer is missing.
+    /// The member that a dialler expects. An acceptor usually accepts any member: on `Opened`, the link's
+    /// owner looks the peer up in the member list, and calls [`Link::refuse`] if it is missing.
     pub expect: Option<MemberId>,
-    /// The history and the members that this side sends in its Hello.
+    /// For the Hello: the cluster's history (restores, `--force-new-cluster`) and its members.
     pub standing: Standing,
     /// The size limit for frames. All members should use the same one.
     pub frame_max: usize,
@@ -90,9 +90,9 @@ pub enum LinkEvent {
 /// the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The refusing side belongs to this cluster, and not to the other's.
+    /// The clusters differ. The id is that of the refusing side's cluster.
     Cluster(ClusterId),
-    /// The refusing side is this member, and not the one that was dialled.
+    /// The wrong member was reached. The id is that of the refusing side.
     Member(MemberId),
     /// The refusing side supports only these protocols, from the oldest to the newest.
     Protocol(u16, u16),
@@ -104,14 +104,14 @@ pub enum Refusal {
     Stopping,
     /// The other member was removed from the cluster permanently.
     Removed,
-    /// The refused member has a different data directory from the one that the cluster knows for its id.
+    /// The refused member's data directory is not the one that the cluster has recorded for its id.
     OtherBirth,
     /// A restore or `--force-new-cluster` has separated the two members.
     OtherHistory,
     /// The refused side may be a clone: another process answers at the addresses of its member id.
     Twin {
-        /// Whether the other process has answered since the refused one first connected, which
-        /// proves that both run.
+        /// Whether that process has answered since the refused side first connected, which proves
+        /// that both are running.
         is_proven: bool,
     },
 }
@@ -320,8 +320,8 @@ impl Link {
         self.role
     }
 
-    /// Whether the link carries both directions: this side has dialled, and the other side has
-    /// begun to send pings or messages.
+    /// Whether the link carries traffic in both directions: this side has dialled, and the other
+    /// side has begun to send pings or messages.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
         self.is_shared
@@ -393,8 +393,7 @@ impl Link {
         }
     }
 
-    /// The number of bytes that [`Link::take_output`] would return. The owner limits its queue by
-    /// it.
+    /// The number of bytes that [`Link::take_output`] would return. The owner uses it to bound its queue.
     pub fn output_len(&self) -> usize {
         self.output.len()
     }
@@ -419,7 +418,7 @@ impl Link {
         roster.write(&mut self.output);
     }
 
-    /// After [`LinkEvent::Inquired`]: the fields that protocol 7 adds to the question, if it has them.
+    /// After [`LinkEvent::Inquired`]: the fields that protocol 7 adds to an Inquire, if it had them.
     #[doc(hidden)]
     pub fn question(&self) -> Option<Question> {
         self.question
@@ -551,7 +550,7 @@ impl Link {
     }
 }
 
-/// The oldest protocol that has this message.
+/// The oldest protocol version that supports this message.
 fn protocol_of(message: &Message) -> u16 {
     match message {
         Message::Raft(_)

@@ -17,7 +17,7 @@ use super::frame::{Frame, FrameError, FrameReader, Kind, write_frame};
 use super::link::{GREETING_BYTES_MAX, Greeting};
 use super::member_list::{MemberList, ROSTER_BYTES_MAX, put_members, take_members};
 
-/// Most removed ids in an answer, so that it fits into its frame.
+/// The most ids of removed members in an answer, so that the answer fits into its frame.
 const REMOVED_MAX: usize = 1 << 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum Question {
     /// Only asks for the members. Both ids in the frame are 0.
     #[default]
     Members,
-    /// Also asks to replace this member.
+    /// Also asks to take the place of the given member.
     Claim { cluster: ClusterId, member: MemberId },
 }
 
@@ -40,7 +40,7 @@ impl Question {
         out.freeze()
     }
 
-    /// `None` for an Inquire without these fields.
+    /// Decodes the question in an Inquire. `None` if the frame lacks the fields of protocol 7.
     pub(super) fn read(frame: &Frame) -> Option<Question> {
         let mut fields = Fields::of(frame);
         Some(match (fields.u64().ok()?, fields.u64().ok()?) {
@@ -93,12 +93,12 @@ pub enum Received {
 pub struct FirstFrame(FrameReader);
 
 impl FirstFrame {
-    /// For a connection that the other end has opened.
+    /// Reads the first frame of a connection that the other end has opened.
     pub fn of_caller() -> FirstFrame {
         FirstFrame(FrameReader::new(GREETING_BYTES_MAX))
     }
 
-    /// For a connection on which a [`Question`] was sent.
+    /// Reads the answer on a connection where this process has sent a [`Question`].
     pub fn of_answer() -> FirstFrame {
         FirstFrame(FrameReader::new(ROSTER_BYTES_MAX))
     }

@@ -14,8 +14,8 @@ use holdfast_core::id::MemberId;
 use super::codec::{Fields, put_len};
 use super::frame::FrameError;
 
-/// The size of the fixed fields: whether there is a history, the history, the number of members,
-/// what is committed, and whether the sender may be a clone.
+/// The size of the fixed fields: whether there is a history, its two numbers, the number of
+/// members, the kind of data that the sender has committed, and whether it may be a clone.
 const HEAD_BYTES: usize = 1 + 8 + 8 + 4 + 1 + 1;
 
 const CONTENTS: [Contents; 3] = [Contents::Nothing, Contents::Entries, Contents::Keys];

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-/// `host:port` of a URL that a member advertises, or `//` and the path of a socket's file.
+/// The `host:port` in a member's URL. For a Unix socket, `//` and the socket's path.
 pub fn address_of(url: &str) -> &str {
     if let Some(file) = url.strip_prefix("unix:").or_else(|| url.strip_prefix("unixs:")) {
         return file;
@@ -32,8 +32,8 @@ pub fn address_and_path(rest: &str) -> (&str, &str) {
     (authority.rsplit('@').next().unwrap_or(authority), path)
 }
 
-/// Rewrites Go's forms of `host:port` for the system's resolver. Only an IPv6 address keeps its brackets,
-/// and an empty host becomes `unnamed`.
+/// Rewrites Go's forms of `host:port` for the system's resolver. Brackets are kept only around an
+/// IPv6 address. An empty host is replaced by the argument `unnamed`.
 #[doc(hidden)]
 pub fn resolvable(address: &str, unnamed: &str) -> String {
     let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
@@ -42,8 +42,8 @@ pub fn resolvable(address: &str, unnamed: &str) -> String {
     format!("{}:{port}", if host.is_empty() { unnamed } else { host })
 }
 
-/// Chooses among the addresses of a name: the first one of IPv4, as in Go. On many machines the
-/// first address of `localhost` is `::1`, but clients dial 127.0.0.1.
+/// Picks the first IPv4 address, as Go does, or else the first address. On many machines the first
+/// address of `localhost` is `::1`, but clients dial 127.0.0.1.
 pub fn preferred_address(places: &[SocketAddr]) -> Option<SocketAddr> {
     places.iter().find(|place| place.is_ipv4()).or(places.first()).copied()
 }

@@ -54,12 +54,12 @@ pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     aside(move || address.to_socket_addrs().map(Iterator::collect)).await
 }
 
-/// Ends the threads of the calling thread. Waits at most for `patience` until their work is done.
+/// Ends the calling thread's helper threads. Waits up to `patience` for their work to finish.
 pub fn finish(patience: Duration) {
     POOL.with(|pool| pool.0.close(patience));
 }
 
-/// A job, and its result. A panic of the job continues in the task that takes the result.
+/// Wraps `work` as a job, with a future for its result. A panic resumes in the awaiting task.
 fn job_of<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> (Job, impl Future<Output = T>) {

@@ -80,7 +80,8 @@ fn alternating(places: Vec<SocketAddr>) -> Vec<SocketAddr> {
     all
 }
 
-/// How much an error says about the other end. An address that this machine cannot use says nothing.
+/// Ranks an error by how much it says about the other end. An error about an address that this
+/// machine cannot use ranks lowest.
 fn weight(error: &io::Error) -> u8 {
     match error.kind() {
         ErrorKind::AddrNotAvailable

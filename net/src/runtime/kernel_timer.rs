@@ -22,7 +22,8 @@ use super::Runtime;
 use super::tokio_runtime::TokioRuntime;
 use crate::grpc::{Sleep, Timer};
 
-/// Shorter waits use tokio's timer. A busy driver has many of them, and they seldom cost a second wake-up.
+/// Waits shorter than this use tokio's timer: a busy driver has many, and they seldom cause an
+/// extra wake-up.
 const WAIT_MIN: Duration = Duration::from_millis(5);
 
 pub(super) struct KernelTimer {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use super::thread::OwnedThread;
 
-/// The time without an order after which the thread ends.
+/// The thread ends after this long without a job.
 const LINGER: Duration = Duration::from_secs(10);
 
 type Work<T> = Box<dyn FnMut(T, &Receiver<T>) + Send>;
@@ -28,20 +28,19 @@ pub struct OnDemandThread<T> {
     shared: Arc<Shared<T>>,
     /// Whether the last attempt to start the thread has failed.
     was_refused: bool,
-    /// Must be the last field: dropping it joins the thread, which ends only when `orders` is dropped.
+    /// Must be the last field: dropping it joins the thread, which ends only after `orders` is dropped.
     thread: Option<OwnedThread>,
 }
 
 struct Shared<T> {
     /// The thread holds this lock for its whole life.
     worker: Mutex<(Receiver<T>, Work<T>)>,
-    /// The thread checks for a last order and clears this flag under the same lock, so no order is
-    /// lost (law 2).
+    /// The thread checks for a last job and clears this flag under one lock, so no job is lost (law 2).
     is_running: Mutex<bool>,
 }
 
 impl<T: Send + 'static> OnDemandThread<T> {
-    /// `work` gets one order, and may take further ones that have arrived. It must not wait for orders.
+    /// `work` gets one job, and may take further ones that have arrived. It must not wait for jobs.
     pub fn new(
         name: &'static str,
         work: impl FnMut(T, &Receiver<T>) + Send + 'static,
@@ -65,7 +64,7 @@ impl<T: Send + 'static> OnDemandThread<T> {
         if std::mem::replace(&mut self.was_refused, started.is_err()) { Ok(()) } else { started }
     }
 
-    /// Waits without a limit until the thread has ended. No order may follow.
+    /// Waits without a time limit until the thread has ended. No job may be sent afterwards.
     pub fn finish(&mut self) {
         self.orders = channel().0;
         self.thread.take().into_iter().for_each(OwnedThread::join);

@@ -182,7 +182,7 @@ mod tests {
         let listener = listen(&path).expect("is free");
         let taken = listen(&path).expect_err("somebody listens");
         assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
-        // The failed attempt has left a connection behind.
+        // The second `listen` probed the socket, and its connection still waits to be accepted.
         drop(listener.accept().await.expect("it has connected"));
         let mut client = UnixStream::connect(&path).await.expect("it listens");
         let accepted = listener.accept().await.expect("it has connected");

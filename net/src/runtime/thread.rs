@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// A thread that is joined when this value is dropped. The owner must first make the thread end.
 pub struct OwnedThread {
     handle: Option<JoinHandle<()>>,
-    /// Disconnects when the work is done. The mutex only makes the owner `Sync`.
+    /// This channel disconnects when the work is done. The mutex only makes the owner `Sync`.
     done: Mutex<Receiver<()>>,
 }
 

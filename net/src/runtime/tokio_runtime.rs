@@ -117,8 +117,8 @@ impl Runtime for TokioRuntime {
     }
 }
 
-/// A socket that is bound to `place`, and does not listen yet. An unspecified IPv4 address covers
-/// IPv6, too, if the machine has that.
+/// Creates a socket that is bound to `place`, and does not listen yet. `0.0.0.0` also covers IPv6,
+/// if the machine supports it.
 ///
 /// # Errors
 /// Another socket listens there, or the address does not belong to this machine.
@@ -133,7 +133,7 @@ pub fn bind(place: SocketAddr, reuse_port: bool) -> io::Result<TcpSocket> {
     bind_exactly(place, reuse_port)
 }
 
-/// An unspecified IPv6 address also accepts IPv4, whatever the system's default is.
+/// Binds to exactly `place`. `[::]` also accepts IPv4, whatever the system's default is.
 fn bind_exactly(place: SocketAddr, reuse_port: bool) -> io::Result<TcpSocket> {
     let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if place.ip() == Ipv6Addr::UNSPECIFIED {
@@ -152,10 +152,10 @@ fn has_no_ipv6(error: &io::Error) -> bool {
     matches!(code, Some(rustix::io::Errno::AFNOSUPPORT | rustix::io::Errno::ADDRNOTAVAIL))
 }
 
-/// Sets the options of a new connection: TCP_NODELAY and keepalive. A connection within the machine
-/// also uses Reno if the system's default is BBR. No packet is lost or queued there, but BBR waits
-/// for a timer after each 64 KiB. That takes a fifth of the CPU for a range of 10,000 keys, and two
-/// fifths for a megabyte of pods. Other connections keep the system's choice.
+/// Sets TCP_NODELAY and keepalive on a new connection. If the system's default is BBR, a connection
+/// within the machine is switched to Reno. Such a connection loses and queues no packets, but BBR
+/// waits for a timer after each 64 KiB. Those timers take a fifth of the CPU for a range of 10,000
+/// keys, and two fifths for a megabyte of pods.
 pub fn prepared(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     // Keepalive with Go's intervals. Without probes, a quiet watch over HTTP/1 would never end if

@@ -86,13 +86,13 @@ fn user_add(request: pb::AuthUserAddRequest) -> AuthQuery {
     AuthQuery::UserAdd { name: request.name, password: secret(request.password) }
 }
 
-/// If there is no password, the hash that the client sends is stored, even if it is empty.
+/// If the request has no plain password, the client's hash is stored, even if it is empty.
 fn change_password(request: pb::AuthUserChangePasswordRequest) -> AuthQuery {
     let name = request.name;
     if !request.password.is_empty() {
         return AuthQuery::UserChangePassword { name, password: secret(request.password) };
     }
-    // Go ignores line breaks.
+    // Go's base64 decoder ignores line breaks.
     let hash = request.hashed_password.replace(['\r', '\n'], "");
     let password = BASE64.decode(hash).ok().map(|hash| Secret(hash.into()));
     AuthQuery::Op(AuthOp::UserChangePassword { name, password })

@@ -52,8 +52,8 @@ fn peer_urls(given: &[String]) -> Result<Vec<String>, Rejection> {
     urls.filter(|urls| !urls.is_empty()).ok_or(Rejection::MemberBadUrls)
 }
 
-/// Normalizes a peer URL to the form that members dial. `None` if it is invalid, because a member
-/// that cannot be reached could cost the cluster its quorum.
+/// Normalises a peer URL to the form that members dial. `None` if it is invalid: an unreachable
+/// member could cost the cluster its quorum.
 fn peer_url(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once(':')?;
     let scheme = scheme.to_ascii_lowercase();

@@ -62,8 +62,8 @@ pub fn decode_logged(
         LEASE_REVOKE => {
             let request: pb::LeaseRevokeRequest = decode(message)?;
             let op = Op::LeaseRevoke { id: LeaseId(request.id) };
-            // Without a user, only a lease without keys may be revoked. `nobody()` has this effect:
-            // its auth revision 1 is older than any at which authentication is enabled.
+            // A request without a user may only revoke a lease without keys. `nobody()` has this
+            // effect, because its auth revision, 1, is too old whenever authentication is enabled.
             let who = if who == Identity::default() { nobody() } else { who };
             Some((who, op))
         }
@@ -74,7 +74,7 @@ pub fn decode_logged(
             let Attributes { name, client_urls } = request.attributes.unwrap_or_default();
             Some(of_cluster(Op::Publish { member: MemberId(request.member), name, client_urls }))
         }
-        // Reads, and cluster versions, which Holdfast determines itself.
+        // Reads change nothing, and Holdfast determines the cluster version itself.
         RANGE | 1300 | 1302 | 9900 => None,
         _ => return Err(format!("it has a request of the unknown kind {kind}")),
     })
@@ -92,7 +92,7 @@ const ALARM: u32 = 10;
 const LEASE_CHECKPOINT: u32 = 11;
 const MEMBER_ATTRIBUTES: u32 = 1301;
 
-/// The name of a request that has an effect, and whose bytes come from a client.
+/// The message name for a kind of request, if the request changes state and comes from a client.
 fn name_of(kind: u32) -> Option<&'static str> {
     Some(match kind {
         PUT => "Put",
@@ -210,7 +210,7 @@ fn change(kind: u32, message: &Bytes) -> Result<Op, GrpcStatus> {
     })
 }
 
-/// Decodes requests that etcd applies without checking the user.
+/// Decodes the kinds of requests that etcd applies without checking permissions.
 fn of_anybody(kind: u32, message: Bytes) -> Result<Option<Op>, String> {
     Ok(Some(match kind {
         COMPACTION => {
@@ -267,7 +267,7 @@ fn users(
             let password = stored(request.password, &request.hashed_password, hash);
             return Ok(Some(AuthOp::UserChangePassword { name: request.name, password }));
         }
-        // Lists, and logins. The tokens of logins are lost when the process ends.
+        // Auth reads and logins change nothing durable: tokens are lost when the process ends.
         1012 | 1013 | 1102 | 1106 | 1107 | 1202 => return Ok(None),
         _ => return Err(format!("it has a request of the unknown kind {kind}")),
     };
@@ -291,7 +291,7 @@ fn stored(
     auth::BASE64.decode(hashed).ok().map(|hash| Secret(hash.into()))
 }
 
-/// Decodes a request of the v2 API, which is the whole entry or its first field.
+/// Decodes a request of etcd's v2 API. The request is the whole entry, or the entry's first field.
 fn old_request(entry: &Bytes, field: Bytes) -> Result<Option<Op>, String> {
     let is_whole = field.first().is_some_and(u8::is_ascii_uppercase);
     let request: OldRequest = decode(if is_whole { entry.clone() } else { field })?;

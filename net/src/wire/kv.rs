@@ -176,8 +176,8 @@ pub(super) fn encode_delete_range(
     write_delete(delete, out);
 }
 
-// The functions below write the part of a response that follows the header. It is the same in a
-// response of its own and in the response of a transaction.
+// The functions below write the part of a response that follows the header. That part is the same
+// inside and outside a transaction.
 
 pub(super) fn write_range(range: &RangeAnswer, out: &mut PayloadBuilder) {
     write_pairs(&range.kvs, out);
@@ -189,7 +189,7 @@ pub(super) fn range_len(range: &RangeAnswer) -> usize {
     range.kvs.encoded_len() + write::flag_len(3, range.more) + write::int_len(4, range.count)
 }
 
-/// The number of bytes of the answer that are not copied.
+/// How many bytes of the answer `out` would share instead of copying.
 pub(super) fn range_shared(range: &RangeAnswer, out: &PayloadBuilder) -> usize {
     pairs_shared(&range.kvs, out)
 }

@@ -17,7 +17,7 @@ use crate::proto::DESCRIPTORS;
 pub(super) static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("the build has written them"));
 
-/// prost refuses deeper messages.
+/// prost refuses messages that are nested deeper than this.
 const DEPTH_MAX: usize = 100;
 
 /// The message without its fields of a wrong wire type. `name` is the full name of its type. `None`

@@ -24,10 +24,9 @@ use crate::proto::etcdserverpb::{
     TxnRequest,
 };
 
-/// The deepest nesting of transactions. With etcd's default of 128 operations, each level uses up
-/// at least one, so no valid transaction is deeper than 129 levels. If `--max-txn-ops` is higher,
-/// this limit applies first. This many levels fit into a stack of 1 MiB, even in an unoptimised
-/// build.
+/// The deepest nesting of transactions. Each level uses up at least one operation of
+/// `--max-txn-ops`, so etcd's default of 128 allows at most 129 levels. This limit matters only if
+/// the flag is higher. This many levels fit into a stack of 1 MiB, even in an unoptimised build.
 pub(crate) const TXN_DEPTH_MAX: usize = 160;
 
 /// The deepest nesting of unknown groups, as in prost.
@@ -216,8 +215,8 @@ pub(super) fn keep_alive_request(
 pub(super) struct Scope {
     /// Levels below the outermost transaction.
     depth: usize,
-    /// The limit for the operations in a list. At most one operation beyond it is kept, which is enough to
-    /// see that the list is too long. An operation of two bytes takes a hundred times that in memory.
+    /// The most operations in a list. At most one more is kept, which shows that the list is too
+    /// long. The rest are dropped, because two encoded bytes take a hundred times as much memory.
     ops_max: usize,
 }
 

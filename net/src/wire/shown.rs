@@ -16,7 +16,7 @@ use holdfast_core::support::varint::take_wrapping_varint;
 
 use crate::call::Method;
 
-/// Nothing is added to a line of this length.
+/// A line stops growing once it has this many bytes.
 const TEXT_BYTES_MAX: usize = 2048;
 
 const KEY_BYTES_MAX: usize = 256;
@@ -26,8 +26,8 @@ const DEPTH_MAX: usize = 8;
 /// The mark for parts that are left out.
 const MORE: &str = "...";
 
-/// Shows a request of the KV service. `message` is at least its beginning. Other requests are shown
-/// as an empty text, as in etcd, because they may contain passwords.
+/// Describes a request of the KV service. `message` may be truncated. Other requests give an empty
+/// text, as in etcd, because they may contain passwords.
 pub fn describe_request(method: Method, message: &[u8]) -> String {
     let fields: &[Field] = match method {
         Method::Range => &RANGE,
@@ -175,7 +175,7 @@ fn push_key(text: &mut String, seen: &[u8], len: u64) {
 
 enum Value<'a> {
     Number(u64),
-    /// A value of `len` bytes. `seen` has those that are present.
+    /// A value of `len` bytes. If the message is truncated, `seen` has only the first of them.
     Bytes {
         len: u64,
         seen: &'a [u8],
@@ -283,7 +283,7 @@ mod tests {
     fn any_bytes_are_shown_within_bounds() {
         let mut nested = Vec::new();
         for _ in 0..400 {
-            // success, its request_txn
+            // Wraps the transaction as the `request_txn` of an operation in `success`.
             let inner = [&[0x22][..], &length(nested.len()), &nested].concat();
             nested = [&[0x12][..], &length(inner.len()), &inner].concat();
         }

@@ -109,7 +109,7 @@ impl From<Unreadable> for GrpcStatus {
     fn from(unreadable: Unreadable) -> GrpcStatus {
         match unreadable {
             Unreadable::Malformed => Malformed.into(),
-            // Too deep means too many operations: each level uses up at least one of its parent's limit.
+            // Reported as too many operations, because each level of nesting uses up at least one.
             Unreadable::TooDeep => Rejection::TooManyOps.into(),
         }
     }

@@ -108,7 +108,7 @@ fn compare(request: pb::Compare) -> Compare {
     Compare { keys, result: compare_result(request.result), target }
 }
 
-/// The operand of a compare. If the union has another member than `target` names, the operand is 0.
+/// The operand of a compare. It is 0 if the oneof holds another field than `target` names.
 fn number(target: pb::compare::CompareTarget, union: Option<TargetUnion>) -> i64 {
     use pb::compare::CompareTarget as Wire;
     match (target, union) {
@@ -131,15 +131,15 @@ fn compare_result(number: i32) -> CompareResult {
     }
 }
 
-/// Whether a branch has two writes or a nested transaction. Most branches do not, and need no check
-/// for overlapping writes.
+/// Whether a branch has at least two writes, or a nested transaction. Most branches do not, and
+/// need no check for overlapping writes.
 fn may_overlap(ops: &[TxnOp]) -> bool {
     let mut writes = ops.iter().filter(|op| !matches!(op, TxnOp::Range(_)));
     writes.next().is_some_and(|first| matches!(first, TxnOp::Txn(_)) || writes.next().is_some())
 }
 
-/// The writes of a branch, including nested ones. Returns an error if two writes overlap that may
-/// both run (check 2).
+/// The writes of a branch, including nested ones. Fails if two writes that can both run overlap
+/// (check 2).
 fn writes(ops: &[TxnOp]) -> Result<Writes<'_>, Rejection> {
     let mut all = Writes::default();
     for op in ops {
@@ -235,7 +235,7 @@ impl<'a> Removed<'a> {
     }
 }
 
-/// The end of a deleted range. The order is that of the last key in the range.
+/// The end of a deleted range. Ends are ordered by the last key that the range covers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Limit<'a> {
     /// The range ends at this key. The flag tells whether the range includes it.
@@ -275,8 +275,8 @@ pub(super) fn encode(origin: Origin, header: Header, answer: &TxnAnswer, out: &m
     write_txn(answer, &mut sizes.into_iter(), out);
 }
 
-/// The length of what [`write_txn`] writes. The length of each operation's answer is appended to
-/// `sizes` in the order of writing, so that no level of nesting computes it again.
+/// The number of bytes that [`write_txn`] writes. The length of each operation's answer is appended
+/// to `sizes` in the order of writing, so that no level of nesting computes it again.
 fn measure(answer: &TxnAnswer, sizes: &mut Vec<usize>) -> usize {
     let mut len = write::flag_len(2, answer.succeeded);
     for op in &answer.ops {
@@ -289,7 +289,7 @@ fn measure(answer: &TxnAnswer, sizes: &mut Vec<usize>) -> usize {
     len
 }
 
-/// The number of bytes of the answer that are not copied.
+/// How many bytes of the answer `out` would share instead of copying.
 fn shared(answer: &TxnAnswer, out: &PayloadBuilder) -> usize {
     let of_op = |op: &OpAnswer| match op {
         OpAnswer::Range(_, range) => kv::range_shared(range, out),
@@ -396,8 +396,7 @@ mod tests {
         vec(op, 0..4)
     }
 
-    /// A simple model for comparison: every way in which the branch can run, as plain lists of
-    /// writes.
+    /// The reference model: each possible execution of the branch, as a flat list of writes.
     fn runs(ops: &[TxnOp]) -> Vec<Vec<&TxnOp>> {
         ops.iter().fold(vec![Vec::new()], |runs, op| {
             let one = match op {

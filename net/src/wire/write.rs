@@ -63,7 +63,7 @@ pub(super) fn framed_len(field: u32, len: usize) -> usize {
     tag_len(field) + encoded_len_varint(len as u64) + len
 }
 
-/// Writes an already encoded message, or shares it.
+/// Writes an already encoded message as a field. A large one may be shared instead of copied.
 pub(super) fn message(out: &mut PayloadBuilder, field: u32, encoded: &Bytes) {
     open(out, field, encoded.len());
     out.share(encoded);

@@ -27,7 +27,7 @@ const REMOVE: i32 = 1;
 const UPDATE: i32 = 2;
 const ADD_LEARNER: i32 = 3;
 
-/// The most bytes of a change. Parsed JSON needs many times the memory of its text.
+/// The size limit of a membership change. Parsed JSON needs many times the memory of its text.
 const CHANGE_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn from_etcd(
@@ -72,8 +72,8 @@ pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
     let (kind, mut context) = kind_and_context(change)?;
     context["id"] = member.into();
     context["holdfast"] = STANDARD.encode(data).into();
-    // A leader re-encodes a forwarded change. The id is kept, because the etcd that has forwarded
-    // the change waits for that id.
+    // A leader re-encodes a forwarded change. It keeps the id, because the forwarding etcd waits
+    // for an entry with that id.
     let id = etcd.map_or(FOREIGN_ID, |_| id.sequence);
     Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
 }

@@ -28,7 +28,7 @@ use prost::encoding::{DecodeContext, decode_key, message, skip_field};
 use crate::request::{self, DowngradeInfo, Login, VersionText};
 use crate::{change, raftpb};
 
-/// The most bytes of a translated entry: those of the largest request that Holdfast itself takes.
+/// The size limit of a translated entry. It equals that of Holdfast's own requests.
 const ENTRY_BYTES_MAX: usize = 32 << 20;
 
 /// The flags that decide how etcd applies an entry. All members must have the same ones.
@@ -72,7 +72,7 @@ struct Header {
     own_entry: Bytes,
 }
 
-/// Translates an entry that an etcd of this release has sent.
+/// Translates a log entry from an etcd that runs `release`.
 pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, String> {
     let (kind, translated) = match entry.kind {
         raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Ok(Bytes::new())),
@@ -136,7 +136,7 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
     codec::encode_with_original(&command, data).ok_or_else(|| "it is nested too deeply".into())
 }
 
-/// The user and the operation of a request of etcd.
+/// Decodes a request from etcd's log into its user and its operation.
 fn operation(
     data: &Bytes,
     envelope: Envelope,
@@ -181,7 +181,7 @@ fn operation(
 const USER_ADD: u32 = 1100;
 const ROLE_ADD: u32 = 1200;
 
-/// The kind of a request of etcd, if it is one of those for users and roles.
+/// The kind of a logged request, if the request is about users or roles.
 fn kind_about_users(mut data: &[u8]) -> Option<u32> {
     let mut numbers = std::iter::from_fn(|| {
         let (number, wire_type) = decode_key(&mut data).ok()?;
@@ -190,7 +190,7 @@ fn kind_about_users(mut data: &[u8]) -> Option<u32> {
     numbers.find(|number| matches!(number, 1100..=1107 | 1200..=1204))
 }
 
-/// The request of etcd for the only command of `entry`.
+/// Encodes `command`, the only one in `entry`, as an `InternalRaftRequest` for etcd.
 fn encode(command: &Command, entry: &Bytes) -> Bytes {
     let Command { id, etcd, identity, op } = command;
     let Identity { user, auth_revision } =
@@ -209,8 +209,8 @@ fn encode(command: &Command, entry: &Bytes) -> Bytes {
     out.into()
 }
 
-/// The identity with which etcd applies the cluster's own commands. The user root exists while
-/// authentication is on, and its auth revision here is never too old.
+/// The identity under which etcd applies the cluster's own commands. The user root always exists
+/// while authentication is on, and the highest auth revision is never too old.
 fn root() -> Identity {
     Identity { user: Bytes::from_static(ROOT.as_bytes()), auth_revision: u64::MAX }
 }

@@ -34,7 +34,7 @@ pub fn parse(page: &[u8]) -> Result<Vec<Member>, String> {
     Ok(listed.into_iter().map(member).collect())
 }
 
-/// The data of a snapshot's message. etcd 3.6 keeps a second copy of its members there.
+/// The v2 store in a snapshot message. etcd 3.6 keeps a second copy of its member list there.
 pub fn old_store(known: &Membership, version: Option<Version>) -> String {
     let mut root = json!({ "Path": "/", "Children": {
         "0": { "Path": "/0", "Children": {} },

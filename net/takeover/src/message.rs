@@ -36,8 +36,8 @@ const KINDS: [(RaftKind, i32); 13] = [
     (RaftKind::RequestPreVoteResponse, 18),
 ];
 
-/// The Hello that tells the core that an etcd is connected. An etcd gets no Holdfast files, so the
-/// Hello does not prevent the newest file formats.
+/// The Hello that tells the core that an etcd is connected. It allows the newest file formats,
+/// because an etcd never receives Holdfast's files.
 pub fn hello_of_etcd() -> PeerHello {
     PeerHello { reads_changes: true, ..PeerHello::default() }
 }
@@ -53,7 +53,7 @@ impl Inbound {
         Inbound { flags, reads: 0 }
     }
 
-    /// Translates a message that an etcd of this release has sent.
+    /// Translates a message from an etcd that runs `release`.
     pub fn translate(
         &mut self,
         message: raftpb::Message,

@@ -21,8 +21,8 @@ pub const APPEND: i32 = 3;
 pub const SNAPSHOT: i32 = 7;
 pub const HEARTBEAT: i32 = 8;
 
-/// The request id in etcd's log for all requests of Holdfast. An etcd answers the client that waits
-/// for an entry's id. Its own ids contain the time, so none equals this one.
+/// The id in etcd's log of every request that comes from Holdfast. An etcd answers whichever client
+/// waits for an entry's id. etcd's own ids contain the time, so none equals this one.
 pub(crate) const FOREIGN_ID: u64 = 1;
 
 /// Kinds of an [`Entry`].
@@ -124,9 +124,9 @@ impl Message {
         prost::Message::decode(bytes).map_err(text)
     }
 
-    /// Adds the commands of `next` to this message, if both propose only commands and the result
-    /// stays small. Otherwise returns `next`. Joining matters because etcd drops proposals while
-    /// 4,096 proposal messages are queued.
+    /// Merges the proposals of `next` into this message, if both propose only commands and the
+    /// result stays small. Otherwise returns `next`. Merging matters because etcd drops proposals
+    /// while 4,096 proposal messages are queued.
     pub fn join(&mut self, next: Message) -> Option<Message> {
         let entries = || self.entries.iter().chain(&next.entries);
         let fits = (self.kind, next.kind) == (PROPOSE, PROPOSE)

@@ -17,14 +17,14 @@ pub struct Question {
     pub wants_report: bool,
 }
 
-/// What a member adds to its status.
+/// The fields that a Holdfast member appends to its Status response.
 #[derive(Clone, PartialEq, Message)]
 pub struct Addition {
     #[prost(message, optional, tag = "2000")]
     pub report: Option<Report>,
 }
 
-/// What a member adds to its status for a caller who may not see the report.
+/// Replaces the report in the Status response if the caller may not see it.
 #[derive(Clone, PartialEq, Message)]
 #[doc(hidden)]
 pub struct Withheld {
@@ -32,20 +32,20 @@ pub struct Withheld {
     pub needs_root: bool,
 }
 
-/// The state of a member, and its comparisons with etcd since its start.
+/// A member's state, and the results of comparing its data with etcd's since it started.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Report {
     #[prost(bool, tag = "1")]
     pub is_mixed: bool,
     #[prost(bool, tag = "2")]
     pub is_downgrading: bool,
-    /// The comparisons that found all keys equal to an etcd's, by a hash or by ranges.
+    /// The number of comparisons, by hash or by ranges, that found all keys equal to an etcd's.
     #[prost(uint64, tag = "3")]
     pub equal_hashes: u64,
     /// The revision of the last comparison that found all keys equal.
     #[prost(int64, tag = "4")]
     pub equal_revision: i64,
-    /// The comparisons that found equal members, leases, users and roles.
+    /// The number of comparisons that found equal members, leases, users and roles.
     #[prost(uint64, tag = "5")]
     pub equal_tables: u64,
     /// The first difference, with its revision. Empty if there was none.

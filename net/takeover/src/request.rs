@@ -18,10 +18,10 @@ use holdfast_net::wire::encode_publication;
 use prost::Message;
 use prost::encoding::message::encode as field;
 
-/// A request that etcd skips unless its own client waits for it.
+/// Serves as a no-op: an etcd skips this request unless its own client waits for it.
 const AUTH_STATUS: u32 = 1013;
 
-/// A number that none of etcd's enums has.
+/// A value that is invalid in all of etcd's enums.
 const UNKNOWN: i32 = 100;
 
 #[derive(Clone, PartialEq, Message)]
@@ -46,7 +46,7 @@ pub(crate) struct DowngradeInfo {
     pub target: String,
 }
 
-/// Appends the field of an operation.
+/// Appends an operation as a field of `InternalRaftRequest`.
 pub(crate) fn encode(op: &Op, out: &mut Vec<u8>) {
     match op {
         Op::Put(request) => field(4, &put(request), out),
@@ -100,8 +100,8 @@ fn auth(op: AuthOp, out: &mut Vec<u8>) {
     match op {
         AuthOp::Enable => field(1000, &(), out),
         AuthOp::Disable => field(1011, &(), out),
-        // A login for a JWT is sent as a no-op. An etcd with simple tokens would otherwise create a
-        // token that anybody can guess.
+        // A login that yields a JWT is sent as a no-op. An etcd with simple tokens would otherwise
+        // create a token that anybody can guess.
         AuthOp::Authenticate { token, .. } if token.0.is_empty() => field(AUTH_STATUS, &(), out),
         AuthOp::Authenticate { user, token, .. } => {
             field(1012, &Login { user: user.into(), token: token.0 }, out)

@@ -27,12 +27,12 @@ pub enum Program {
     Holdfast,
 }
 
-/// How a member has answered.
+/// How a member responded when the cluster was surveyed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// It was added, and has never started.
+    /// The member was added, but has never started.
     Unstarted,
-    /// It does not answer, for this reason.
+    /// The member does not answer. The text is the reason.
     Silent(String),
     Etcd(Release),
     Holdfast(Report),
@@ -45,7 +45,7 @@ pub struct Seen {
     pub name: String,
     pub is_learner: bool,
     pub condition: Condition,
-    /// Whether it follows the leader, and has applied what was committed when the survey began.
+    /// Whether the member follows the leader, and has applied what was committed when the survey began.
     pub is_current: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct Survey {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Add a learner for the wanted program.
+    /// Add a learner that will run the target program (etcd or Holdfast).
     Add,
     /// The operator must start this learner.
     Start(MemberId),
@@ -68,7 +68,7 @@ pub enum Step {
     Remove(MemberId),
     MoveLeader(MemberId),
     Switch,
-    /// All members run the wanted program.
+    /// All members run the target program.
     Done,
 }
 

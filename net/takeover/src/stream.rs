@@ -20,7 +20,7 @@ use crate::raftpb::{self, ENTRIES_MAX, Entry, MESSAGE_BYTES_MAX, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any message. A snapshot begins with one message in this form.
+    /// The stream for messages of any kind. A snapshot also begins with one message in this format.
     Messages,
     Appends,
 }
@@ -41,7 +41,7 @@ impl Kind {
         message.encode(out).expect("the buffer grows");
     }
 
-    /// The bytes that keep an idle stream open.
+    /// The keepalive bytes for an idle stream.
     pub fn sign_of_life(self) -> Bytes {
         Bytes::from_static(match self {
             Kind::Messages => &[0, 0, 0, 0, 0, 0, 0, 2, 8, 8],
@@ -54,9 +54,9 @@ impl Kind {
 pub struct Reader {
     kind: Kind,
     buffer: BytesMut,
-    /// An append in the short form, with the entries that have arrived.
+    /// The append in the short form (`01`) that is being read, with its entries so far.
     next: Message,
-    /// While such an append arrives: the number of its missing entries, and its bytes so far.
+    /// While `next` is incomplete: the number of its missing entries, and its bytes so far.
     open: Option<(usize, usize)>,
 }
 

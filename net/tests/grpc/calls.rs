@@ -73,8 +73,7 @@ fn large_messages_pass_both_ways() {
     });
 }
 
-/// Compresses a message, and adds gRPC's prefix. gzip allows uncompressed blocks, so this needs no
-/// library.
+/// Wraps a message in gzip, and adds gRPC's prefix. It uses a stored block, so it needs no library.
 fn stored(message: &[u8]) -> Bytes {
     let mut packed = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff, 1];
     let length = message.len() as u16;
@@ -276,7 +275,7 @@ fn a_deadline_ends_a_call() {
         assert_eq!(answer(response).await, ended(4, "context deadline exceeded"));
         assert_eq!(begin.elapsed().as_secs(), 5);
         assert_eq!((world.streams.open(), world.script.borrow().cancelled()), (0, 2));
-        // A deadline that is not reached leaves nothing behind.
+        // A call that is answered in time leaves no deadline behind that could cancel a later call.
         assert_eq!(unary(&mut sender, PUT, &slow, b"x").await.code, 0);
         let _response = ask(&mut sender, RANGE, &[], b"x");
         tokio::time::sleep(Duration::from_secs(10)).await;

@@ -285,8 +285,8 @@ fn a_connection_whose_calls_are_refused_pauses_and_others_do_not() {
     });
 }
 
-/// The grant of a lease is enough, because the first renewal may already be queued behind the
-/// refused calls.
+/// Granting a lease is enough to shorten the pause, because the first renewal may already be queued
+/// behind the refused calls.
 #[test]
 fn a_connection_that_has_granted_a_lease_pauses_for_a_shorter_time() {
     run(async {

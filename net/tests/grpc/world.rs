@@ -186,8 +186,8 @@ pub fn start_on(
 pub async fn client(io: DuplexStream) -> SendRequest<Bytes> {
     let (sender, connection) = h2::client::Builder::new()
         .initial_max_send_streams(1000)
-        // The client ignores answers that were in flight during its resets only while it remembers
-        // their streams.
+        // The client must remember the streams that it has reset, or it would not ignore the
+        // answers that were still in flight.
         .max_concurrent_reset_streams(100_000)
         .reset_stream_duration(Duration::from_secs(3600))
         // This is larger than a stream's window, so that one slow stream does not use up the

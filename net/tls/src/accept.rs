@@ -49,8 +49,8 @@ impl Session {
     }
 }
 
-/// Makes the handshake as a server. `first` holds the bytes that were already read from `stream`.
-/// `None` if it failed; the log reports the reason.
+/// Performs the handshake as a server. `first` holds the bytes that were already read from
+/// `stream`. `None` if the handshake failed; the reason is logged.
 pub async fn accept<R: Runtime>(
     runtime: &R,
     credentials: &Arc<Credentials>,
@@ -95,7 +95,7 @@ async fn check_address<R: Runtime>(
     let (Some(address), Some(names), true) = (address, shown, checked) else {
         return Ok(());
     };
-    // The check can ask name servers.
+    // The check may block on DNS lookups.
     let check = move || remote::check(&names, address.ip().to_canonical(), &remote::System);
     runtime.compute(check).await.map_err(Failure::Refused)
 }
@@ -129,17 +129,17 @@ pub struct LogLimit(Mutex<LineBudget>);
 
 #[derive(Debug, Default)]
 struct LineBudget {
-    /// The time up to which the budget is spent. Each line spends one second.
+    /// The time up to which the budget is spent. Each log line advances it by one second.
     spent: Option<Instant>,
     left_out: u64,
 }
 
-/// The burst: as many lines may be written at once as this duration has seconds.
+/// How far `spent` may run ahead of the clock. This allows a burst of one line for each second.
 const BURST: Duration = Duration::from_secs(20);
 
 impl LogLimit {
-    /// `None` if no line may be written at this time, otherwise the number of lines that were left
-    /// out since the last one.
+    /// Asks to write a line. `None` if none is allowed now, otherwise the number of lines that were
+    /// suppressed since the last one.
     fn take(&self, now: Instant) -> Option<u64> {
         let mut purse = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let due = purse.spent.map_or(now, |spent| spent.max(now));

@@ -22,11 +22,11 @@ use crate::names::without_zeros;
 use crate::pem::{Blocks, Pem};
 use crate::{KeyFiles, TlsOptions, secrets};
 
-/// Larger than any list of revoked certificates.
+/// The size limit of a file. It is larger than any real revocation list.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// A file can change twice within one tick of the file system's clock. So a file that has changed
-/// within this time is read again.
+/// A file that has changed within this time is read again, because a second change in the same tick
+/// of the file system's clock would not show in its metadata.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// The metadata of a file that shows whether it was replaced or rewritten.
@@ -66,7 +66,7 @@ pub fn stamps(options: &TlsOptions) -> Vec<Stamp> {
 pub struct Material {
     /// The certificate for connections that this member accepts, and its key.
     pub own: Option<Identity>,
-    /// The certificate for connections that this member makes, if it is another one.
+    /// The certificate for connections that this member opens, if it differs from `own`.
     pub outgoing: Option<Identity>,
     /// Authorities that may sign others' certificates; `None` for those that the system trusts.
     pub trusted: Option<Vec<CertificateDer<'static>>>,
@@ -141,8 +141,8 @@ pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'stati
     authorities(path, flag, true).map(|(found, _)| found)
 }
 
-/// Like `certificates`, and also returns whether the file ends within a block. That is an error
-/// unless `may_be_cut`, because a program may still be writing the rest.
+/// Like `certificates`, and also returns whether the file ends within a PEM block. Such a file may
+/// be half written, so it is an error unless `may_be_cut`.
 pub(crate) fn authorities(
     path: &Path,
     flag: &str,
@@ -196,7 +196,7 @@ fn lists(path: &Path, flag: &str) -> Result<Lists, String> {
 #[derive(Default)]
 pub(crate) struct Revoked {
     pub serials: Arc<BTreeSet<Vec<u8>>>,
-    /// The revocation lists of the last complete file, which replaced all serial numbers.
+    /// The revocation lists of the last complete file. `serials` was rebuilt from them.
     lists: Vec<Vec<u8>>,
     /// Whether `serials` also has numbers from a later, incomplete file.
     has_more: bool,

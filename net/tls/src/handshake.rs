@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use crate::Credentials;
 use crate::verify::NOT_ALLOWED;
 
-/// The most bytes that are read for one step. This is less than rustls can buffer in decrypted form.
+/// The most bytes that are read for one step. Their plaintext always fits into rustls's buffer.
 const READ_BYTES: usize = 4096;
 
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ impl Handshake {
         runtime.compute(move || step(&credentials, role, connection, &came)).await
     }
 
-    /// The connection with TLS around it. `None` before the first step.
+    /// Wraps `io` with this handshake's TLS session. `None` before the first step.
     pub fn on<IO>(self, io: IO) -> Option<TlsStream<IO>> {
         self.connection.map(|connection| TlsStream::new(io, connection))
     }

@@ -52,14 +52,14 @@ pub enum Scheme {
     RsaPss(Hash),
     /// RSA with PSS, and a salt of any length.
     RsaPssAnySalt(Hash),
-    /// ECDSA, with the two numbers in DER.
+    /// ECDSA, with `r` and `s` encoded in DER.
     Ecdsa(Hash),
-    /// ECDSA, with two numbers of fixed size. The hash must be that of the curve.
+    /// ECDSA, with `r` and `s` at a fixed size. The hash must match the curve.
     EcdsaFixed(Hash),
     Ed25519,
 }
 
-/// The schemes of handshakes with their names in TLS, the preferred ones first.
+/// The signature schemes for handshakes, each with its TLS identifier, the preferred ones first.
 pub(crate) const TLS_SCHEMES: [(SignatureScheme, Scheme); 10] = [
     (SignatureScheme::ECDSA_NISTP256_SHA256, Scheme::Ecdsa(Hash::Sha256)),
     (SignatureScheme::ECDSA_NISTP384_SHA384, Scheme::Ecdsa(Hash::Sha384)),
@@ -120,7 +120,8 @@ impl PublicKey {
     }
 
     fn of_bytes(kind: Kind, bytes: &[u8]) -> Option<PublicKey> {
-        // AWS-LC would also take a compressed point, or a SubjectPublicKeyInfo.
+        // Checks the format here, because AWS-LC would also accept a compressed point or a
+        // SubjectPublicKeyInfo.
         let is_point = |size| bytes.len() == size && bytes[0] == UNCOMPRESSED;
         let is_whole = match kind {
             Kind::Rsa => rsa_numbers(bytes).is_some(),
@@ -155,12 +156,12 @@ impl PublicKey {
         algorithm.is_some_and(|algorithm| ParsedPublicKey::new(algorithm, &self.bytes).is_ok())
     }
 
-    /// Whether the private key can sign with this scheme. Each curve has one hash for that.
+    /// Whether the matching private key can sign with this scheme. Each curve allows only one hash.
     pub fn fits(&self, scheme: Scheme) -> bool {
         self.kind.fits(scheme)
     }
 
-    /// Whether the private key has made this signature of the message.
+    /// Whether `signature` is a valid signature of `message` for this key.
     pub fn has_signed(&self, scheme: Scheme, message: &[u8], signature: &[u8]) -> bool {
         let bits = self.rsa_bits();
         let is_usual = bits.is_none_or(|bits| USUAL_RSA_BITS.contains(&bits));
@@ -216,7 +217,7 @@ fn info_in(der: &[u8]) -> &[u8] {
 /// The algorithm and the key's bytes in a SubjectPublicKeyInfo.
 fn parts(info: &[u8]) -> Option<(&[u8], &[u8])> {
     let [algorithm, bits] = &fields(info)?[..] else { return None };
-    // The first byte is the number of unused bits in the last one.
+    // A BIT STRING begins with the number of unused bits in its last byte, which must be 0.
     let bytes = bits.data.strip_prefix(&[0]).filter(|_| bits.tag() == Tag::BitString)?;
     Some((algorithm.data, bytes))
 }
@@ -274,7 +275,7 @@ fn rsa_numbers(key: &[u8]) -> Option<(&[u8], &[u8])> {
     RSA_BITS.contains(&bits_of(modulus)).then_some((modulus, exponent))
 }
 
-/// The size of a number without leading zero bytes.
+/// The bit length of a big-endian number that has no leading zero bytes.
 pub(crate) fn bits_of(number: &[u8]) -> usize {
     number.first().map_or(0, |first| number.len() * 8 - first.leading_zeros() as usize)
 }

@@ -65,7 +65,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// The name in etcd's log lines.
+    /// The name of this kind of connection in etcd's log lines.
     pub fn name(self) -> &'static str {
         match self {
             Side::Clients => "client",
@@ -137,7 +137,7 @@ impl TlsOptions {
 #[derive(Clone)]
 struct Servers {
     any: Arc<ServerConfig>,
-    /// For clients that can exchange keys with X25519 or P-256, alone or with ML-KEM.
+    /// The configuration for clients that can exchange keys with X25519 or P-256, alone or with ML-KEM.
     quick: Arc<ServerConfig>,
 }
 
@@ -150,8 +150,8 @@ struct Ready {
     client: Option<Arc<ClientConfig>>,
     /// The names in this member's own certificate.
     names: Option<Names>,
-    /// When a trusted certificate next expires or begins to be valid, in seconds since 1970. The
-    /// log then reports those that are not valid.
+    /// When a trusted certificate next expires or becomes valid, in seconds since 1970. At that
+    /// time, the log reports the trusted certificates that are not valid.
     trust_changes: i64,
 }
 
@@ -162,7 +162,7 @@ struct State {
     seen: Vec<Stamp>,
     /// The certificates and keys in use.
     material: Material,
-    /// Whether the trusted certificates are from a file that ends within a block.
+    /// Whether the trusted certificates come from a file that ends within a PEM block.
     is_trust_cut: bool,
     revoked: Revoked,
     ready: Ready,
@@ -273,8 +273,7 @@ pub struct Credentials {
     /// Whether certificates of other members are accepted unchecked: `--peer-auto-tls`.
     trusts_all: bool,
     state: Mutex<State>,
-    /// Limits the handshakes that compute at the same time, so that the driver's thread finds a
-    /// free core.
+    /// Limits how many handshakes use the CPU at once, so that a core stays free for the driver's thread.
     hands: Semaphore,
     tallies: Arc<Tallies>,
     /// Limits the log lines about rejected connections.
@@ -451,8 +450,8 @@ fn settled(stamps: Vec<Stamp>) -> Vec<Stamp> {
     if stamps.iter().any(Stamp::is_fresh) { Vec::new() } else { stamps }
 }
 
-/// Warns about damaged certificates, and about trusted ones that are not valid at this time. A
-/// client that is refused because of them cannot see that cause.
+/// Warns about damaged certificates, and about trusted ones that are expired or not yet valid. A
+/// client that is refused because of them is not told the cause.
 fn tell_of_trust(options: &TlsOptions, material: &Material) {
     let chains = options.own.iter().chain(&options.outgoing).map(|files| &files.certificate);
     for path in chains.chain(&options.trusted_ca) {

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 /// The content of a certificate that the checks need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
-    /// Empty if there is none.
+    /// The subject's common name. Empty if there is none.
     pub common_name: String,
     /// The host names among the subject's alternative names.
     pub hosts: Vec<String>,
@@ -24,7 +24,7 @@ pub struct Names {
     pub begins: i64,
     /// When it expires, in seconds since 1970.
     pub ends: i64,
-    /// Whether a server may use it. Only extended key usages can forbid this.
+    /// Whether a server may use the certificate. Only extended key usages can forbid this.
     pub is_for_servers: bool,
     /// Whether a client may use it.
     pub is_for_clients: bool,
@@ -43,7 +43,7 @@ impl Names {
     }
 }
 
-/// A serial number without leading zeros. DER puts a zero in front of some numbers for their sign.
+/// Strips a serial number's leading zeros. DER adds one to keep some numbers positive.
 pub fn without_zeros(serial: &[u8]) -> &[u8] {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     &serial[zeros..]

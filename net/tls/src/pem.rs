@@ -39,8 +39,8 @@ impl Blocks {
         })
     }
 
-    /// Like `of`, but also takes a block with other text before BEGIN on its line (unlike law 3).
-    /// This is for a file with one key.
+    /// Like `of`, but also accepts other text before BEGIN on the same line (unlike law 3). This is
+    /// for a file with one key.
     pub fn anywhere(file: &[u8]) -> Blocks {
         Blocks::read(file, |_| true)
     }
@@ -71,7 +71,7 @@ impl Blocks {
     }
 }
 
-/// The file without the zero bytes of UTF-16. PEM has only ASCII, so nothing of a block is lost.
+/// If the file is UTF-16, drops its zero bytes. PEM has only ASCII, so no block is changed.
 fn narrowed(file: &[u8]) -> Cow<'_, [u8]> {
     match file {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [0, 1..=0x7F, 0, ..] | [1..=0x7F, 0, _, 0, ..] => {

@@ -66,7 +66,7 @@ fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
 /// The names in all PTR records of an address. A pod has one for each service that selects it.
 #[cfg(feature = "dns")]
 fn names_in_dns(servers: ResolvConf, address: IpAddr) -> Option<Vec<String>> {
-    /// The longest wait for the further names of an address.
+    /// The time limit for the PTR lookup.
     const PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
 
     let ask = || {
@@ -77,13 +77,13 @@ fn names_in_dns(servers: ResolvConf, address: IpAddr) -> Option<Vec<String>> {
             Some(found.ok()?.ok()?.iter().map(|name| name.to_string()).collect())
         })
     };
-    // The caller may be a task of another runtime, within which this one cannot run.
+    // Uses a new thread, because the caller may be in a tokio runtime, and runtimes cannot nest.
     std::thread::scope(|scope| {
         std::thread::Builder::new().spawn_scoped(scope, ask).ok()?.join().ok()?
     })
 }
 
-/// Checks a certificate's names.
+/// Checks that a certificate's names cover `address`.
 ///
 /// # Errors
 /// etcd's message, if the certificate is not valid for the address.
@@ -109,8 +109,8 @@ pub fn check(names: &Names, address: IpAddr, resolver: &impl Resolver) -> Result
     Err(format!("tls: \"{address}\" does not match any of DNSNames [{}]{note}", hosts.join(" ")))
 }
 
-/// Whether `name` is the certificate's `host`. In this check, unlike elsewhere, `*` stands for any
-/// number of labels.
+/// Whether `name` matches the certificate's `host`. In this check, unlike elsewhere, `*` stands for
+/// any number of labels.
 fn is_below(name: &str, host: &str) -> bool {
     let name = name.trim_end_matches('.');
     match host.strip_prefix('*') {
@@ -123,7 +123,7 @@ fn is_below(name: &str, host: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// 10.0.0.1 is `m1.example.`; `m2.example` is 10.0.0.2.
+    /// A fake resolver: 10.0.0.1 has the name `m1.example.`, and `m2.example` has 10.0.0.2.
     struct Two;
 
     impl Resolver for Two {

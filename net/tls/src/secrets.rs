@@ -17,7 +17,7 @@ use std::path::Path;
 
 pub const HIDDEN: &str = "[hidden]";
 
-/// The text without private keys, JSON web tokens, and the user information of URLs.
+/// Returns the text with private keys, JSON web tokens and the user information of URLs hidden.
 pub fn hidden(text: &str) -> Cow<'_, str> {
     let mut text = Cow::Borrowed(text);
     for find in [pem_key, encoded, user_information] {
@@ -33,7 +33,7 @@ pub fn hidden(text: &str) -> Cow<'_, str> {
     text
 }
 
-/// The path of a file with a secret, for a message. Hides what may be the secret itself.
+/// Formats the path of a secret's file for a message. Hides it if it may be the secret itself.
 pub fn file(path: &Path) -> Cow<'_, str> {
     let text = path.to_string_lossy();
     let is_plain = |name: &str| {
@@ -124,7 +124,7 @@ fn encoded(text: &str) -> Option<Range<usize>> {
     });
     let start = start?.0;
     let mut end = start + run(&text[start..], is_part);
-    // Each full line may be followed by another one.
+    // A long line may continue on the next one, as in wrapped base64.
     let mut line = end - start;
     while line >= WORD_CHARS_MIN {
         let rest = text[end..].trim_start_matches("\\r").trim_start_matches("\\n").trim_start();
@@ -172,7 +172,7 @@ fn has_password(text: &str) -> bool {
     })
 }
 
-/// Whether a text begins with a host. A log position such as `10@4` has only digits there.
+/// Whether the text after an `@` begins with a host. A log position such as `10@4` does not.
 fn is_host(text: &str) -> bool {
     let rest = text.trim_start_matches(|it: char| it.is_ascii_digit());
     let is_address = rest.strip_prefix('.').is_some_and(|it| it.starts_with(char::is_numeric));
@@ -203,7 +203,7 @@ const BEGINNINGS: [&str; 10] = [
     "MC4CAQ",
 ];
 
-/// The least length of a word that counts as a secret. All known secrets, and a line of PEM, are longer.
+/// The shortest word that counts as a secret. All known secrets, and a line of PEM, are longer.
 const WORD_CHARS_MIN: usize = 40;
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a file that only its owner can read. It gets its name only when it is complete.
+/// Writes a file that only its owner can read, under a temporary name, and then renames it.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let unfinished = path.with_extension("tmp");
     write_file(&unfinished, text.as_bytes())?;

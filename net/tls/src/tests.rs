@@ -81,7 +81,7 @@ fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
     let (new, new_key) = authority.make("a", &["a"], 8);
     let credentials = folder.open(folder.options()).expect("the files are good");
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 0, false)));
-    // At first, only the new certificate is there; then half of its key, too.
+    // Rotates in steps: first only the new certificate is written, then half of its key.
     folder.write("a.crt", &new);
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 1, true)));
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 1, true)), "told once");
@@ -97,7 +97,7 @@ fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
     assert!(credentials.accepted(&[]).is_ok());
 }
 
-/// The changed files could not be read at first, and do not change again.
+/// Simulates a failed read of changed files, which then do not change again.
 #[test]
 fn files_are_read_again_after_a_transient_error() {
     let (folder, authority) = (Folder::new("passing"), Authority::new("ca"));
@@ -219,7 +219,7 @@ fn all_lists_of_revoked_certificates_in_a_file_count() {
     }
 }
 
-/// The trusted certificate may also sign others, as those of `openssl req -x509` may.
+/// The presented certificate is itself a trusted CA, like those from `openssl req -x509`.
 #[test]
 fn a_trusted_certificate_can_be_presented_only_for_its_key_usages() {
     let (folder, authority) = (Folder::new("purposes"), Authority::new("ca"));
@@ -356,7 +356,7 @@ fn a_member_connects_only_to_members_with_an_allowed_name() {
     }
 }
 
-/// X25519 needs one round trip less with most clients, and less time than P-384.
+/// Compared with P-384, X25519 is faster, and saves most clients a round trip.
 #[test]
 fn keys_are_exchanged_with_ml_kem_or_x25519_if_the_client_can() {
     let (folder, authority) = (Folder::new("groups"), Authority::new("ca"));

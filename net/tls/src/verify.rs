@@ -137,7 +137,7 @@ impl TrustedFile {
 
     fn current(&self) -> Arc<Trusted> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        // A pipe can be read only once.
+        // Reads the file again, unless it is something like a pipe, which can be read only once.
         if self.path.is_file() || !self.path.exists() {
             match TrustedFile::read(&self.path, &self.flag, last.1) {
                 Ok(read) => *last = read,
@@ -179,7 +179,7 @@ impl Trusted {
         Trusted { certificates, allowed: Allowed::All, revoked: Arc::default() }
     }
 
-    /// Checks a holder's certificate. Returns it, followed by the others that were sent.
+    /// Verifies the leaf certificate `holder`. Returns it parsed, followed by those in `sent`.
     fn verify(
         &self,
         holder: &CertificateDer<'_>,
@@ -294,7 +294,7 @@ pub fn certified(own: &Identity, provider: &CryptoProvider) -> Result<CertifiedK
     Ok(CertifiedKey::new(own.chain.clone(), key))
 }
 
-/// Reads a certificate and its key, and checks them unless they are `known`.
+/// Reads a certificate and its key, and checks that they are usable, unless they equal `known`.
 pub(crate) fn read_identity(
     files: &KeyFiles,
     flags: &[String; 2],
@@ -338,8 +338,8 @@ struct ClientCertificateCheck {
     hints: Vec<DistinguishedName>,
 }
 
-/// The most bytes of hints that fit into a handshake message. An empty list of hints allows any
-/// certificate.
+/// The most bytes of hints that fit into a handshake message. If there are more, none are sent,
+/// which lets the client offer any certificate.
 const HINT_BYTES_MAX: usize = 60_000;
 
 impl ClientCertificateCheck {

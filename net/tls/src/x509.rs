@@ -32,7 +32,6 @@ pub(crate) use certificate::Certificate;
 /// The most issuers that a search tries, as in Go (law 4).
 const CANDIDATES_MAX: usize = 100;
 
-/// The role in which the holder uses a certificate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Server,
@@ -41,7 +40,7 @@ pub(crate) enum Purpose {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Distrust {
-    /// No trusted or sent certificate has the name of an issuer.
+    /// No trusted or sent certificate has the subject of a required issuer.
     UnknownIssuer,
     /// The certificate itself is not valid at this time.
     OutOfDate,
@@ -68,7 +67,7 @@ struct Search<'a> {
     /// The holder's certificate comes first.
     chain: Vec<&'a Certificate>,
     candidates: usize,
-    /// Why the longest chain so far has failed, and its length.
+    /// The length of the longest failed chain so far, and why it failed.
     refusal: Option<(usize, String)>,
 }
 
@@ -120,7 +119,7 @@ impl<'a> Verifier<'a> {
         false
     }
 
-    /// Checks that the last certificate of the chain may sign the one before it, and has done so.
+    /// Checks that the chain's last certificate may sign certificates, and has signed the one before it.
     fn check_issuer(&self, chain: &[&Certificate], is_trusted: bool) -> Result<(), String> {
         let [below @ .., child, issuer] = chain else { return Ok(()) };
         // Only a trusted certificate of version 1 or 2 may sign without CA:TRUE.
@@ -140,7 +139,7 @@ impl<'a> Verifier<'a> {
         checked.map_err(|why| format!("{why} (authority {:?})", issuer.names.common_name))
     }
 
-    /// Checks what the authorities of a whole chain allow (law 3).
+    /// Checks a complete chain against the constraints of its authorities (law 3).
     fn check_limits(&self, chain: &[&Certificate]) -> Result<(), String> {
         let (usage, is_for): (_, fn(&Certificate) -> bool) = match self.purpose {
             Purpose::Server => ("serverAuth", |one| one.names.is_for_servers),
@@ -165,8 +164,8 @@ impl<'a> Verifier<'a> {
     }
 }
 
-/// The certificates with the name of the child's issuer, each once. Those with the key identifier
-/// that the child names come first, and those with another one last.
+/// The certificates whose subject is the child's issuer, without duplicates. Those with the child's
+/// authority key id come first, and those with a different key id last.
 fn issuers<'a>(
     child: &Certificate,
     all: &'a [Certificate],

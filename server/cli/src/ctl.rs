@@ -181,8 +181,8 @@ pub fn complain(text: &str) {
     let _ = std::io::stderr().write_all(text.as_bytes()).inspect_err(end_with_reader);
 }
 
-/// Ends the program if the reader of its output has closed it, as `head` does. It ends by SIGPIPE,
-/// like other programs. Rust switches that signal off when a program starts.
+/// Ends the program by SIGPIPE, like other programs, if the reader of its output has closed the
+/// pipe, as `head` does. This must be explicit, because Rust ignores that signal by default.
 fn end_with_reader(cause: &std::io::Error) {
     if cause.kind() == std::io::ErrorKind::BrokenPipe {
         drop(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE));

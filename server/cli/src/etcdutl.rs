@@ -52,7 +52,7 @@ pub fn requested(program: &OsStr, args: &[OsString]) -> Option<Vec<OsString>> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     code: i32,
-    /// Empty if the command has printed a report that gives the reason.
+    /// The error message. Empty if the command has already printed a report with the reason.
     sentence: String,
 }
 
@@ -97,7 +97,7 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
         Err(error) => return command::refusal(&error).map(String::into_bytes),
     };
     let form = || Form::named(&line.write_out);
-    // `check` and `salvage` document the exit code 1 for this failure, and not etcdutl's 4.
+    // For a bad `--write-out`, `check` and `salvage` document the exit code 1, not etcdutl's 4.
     let own_form = || form().map_err(|failure| Failure::from(failure.sentence));
     let text = match line.command {
         None => return Ok(command::help().into_bytes()),

@@ -19,12 +19,12 @@ use holdfast_settings::go_notation;
 
 use crate::ctl::flags::{Flag, FlagError, Flags, Kind, first_word};
 
-/// The flags of etcdutl in which a leading zero means octal. Holdfast's own flags were released with decimal
-/// numbers, so `--to-revision 010` still means 10.
+/// The flags of etcdutl in which a leading zero means octal. Holdfast's own flags stay decimal for
+/// compatibility, so `--to-revision 010` means 10.
 const OCTAL: [&str; 2] = ["rev", "bump-revision"];
 
-/// The arguments for clap, without the program's name. A line with an unknown command is returned
-/// unchanged.
+/// Rewrites a Go-style command line, without the program's name, for clap. A line with an unknown
+/// command is returned unchanged.
 ///
 /// # Errors
 /// A flag is unknown, or its value is malformed.
@@ -60,7 +60,7 @@ pub fn for_clap(root: &'static Command, args: &[OsString]) -> Result<Vec<OsStrin
     Ok(line)
 }
 
-/// The command that has this name, or the only one whose name begins so.
+/// The subcommand with this name, or the only one whose name begins with `word`.
 fn subcommand(group: &'static Command, word: &[u8]) -> Option<&'static Command> {
     let word = std::str::from_utf8(word).ok().filter(|word| !"help".starts_with(word))?;
     let mut begun = group.get_subcommands().filter(|it| it.get_name().starts_with(word));
@@ -91,7 +91,7 @@ fn has_type<T: 'static>(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
-/// A flag as clap takes it. `None` if it was not given, or has no effect.
+/// Spells a flag in clap's syntax. `None` if it was not given, or has no effect.
 fn spelled(arg: &Arg, flags: &Flags) -> Option<OsString> {
     let name = arg.get_long().filter(|name| flags.changed(name))?;
     let text = flags.text(name);

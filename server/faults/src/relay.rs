@@ -35,10 +35,10 @@ pub struct Relay {
     broken_stream: Notify,
 }
 
-/// What the owner of a relay knows of a connection.
+/// Optional facts about a connection, from the relay's owner.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Path {
-    /// The index of the member.
+    /// The index of the member that the connection leads to.
     pub member: Option<usize>,
     /// The time after which a client with TCP keep-alives notices a half-open connection.
     pub probes_after: Option<Duration>,
@@ -54,7 +54,7 @@ struct State {
     /// The number of dead connections whose clients still consider them open.
     half_open: usize,
     holds: Vec<Hold>,
-    /// The number of answers to writes that pass before one is lost.
+    /// How many more answers to writes are forwarded before one is lost.
     loses_answer_after: Option<u64>,
     /// For each planned break, the number of stream messages that pass before it.
     breaks_streams_after: VecDeque<usize>,
@@ -72,18 +72,18 @@ struct Connection {
 /// What a fault keeps back while it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
-    /// All bytes, which arrive afterwards.
+    /// All bytes. They are delivered when the fault ends.
     Pause,
-    /// The bytes of the members, which arrive afterwards.
+    /// The bytes from the members. They are delivered when the fault ends.
     Answers,
-    /// All bytes to and from this member, which arrive afterwards.
+    /// All bytes to and from this member. They are delivered when the fault ends.
     Member(usize),
-    /// All bytes of each connection whose bit (number modulo 64) is set. These connections break
-    /// afterwards.
+    /// All bytes of the connections that this mask selects (bit = connection number modulo 64).
+    /// These connections break when the fault ends.
     Cut(u64),
     /// The answers of watches. Their connections break afterwards.
     Events,
-    /// The signal to clients that the connections up to this number are dead.
+    /// The closing of the dead connections up to this number, so that their clients do not notice.
     End(u64),
 }
 
@@ -185,7 +185,7 @@ impl Relay {
         self.requested.notified().await;
     }
 
-    /// The longest time to live up to `limit` that a client was granted, or zero.
+    /// The longest lease TTL of at most `limit` that a client was granted. Zero if there is none.
     pub fn longest_ttl(&self, limit: Duration) -> Duration {
         self.lock().ttls.range(..=limit).next_back().copied().unwrap_or_default()
     }

@@ -25,7 +25,7 @@ pub enum Kind {
     RestartAll,
     /// One member shuts down gracefully, as in a rolling upgrade. Its streams end.
     RestartMember,
-    /// One member is paused. Then it carries out calls that their clients have given up.
+    /// One member is paused. Afterwards it executes calls that their clients have given up on.
     FreezeMember,
     /// One member reaches no peer. It answers serializable reads from its old state.
     IsolateMember,
@@ -56,7 +56,7 @@ impl Kind {
         Kind::Crash,
     ];
 
-    /// The name of the method that orders this fault.
+    /// The name of the method that injects this fault.
     pub fn name(self) -> &'static str {
         match self {
             Kind::LoseAnswer => "lose_answer",
@@ -75,7 +75,7 @@ impl Kind {
         }
     }
 
-    /// Whether the fault waits for a message, and then takes no time.
+    /// Whether the fault has no duration: it waits for a certain message, and then strikes once.
     pub fn is_trap(self) -> bool {
         matches!(self, Kind::LoseAnswer | Kind::BreakStream)
     }
@@ -90,7 +90,7 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub struct Planned {
     pub kind: Kind,
-    /// For the choices that depend on the cluster: the time and the victim.
+    /// Randomness for the choices that depend on the cluster: when to strike, and whom.
     pub rng: Rng,
     lasts: Duration,
     outlasts_leases: bool,

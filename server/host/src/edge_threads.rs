@@ -41,8 +41,7 @@ use holdfast_pages::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{info, warn};
 
-/// Maximum number of threads that are started without the flag. One driver cannot keep more of them
-/// busy.
+/// The most edge threads if the flag does not set their number. One driver cannot keep more busy.
 const CHOSEN_MAX: usize = 8;
 
 const ORDERS_MAX: usize = 1024;
@@ -50,10 +49,10 @@ const ORDERS_MAX: usize = 1024;
 /// How long the collection of metrics waits for a thread.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The number of threads for this many cores, if the flag is not set. On two cores there are none,
-/// because a handover to another thread costs more there than it gains. Otherwise half of the cores
-/// get a thread, and at least two. The other cores are for the driver, the kernel's part of each
-/// request, checkpoints and hashes.
+/// The default number of edge threads for this many cores. With two cores there are none, because a
+/// handover to another thread costs more than it gains. Otherwise half of the cores get a thread,
+/// and there are at least two threads. The other cores are for the driver, the kernel's part of
+/// each request, checkpoints and hashes.
 pub fn chosen(cores: usize) -> usize {
     if cores <= 2 { 0 } else { (cores / 2).clamp(2, CHOSEN_MAX) }
 }
@@ -108,7 +107,7 @@ impl EdgeThreads {
         Ok(all)
     }
 
-    /// Takes the further edges of a member. Each starts with its first connection.
+    /// Takes a member's additional edges. Each edge's thread starts with its first connection.
     pub(crate) fn on_demand(member: &Member<TokioRuntime>) -> EdgeThreads {
         let seeds = member.take_further();
         let mut all = EdgeThreads::new(seeds.len(), member.runtime);
@@ -180,7 +179,8 @@ impl EdgeThreads {
             };
             on_tokio::block_on(&tokio, Box::pin(work));
         })?;
-        // The event loop is made after the thread, because tokio panics if a task drops one.
+        // The event loop is created only after the thread has started. Otherwise a failed start
+        // would drop it within this task, which makes tokio panic.
         let tokio = crate::event_loop::new()?;
         assert!(start.send((tokio, seed())).is_ok(), "the thread waits for its edge");
         Ok(Running { orders, handle })
@@ -198,8 +198,7 @@ impl EdgeThreads {
         self.threads.iter().map(|thread| thread.mailboxes.tallies())
     }
 
-    /// Adds the counters of the threads, for metrics. A thread that does not answer in time is left
-    /// out.
+    /// Adds the threads' counters to `counts`. A thread that does not answer in time is left out.
     pub async fn add_counts(&self, mut counts: ServiceCounts) -> ServiceCounts {
         for own in self.ask(Order::Count).await {
             counts.edge = counts.edge.with(own.edge);
@@ -298,7 +297,7 @@ async fn obey(
                     drop(counted);
                 });
             }
-            // Sending fails if the scraper has gone.
+            // Sending fails if the metrics request has been given up.
             Order::Count(asker) => drop(asker.send(edge.counts())),
             Order::Delays(asker) => drop(asker.send(edge.services().borrow().delays())),
             Order::Load(asker) => drop(asker.send(edge.services().borrow_mut().take_load())),

@@ -6,10 +6,11 @@ use holdfast_core::store::{Fault, FaultKind};
 use holdfast_settings::config::{Config, Discovery};
 use holdfast_settings::log_options::Level;
 
-/// Only a member that owns its process serves profiles.
+/// Fails if a setting needs a feature that this build lacks. The profiler is needed only by a
+/// member that owns its process.
 pub fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
     let asks_dns = matches!(config.discovery, Some(Discovery::Records { .. }));
-    // The level `debug` switches profiles on, too, but is useful without them.
+    // The log level `debug` also enables profiles, but is useful without them, so it is not refused.
     let profiles = config.http.profiles && owns_process && config.log.level != Level::Debug;
     let needs = [
         ("--archive-url", config.archive.is_some(), "archive", cfg!(feature = "archive")),

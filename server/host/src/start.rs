@@ -77,7 +77,7 @@ pub use old_paths::{serve, takeover};
 pub struct Hosting {
     /// Whether the process exists only for this member. The member then waits for a directory that
     /// is in use, keeps the whole process within its memory budget, and may serve profiles, which
-    /// need a signal. A stop does not wait for the thread `start`, which ends with the process.
+    /// need a signal. A stop does not join the thread named `start`, which ends with the process.
     pub owns_process: bool,
     /// The sizes of the log's files.
     pub wal: WalOptions,
@@ -147,7 +147,7 @@ pub async fn run_on(
     }
 }
 
-/// Whether a member whose start has ended with this fault asks the cluster for a new id.
+/// Whether a member whose start failed with `fault` asks the cluster for a new id.
 fn may_return(config: &Config, fault: &Fault, control: &Control) -> bool {
     let is_lost = has_lost_identity(fault) || node::is_rebirth(fault) || node::is_removal(fault);
     is_lost && config.limits.auto_replace && !config.force_new_cluster && !control.was_ready()
@@ -264,7 +264,7 @@ impl<M: Machine> Opened<M> {
         config: &Config,
         loss: Option<Fault>,
     ) -> Result<Opened<M>, Failure> {
-        // A limit that is too low is refused before anything is written.
+        // Refuses too low a limit of open files before anything is written.
         Shares::current().clients(config)?;
         let directory = machine.open_directory(config)?;
         let is_new = loss.is_some() || !Engine::exists(directory.disk())?;
@@ -317,7 +317,8 @@ async fn run_member<M: Machine>(
     opened: Opened<M>,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
-    // The directory stays locked until it is marked below, so that the next process finds the mark.
+    // The code below may mark the directory as unusable. It stays locked until then, so that the
+    // next process finds the mark.
     let Opened { directory, is_new, tls, identity } = opened;
     let member = member_config(config, directory.disk(), identity, tls)?;
     control.set_id(member.boot.member);
@@ -335,8 +336,8 @@ async fn run_member<M: Machine>(
             warn!(%error, "it could not be noted that the new data may not be used");
         }
     }
-    // If the directory was swapped, the fault is about the old files. The member must not give up
-    // the new ones.
+    // If the directory was swapped, the fault concerns the old files. It must not make the member
+    // discard the new ones.
     match (ended.is_err() && !control.was_ready()).then(|| directory.disk().misplacement()) {
         Some(Some(seen)) => Err(changed(config, seen).into()),
         _ => ended,
@@ -469,8 +470,8 @@ fn addresses(urls: &[MemberUrl]) -> Vec<String> {
     urls.iter().map(|url| place_of(url.as_str())).collect()
 }
 
-/// Finds the member's identity: in its data, or without data from the flags. As in etcd, the
-/// initial flags are ignored once there is data.
+/// Reads the member's identity from its data. Without data, the flags and the peers decide. As in
+/// etcd, the initial flags are ignored once there is data.
 async fn member_identity(
     config: &Config,
     disk: &dyn Disk,

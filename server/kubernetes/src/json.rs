@@ -8,7 +8,7 @@ pub(crate) fn parse(text: &[u8], budget: &mut Budget) -> Option<Value> {
     budget.spend(cost(text)).then(|| serde_json::from_slice(text).ok())?
 }
 
-/// serde_json cannot limit the size of a tree, so the punctuation is counted beforehand.
+/// Estimates the tree's cost from the punctuation, because serde_json cannot limit its size.
 fn cost(text: &[u8]) -> usize {
     let (mut cost, mut in_string) = (0, false);
     let mut bytes = text.iter();

@@ -2,7 +2,7 @@
 //!
 //! A bound on the input is not enough: two bytes of it can become a map of 600 bytes.
 
-/// Well above the default limit of a request, which is 1.5 MiB.
+/// The size limit of a value. It is well above the default request limit of 1.5 MiB.
 pub(crate) const INPUT_BYTES_MAX: usize = 4 << 20;
 pub(crate) const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// The depth to which unknown fields are read as messages. Known messages need no such bound,
@@ -18,7 +18,7 @@ pub(crate) enum Flaw {
     TooLarge,
 }
 
-/// The work that is left for one value, and the first flaw that was found in it.
+/// The remaining work allowance for one value, and the first flaw found in the value.
 pub(crate) struct Budget {
     left: usize,
     flaw: Option<Flaw>,

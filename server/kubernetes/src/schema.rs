@@ -27,7 +27,8 @@ pub(crate) enum Shape {
     Map,
 }
 
-/// How JSON differs from protobuf. A field without a rule is shown exactly if it is stored.
+/// How a field's JSON form differs from protobuf. Without a rule, a field is shown if and only if
+/// it is stored.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Rule {
     /// The field is left out if it is zero, false or empty.

@@ -30,7 +30,7 @@ fn may_be_secret(api_version: &str, kind: &str) -> bool {
     kind == "Secret" || (api_version == "v1" && schema::message(&format!("v1.{kind}")).is_none())
 }
 
-/// Whether bytes that are no readable object look like the remains of a Secret.
+/// Whether a value that cannot be decoded looks like the remains of a Secret.
 pub(crate) fn is_suspect(value: &[u8]) -> bool {
     const KIND: &[u8] = b"\x12\x06Secret";
     if value.windows(KIND.len()).take(16).any(|window| window == KIND) {
@@ -45,7 +45,7 @@ pub(crate) fn is_suspect(value: &[u8]) -> bool {
     let is_invalid = || serde_json::from_str::<IgnoredAny>(&text).is_err();
     let (is_secret, is_core) = (has("\"kind\"", "\"Secret\""), has("\"apiVersion\"", "\"v1\""));
     if has("\"data\"", "") || has("\"stringData\"", "") {
-        // With sorted keys, the data come before the kind, so the kind may be cut off.
+        // With sorted keys, `data` precedes `kind`, so a truncated value may lack `kind`.
         is_secret || (is_core && (has("\"metadata\"", "{") || is_invalid()))
     } else {
         is_secret && is_core
@@ -61,7 +61,7 @@ fn hide_secret(secret: &mut Map<String, Value>) -> bool {
     })
 }
 
-/// Hides the annotations, and all fields that the message of this name does not have.
+/// Hides the annotations, and all fields that the schema does not list for `message`.
 fn hide_unknown(value: &mut Value, message: &str) -> bool {
     let Some(known) = schema::message(message) else { return hide_misplaced(value) };
     match value {
@@ -77,8 +77,8 @@ fn hide_unknown(value: &mut Value, message: &str) -> bool {
     }
 }
 
-/// Hides text that is no name or label. A damaged field number can turn an annotation into a
-/// finalizer, and leave a valid message.
+/// Hides text that cannot be a name or label. A damaged field number can turn an annotation into a
+/// finalizer, and the message stays valid.
 fn hide_misplaced(value: &mut Value) -> bool {
     match value {
         Value::String(text) if text.contains(|c: char| c.is_control() || c == '"') => {

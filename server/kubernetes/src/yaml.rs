@@ -30,7 +30,7 @@ pub(crate) fn document(object: &Map<String, Value>, mut flaw: Option<Flaw>) -> S
     }
 }
 
-/// A text that refuses to grow beyond the limit.
+/// A string that refuses to grow beyond the output limit.
 struct Output(String);
 
 impl Write for Output {

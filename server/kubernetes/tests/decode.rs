@@ -113,7 +113,7 @@ fn secrets_are_hidden_in_every_form() {
 #[test]
 fn no_truncation_and_no_flipped_bit_reveals_a_secret() {
     let json = br#"{"apiVersion":"v1","data":{"a":"aHVudGVy"},"kind":"Secret","metadata":{}}"#;
-    // A value that is cut before `start` has no secret left.
+    // The first `start` bytes contain nothing secret, so shorter prefixes are not tested.
     for (secret, start) in [(SECRET, 4), (json, 26)] {
         for end in start..secret.len() {
             assert!(hidden(&secret[..end]).has_hidden_values);

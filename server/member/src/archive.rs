@@ -49,14 +49,14 @@ pub struct Archive {
     archiver: Archiver,
     store: Box<dyn ArchiveStore>,
     done: Vec<Done>,
-    /// The timeline that the last message has named.
+    /// The timeline that was last logged.
     timeline: Timeline,
     /// The most bytes of log files that are kept for the archive.
     waiting_bytes: u64,
 }
 
 impl Archive {
-    /// Creates the connection for a member with the state `before`.
+    /// Connects a member to its archive. `before` is the state that the member starts with.
     pub fn new(config: ArchiveConfig, cluster: ClusterId, before: &Mark) -> Archive {
         let archiver = Archiver::new(cluster, before, config.retention, config.pace);
         let (store, waiting_bytes) = (config.depot, config.pace.waiting_bytes);

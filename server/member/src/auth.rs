@@ -86,7 +86,7 @@ pub enum TokenOptions {
         ttl: Duration,
     },
     Jwt(jwt::Signer),
-    /// None: nobody can authenticate.
+    /// No tokens are issued, so nobody can authenticate.
     Nothing,
 }
 

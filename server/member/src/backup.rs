@@ -48,7 +48,7 @@ const THREADS_MAX: usize = 4;
 /// Maximum number of pieces that are made ahead of the client.
 const PIECES_MAX: usize = 32;
 
-/// Records and bytes between two checks whether the client is still there.
+/// The records and bytes to process between two checks for a disconnected client.
 const STEP: (usize, usize) = (4096, 1 << 20);
 
 type Message = (Bytes, bool);
@@ -79,9 +79,9 @@ struct Shared {
 }
 
 impl Backup {
-    /// A snapshot of this state, which is held until it is sent. With `wake`, a thread makes it and
-    /// wakes the edge for each piece.
-    /// It waits at most `patience` for the repair of each damaged place.
+    /// Begins a snapshot file, and holds the state until the file is sent. With `wake`, a thread
+    /// makes the file and wakes the edge for each piece. `patience` is the longest wait for the
+    /// repair of each damaged place.
     ///
     /// # Errors
     /// The state does not fit into the format.
@@ -103,7 +103,7 @@ impl Backup {
         }
     }
 
-    /// When [`Backup::next`] has work, unless a thread wakes the edge before.
+    /// When [`Backup::next`] next has work, unless a thread wakes the edge earlier.
     pub(crate) fn deadline(&self) -> Instant {
         match self {
             Backup::OnEdge(making) => making.deadline(),

@@ -27,7 +27,7 @@ use crate::telemetry::spans::Sink;
 #[doc(hidden)]
 pub const STREAM_BYTES_MAX: usize = 4 << 20;
 
-/// A smaller pool would not keep the window of writes in flight filled.
+/// The smallest pool. A smaller one could not keep the window of in-flight writes full.
 const POOL_BYTES_MIN: usize = 4 << 20;
 
 #[derive(Clone)]
@@ -36,8 +36,8 @@ pub struct MemberConfig {
     pub name: String,
     /// `--data-dir`, for messages.
     pub data_dir: String,
-    /// Members that peers have reported before this member's first start. Its own state may not
-    /// list them yet.
+    /// Members that peers reported before this member's first start. This member's own state may
+    /// not list them yet.
     pub reported_members: Vec<core::Member>,
     /// `--initial-advertise-peer-urls`
     pub peer_urls: Vec<String>,
@@ -71,7 +71,7 @@ pub struct MemberConfig {
     /// Number of edges beside the one on the driver's thread. Less than
     /// [`EDGES_MAX`](holdfast_core::id::EDGES_MAX).
     pub further_edges: usize,
-    /// The memory of each pool for requests and for unsent messages, for all edges together.
+    /// The size of each memory pool (for requests, and for unsent messages), summed over all edges.
     #[doc(hidden)]
     pub pool_bytes: usize,
     /// The ceiling for the memory of all clients' connections.
@@ -95,8 +95,8 @@ pub(crate) fn edge_config(
         hub: HubOptions {
             progress_interval: config.progress_interval,
             fragment_bytes: limits.message_bytes_max(),
-            // The watch log shrinks with the log cache on a small budget. It may keep as much again
-            // for previous pairs.
+            // The watch log is half the log cache, so it also shrinks on a small budget. It may use
+            // the same amount again for previous key-value pairs.
             log_bytes: limits.log_cache_bytes / 2,
             ageing_period: limits.ageing_period,
             seed: config.boot.seed ^ number as u64,
@@ -128,8 +128,8 @@ pub(crate) fn write_memory(config: &MemberConfig) -> WriteMemory {
     WriteMemory::new(pool * edges, granted.saturating_mul(2 * edges))
 }
 
-/// An edge's part of a pool. If there are further edges, the first edge is not counted, because
-/// they get its connections.
+/// One edge's share of a pool. If there are further edges, the first edge is not counted, because
+/// it passes its connections to them.
 fn pool_bytes(config: &MemberConfig) -> usize {
     let all = config.pool_bytes.min(config.boot.limits.queued_bytes_max / 2);
     (all / config.further_edges.max(1)).max(POOL_BYTES_MIN)

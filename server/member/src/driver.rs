@@ -68,8 +68,8 @@ use shipment_pauses::ShipmentPauses;
 /// The token of the operation that loads values for a command. Reads of the log count up from 1.
 const LOAD: Token = Token { owner: Owner::Fetch, number: u64::MAX };
 
-/// The period in which snapshot transfers repeat lost pieces, a full disk is tried again, and the
-/// end of the log is noted.
+/// The interval for resending lost snapshot pieces, retrying a full disk, and recording the end of
+/// the log.
 const RETRY: Duration = Duration::from_millis(500);
 
 const CHECKPOINT_WARNING_PAUSE: Duration = Duration::from_secs(30);
@@ -87,7 +87,7 @@ pub struct Driver {
     core_output: Output,
     ops: Vec<(Token, DiskOp)>,
     transfers: Vec<(MemberId, Transfer)>,
-    /// Inputs for the beginning of the next turn: results of effects that ended at once.
+    /// Inputs for the start of the next turn: the results of effects that completed at once.
     known: VecDeque<Input>,
     fetches: Fetches,
     archiving: Archiving,
@@ -235,7 +235,8 @@ impl Driver {
     /// The latest time for the next turn, even if no event arrives.
     pub fn deadline(&self) -> Instant {
         match self.known.is_empty() && self.ops.is_empty() && !self.engine.must_mend() {
-            // The periodic work shares the turn of the next tick, unless ticks are rare.
+            // Periodic work may run a little late to share a turn with the next tick, unless ticks
+            // are rare.
             true => self.node.deadline().min(self.next_retry + RETRY / 4),
             false => Instant(0),
         }
@@ -292,7 +293,7 @@ impl Driver {
             }
             DriverInput::Routed { peer, route } => self.step(now, Input::Routed { peer, route }),
             DriverInput::Ended { peer } => self.step(now, Input::Ended { peer }),
-            // The sender of a snapshot may have lost its leadership, so its chunks delay no election.
+            // A snapshot's sender may no longer lead, so its chunks must not reset the election timer.
             DriverInput::Arriving { peer } if self.engine.is_receiving() => {
                 self.engine.arriving(peer, &mut self.transfers);
             }
@@ -373,8 +374,8 @@ impl Driver {
                 }
                 EngineEvent::CheckpointFailed { cause, is_disk_failing } => {
                     self.warn_of_checkpoint(now, &cause);
-                    // If the core heard of this failure, it would assume a full disk and refuse
-                    // writes. So the checkpoint is retried until it succeeds or the member stops.
+                    // A failing disk is not reported to the core, which would assume a full disk and
+                    // refuse writes. The checkpoint is retried until it succeeds or the member stops.
                     self.postponed = is_disk_failing;
                     if !self.postponed {
                         self.step(now, Input::CheckpointFailed);
@@ -522,8 +523,8 @@ impl Driver {
                     let warning = format!("cannot check or remove data/old-copy: {error}");
                     self.output.warnings.push(warning);
                 }
-                // A start with a damaged log learns from the checkpoint whether there are peers, so
-                // that must be current.
+                // A start with a damaged log reads from the checkpoint whether there are peers. So
+                // a change to or from a single member needs a new checkpoint.
                 let (saved, _) = self.engine.checkpoint();
                 let was_alone = saved.voters == [self.member] && saved.learners.is_empty();
                 if was_alone != membership.members.keys().eq([&self.member]) {

@@ -43,8 +43,8 @@ fn is_command(input: &DriverInput) -> bool {
     matches!(input, DriverInput::Request(Request { ask: Ask::Propose(_), .. }))
 }
 
-/// The receivers of a turn's results. They are real in the server, and simulated in the simulator.
-/// [`end_turn`] calls these methods in the order in which they stand here.
+/// The receivers of a turn's results: real in the server, simulated in the simulator. [`end_turn`]
+/// calls these methods in the order of their declaration.
 #[doc(hidden)]
 pub trait Surroundings {
     /// Carries out the orders for the disk and the peers. Returns the time afterwards.
@@ -234,7 +234,7 @@ impl<R: Runtime> DriverLoop<R> {
 struct LoopTurn<'a, R: Runtime> {
     parts: &'a DriverLoop<R>,
     writes: &'a mut LogWrites,
-    /// `ended` is set when the orders have been carried out.
+    /// `times.ended` is set once the orders have been carried out.
     times: TurnTimes,
 }
 

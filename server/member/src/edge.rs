@@ -101,7 +101,7 @@ use watches::Watches;
 
 #[derive(Clone, Debug)]
 pub struct CallQuery {
-    /// The call, named in the answer.
+    /// The id of the call. The answer carries the same id.
     pub call: StreamId,
     pub query: Query,
     /// The caller's credential, not verified yet.
@@ -268,8 +268,8 @@ impl Edge {
         self.inspection.compute_hashes(now, &self.state, &mut self.calls.requests);
     }
 
-    /// The next time at which the edge has work, even if the driver has none. It is now if reads or
-    /// watches wait for their next piece, or if events wait for the driver.
+    /// The next time at which the edge has work, even if the driver has none. The work is due at
+    /// once if reads or watches wait for their next piece, or if events wait for the driver.
     pub fn deadline(&self) -> Instant {
         let calls = self.calls.deadline().min(self.access.vault.deadline());
         let own = self.compactor.deadline().min(self.inspection.deadline());
@@ -299,8 +299,8 @@ impl Edge {
     pub(crate) fn open_watch(&mut self, now: Instant, stream: WatchStreamId) {
         self.watches.hub.open(stream, now);
         if (self.calls.reads.takes_pieces)(StreamId(stream.0)) {
-            // The threshold is lower for watches: many streams get the same revision at once, and
-            // their responses do not count against the memory for answers.
+            // Watch responses are split at a quarter of the usual size: many streams get the same
+            // revision at once, and their responses do not count against the memory for answers.
             self.watches.hub.send_in_pieces(stream, self.config.limits.whole_answer_bytes_max / 4);
         }
     }
@@ -337,7 +337,7 @@ impl Edge {
         Ok(())
     }
 
-    /// About the memory of a stream's watchers, and of its unsent answers.
+    /// The approximate memory of a stream's watchers and unsent answers.
     pub(crate) fn watch_bytes(&self, stream: WatchStreamId) -> usize {
         self.watches.hub.held_bytes(stream)
     }
@@ -357,8 +357,8 @@ impl Edge {
         self.watches.next_ready(self.state.snapshot(), self.calls.stream_budget())
     }
 
-    /// Appends the next responses of a watch stream to `out`, within this turn's budget.
-    /// They have about `bytes` at most, or one revision.
+    /// Appends a watch stream's next responses to `out`, within this turn's budget. They total at
+    /// most about `bytes`, unless a single revision is larger.
     ///
     /// # Errors
     /// This member cannot read its own state, and no repair can help.
@@ -368,7 +368,8 @@ impl Edge {
         bytes: usize,
         out: &mut Vec<WatchResponse>,
     ) -> Result<(), Fault> {
-        // A batch of past events gets a quarter of the budget, and its bytes count twice.
+        // The budget is four times `bytes`: a batch of past events gets a quarter of it, and its
+        // bytes count twice.
         let share = Budget::new(usize::MAX, bytes.saturating_mul(4));
         let (watches, state) = (&mut self.watches, &self.state);
         let poll = |budget: &mut Budget| watches.poll(stream, state, budget, out);
@@ -483,8 +484,8 @@ impl Edge {
         repair_patience(&self.config)
     }
 
-    /// The name of the caller. Empty if it has none, or while authentication is off. This extends
-    /// the life of a token that is valid at the edge's latest known time.
+    /// The caller's name. Empty if there is none, or while authentication is off. Also extends the
+    /// life of the caller's token, if that is valid at the edge's latest known time.
     pub fn user(&mut self, by: &Credential) -> Bytes {
         self.access.identify(by).map_or_else(|_| Bytes::new(), |identity| identity.user)
     }
@@ -494,7 +495,7 @@ impl Edge {
         self.access.name_of(by)
     }
 
-    /// Checks a permission by the state last published, as a read does.
+    /// Checks a permission against the last published state, as a read does.
     ///
     /// # Errors
     /// The token is invalid, or the permission is missing.
@@ -503,7 +504,7 @@ impl Edge {
         self.access.permit(self.state.snapshot(), by, act)
     }
 
-    /// The times of a call's last request to the driver, once the driver has replied.
+    /// The timings of a call's last request to the driver, once the driver has replied.
     pub(crate) fn consensus_times(&self, call: StreamId) -> Option<ConsensusTimes> {
         self.calls.requests.times_of(call)
     }
@@ -539,8 +540,8 @@ impl Edge {
         self.calls.take_overloaded(call)
     }
 
-    /// The most bytes that the messages of open transactions and ranges should have together. Waiting
-    /// writes alone stay below this.
+    /// The limit on the total message size of open transactions and ranges; for a write it is
+    /// doubled. Writes that wait for admission cannot reach it on their own.
     pub(crate) fn request_bytes_max(&self) -> u64 {
         4 * self.config.writes.small_bytes_max()
     }
@@ -554,7 +555,8 @@ impl Edge {
     }
 }
 
-/// Half the time of a request, so that a client with the usual deadline still gets the error.
+/// How long to wait for a repair: half the request timeout, so that a client with the usual
+/// deadline still gets the error.
 fn repair_patience(config: &EdgeConfig) -> Duration {
     config.limits.request_timeout / 2
 }

@@ -50,8 +50,7 @@ use crate::telemetry::spans::{Spans, Traced};
 /// The pause before requests that did not fit into the mailbox are offered again.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// What the driver's thread and that of a further edge share: a mailbox for each direction, and
-/// counters.
+/// The state shared by the driver's thread and a further edge: a mailbox each way, and counters.
 pub struct EdgeMailboxes {
     results: SharedMailbox,
     requests: Mutex<Vec<DriverInput>>,
@@ -141,7 +140,7 @@ impl MailboxAccess for Arc<EdgeMailboxes> {
     }
 }
 
-/// Counts a connection for its edge until it is dropped.
+/// A guard that counts one connection for its edge until the guard is dropped.
 pub struct Counted(Arc<EdgeMailboxes>);
 
 impl Counted {
@@ -164,7 +163,7 @@ pub struct EdgeSeed {
     pub mailboxes: Arc<EdgeMailboxes>,
     settings: EdgeSettings,
     snapshot: Snapshot,
-    /// What an edge has learned from earlier turns. `None` if `snapshot` is from before the
+    /// What the first edge has learned from earlier turns. `None` if `snapshot` predates the
     /// member's first turn.
     past: Option<EdgePast>,
 }

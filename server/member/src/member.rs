@@ -44,18 +44,18 @@ use crate::services::{EdgeServices, Reports};
 use crate::telemetry::observer::Observer;
 use crate::telemetry::spans::{Spans, Traced};
 
-/// The pause between two attempts to publish the member's attributes. A leader that fails can lose
-/// an attempt, which would otherwise be noticed only after a whole request timeout.
+/// The pause between two attempts to publish the member's attributes. An attempt can be lost with a
+/// failing leader. Without retries, that would show only after a whole request timeout.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// How long a ready member waits for the cluster's version and for the commit of its birth (random
-/// id of the data directory), and how often it checks. A new cluster decides its version right
+/// id of the data directory), and the polling interval. A new cluster decides its version right
 /// after its first members have started.
 const VERSION_PATIENCE: Duration = Duration::from_secs(5);
 const VERSION_LOOK: Duration = Duration::from_millis(5);
 
-/// The pause after each accepted peer connection while new connections evict older unidentified
-/// ones. It gives a real member time to identify itself.
+/// The pause after accepting a peer connection while unidentified connections are at their limit.
+/// It gives a real member time to identify itself before it is evicted.
 const CROWDED_PAUSE: Duration = Duration::from_millis(1);
 
 pub struct Member<R: Runtime> {
@@ -73,7 +73,7 @@ pub struct Member<R: Runtime> {
     ready: Readiness,
     /// Becomes true when no more client connections are accepted.
     closed: watch::Sender<bool>,
-    /// One permit for each client connection. Further connections are closed.
+    /// One permit for each client connection. A connection that gets none is closed.
     #[doc(hidden)]
     pub places: Arc<Semaphore>,
     /// The parts of the further edges, until [`Member::take_further`] is called.
@@ -229,8 +229,8 @@ impl<R: Runtime> Member<R> {
             // `Peers` has its own limits for connections.
             let mut limit = self.limit("peer", Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
             self.runtime.spawn(async move {
-                // Counts the connections that `peers` does not count yet: each holds a clone until
-                // its task runs.
+                // Counts accepted connections that `peers` has not seen yet: each holds a clone of
+                // this `Rc` until its task runs.
                 let uncounted = Rc::new(());
                 loop {
                     let (stream, _) = limit.accept(&runtime, &mut listener).await;
@@ -251,10 +251,10 @@ impl<R: Runtime> Member<R> {
         Ok(())
     }
 
-    /// Listens for clients, and serves gRPC when this member has applied a log entry with its own
-    /// attributes. That needs a quorum. So even the first client sees everything that was committed
-    /// before the start. `handler` serves connections that are not gRPC from the beginning, so that
-    /// probes get an answer. `spread` gives some of the gRPC connections to further edges.
+    /// Listens for clients, and serves gRPC once this member has applied a log entry with its own
+    /// attributes. That needs a quorum, so even the first client sees all that was committed before
+    /// the start. `handler` serves non-gRPC connections from the beginning, so that probes get an
+    /// answer. `spread` gives some gRPC connections to further edges.
     ///
     /// # Errors
     /// The member cannot listen on an address, or the initial check finds data that differ from the
@@ -412,8 +412,8 @@ impl<R: Runtime> Member<R> {
     }
 }
 
-/// Reports the end of the driver's task. Where panics unwind, the runtime catches them, and the
-/// member would otherwise keep its ports open without a driver.
+/// Reports the end of the driver's task. The runtime catches an unwinding panic, so without this
+/// guard the member would keep its ports open with no driver.
 struct DriverEnd {
     fault: Rc<Cell<Option<Fault>>>,
     stopped: Rc<Notify>,
@@ -459,13 +459,14 @@ fn check_name(members: &[core::Member], config: &MemberConfig) -> Result<(), Fau
              start it with --name {} or give {name} the --data-dir that is its own",
             own.name, own.name
         )),
-        // The member was added after this state was made. It learns of itself from the log.
+        // The member was added after this state was made. It will find its own entry in the log.
         None => Ok(()),
     }
 }
 
-/// Whether the member `own` may use `name`. A member that replaces another has no name yet, and its state
-/// may still list the replaced member. The replaced member is recognized by the new member's pending URLs.
+/// Whether the member `own` may use `name`. A replacement has no name yet, and its state may still
+/// list the replaced member under `name`. That member is recognised by having one of the
+/// replacement's pending URLs.
 fn may_be_called(own: &core::Member, name: &str, members: &[core::Member]) -> bool {
     let is_own = |url: &String| own.peer_urls.iter().any(|it| PeerUrl::decode(it).as_flag() == url);
     let is_replaced =

@@ -82,7 +82,7 @@ const STRANGERS_MAX: usize = 64;
 /// Maximum number of accepted connections per member. A broken connection may stay open beside newer ones.
 const ACCEPTED_EACH: usize = 8;
 
-/// Maximum number of bytes in one write to a peer. A write may end after any part of them.
+/// Maximum number of bytes in one write to a peer. The write may be partial.
 const WRITE_BYTES: usize = 256 << 10;
 
 const ONE_TOO_MANY: &str = "one connection too many was closed";
@@ -102,7 +102,7 @@ struct Queue {
     is_active: Cell<bool>,
     /// Whether a message was dropped since the queue was last empty.
     has_overflowed: Cell<bool>,
-    /// When the log next says that the peer is out of reach. `None` before the first failure.
+    /// When to log next that the peer is unreachable. `None` before the first failure.
     next_unhealthy: Cell<Option<Instant>>,
     ring: Notify,
     places: RefCell<Places>,
@@ -114,16 +114,15 @@ struct Queue {
     is_shared: Cell<bool>,
     /// The route that was last reported to the core.
     route: Cell<Route>,
-    /// The peer's process to which this member has last sent messages.
+    /// The incarnation of the peer's process to which this member last sent messages.
     last_run: Cell<Option<Incarnation>>,
     /// Notified when the peer has dialled, which shows that it is running.
     has_dialled: Notify,
     tally: PeerTally,
 }
 
-/// The addresses of a peer, as `host:port`, with `https://` before it for TLS. The replicated state
-/// may have older ones than the peer itself. An operator may have entered wrong ones there, or ones
-/// that will work only later.
+/// The addresses of a peer, as `host:port`, prefixed with `https://` for TLS. Those in the replicated
+/// state may be outdated, mistyped by an operator, or not working yet, so other sources count, too.
 #[derive(Default)]
 struct Places {
     /// The addresses in the replicated state.
@@ -162,13 +161,12 @@ pub struct Peers {
     http_requests: OnceCell<Box<dyn PeerHttpHandler>>,
     etcd: OnceCell<Rc<dyn EtcdLinks>>,
     wake: Rc<dyn Fn()>,
-    /// For URLs with `https`.
+    /// The certificates and keys for `https` URLs.
     credentials: OnceCell<Arc<Credentials>>,
     observer: Rc<dyn Observer>,
     /// The last warnings about each peer.
     complained: RefCell<BTreeMap<MemberId, Vec<String>>>,
-    /// The state of the rate limit for warnings about accepted connections: its budget is spent up
-    /// to this time.
+    /// The rate limit for warnings about accepted connections has spent its budget up to this time.
     next_complaint: Cell<Instant>,
     /// All messages are lost while this number is not zero. Only the owner of a test cluster raises it.
     isolations: OnceCell<Arc<AtomicUsize>>,
@@ -285,7 +283,7 @@ impl Peers {
         }
     }
 
-    /// Begins to queue messages for a process of the peer.
+    /// Marks the peer as connected, so that messages for it are queued, and tells the driver.
     fn connect_to(&self, peer: MemberId, queue: &Queue, hello: PeerHello) {
         self.admission.borrow_mut().set_reached(peer, Some(hello.incarnation));
         queue.connected.set(true);

@@ -63,8 +63,7 @@ pub struct Accepted<IO> {
     pub tls: Option<Session>,
     /// The bytes that were already read from the connection.
     pub first: Bytes,
-    /// The connection's share of `MemberConfig::connections_max`. It is returned when the
-    /// connection ends.
+    /// The connection's permit under `MemberConfig::connections_max`, released when it ends.
     pub place: OwnedSemaphorePermit,
 }
 
@@ -108,9 +107,9 @@ const WANTS_TLS: &[u8] =
 pub struct ClientPort {
     /// `host:port`
     pub address: String,
-    /// Whether a URL with `http` names the port.
+    /// Whether the port is in an `http` URL.
     pub plain: bool,
-    /// Whether a URL with `https` names the port.
+    /// Whether the port is in an `https` URL.
     pub secure: bool,
 }
 
@@ -151,7 +150,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         let credentials = self.credentials.as_ref().filter(|_| door.secure);
         match (kind, credentials) {
             (Sniffed::Tls, Some(credentials)) => {
-                // On the heap, so that plain connections reserve no memory for it.
+                // Boxes the future, so that plain connections reserve no memory for the TLS handshake.
                 Box::pin(self.secure(credentials, io, first, place)).await;
             }
             (kind, Some(credentials)) if !door.plain => {
@@ -216,9 +215,9 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         }
     }
 
-    /// Waits until gRPC may be served, or until a request arrives that is answered even before that
-    /// (laws 4 and 5). Returns `first` and the bytes that have arrived meanwhile. Returns `None` if
-    /// the client has gone, which frees its connection permit.
+    /// Waits until gRPC may be served, or a request arrives that is answered even before then (laws
+    /// 4 and 5). Returns `first` plus the bytes received meanwhile, or `None` if the client has
+    /// gone, which frees its connection permit.
     async fn await_ready(
         &self,
         io: &mut (impl AsyncRead + Unpin),
@@ -265,8 +264,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
     }
 }
 
-/// Serves HTTP/2 on a connection until its end. With TLS, `http_requests` takes the requests that are not
-/// gRPC.
+/// Serves HTTP/2 until the connection ends. With TLS, `http_requests` takes the non-gRPC requests.
 pub(crate) async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(
     accepted: Accepted<IO>,
     services: Rc<RefCell<dyn Services>>,

@@ -43,7 +43,7 @@ pub fn check(file: &(impl ReadAt + ?Sized), path: &Path) -> Result<(), String> {
     }
 }
 
-/// The message for a file without a checksum. Only a whole database can be restored without one.
+/// The message for a file without a checksum. Only a complete database can be restored without one.
 fn missing_sum(file: &(impl ReadAt + ?Sized), path: &Path) -> String {
     let (path, size) = (path.display(), file.size().unwrap_or(0));
     let fault = match Reader::open(file).map(|database| database.file_bytes()) {
@@ -78,7 +78,7 @@ pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> String {
     )
 }
 
-/// Imports a snapshot in either format. Returns the number of its records of keys.
+/// Imports a snapshot in either format. Returns the number of key records.
 #[doc(hidden)]
 pub fn import_snapshot(
     file: &File,
@@ -92,8 +92,7 @@ pub fn import_snapshot(
     }
 }
 
-/// Imports a snapshot of an archive. Returns the number of its records of keys, and its other
-/// content.
+/// Imports a snapshot from an archive. Returns the number of key records, and the other content.
 ///
 /// # Errors
 /// The snapshot is damaged, or the disk fails.
@@ -164,7 +163,7 @@ const CACHE_BYTES: usize = 8 << 20;
 /// The settings of the new state, besides its data.
 #[derive(Clone, Copy)]
 pub struct NewState<'a> {
-    /// All restored data counts as this entry. The new log begins after it.
+    /// The log position assigned to all restored data. The new log begins after it.
     pub at: Position,
     pub members: &'a [Member],
     /// Ids of removed members, which no new member may get.

@@ -41,12 +41,12 @@ use holdfast_core::time::Instant;
 use crate::driver::{Publication, Reply};
 use crate::edge::{Edge, EdgeConfig};
 
-/// Number of unread states after which an edge is woken even if it has no watchers. The edge's old
-/// state holds memory that newer states have freed.
+/// Number of unread states after which an edge is woken even without watchers. Until it reads them,
+/// its old state pins memory that newer states no longer need.
 const STATES_UNSEEN_MAX: usize = 64;
 
-/// The bytes charged for each queued state beside its events, because the state holds memory that
-/// newer states have freed.
+/// The bytes charged for each queued state besides its events, because it pins memory that newer
+/// states no longer need.
 const STATE_BYTES: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ enum Staged {
     State(Arc<Publication>, usize),
     /// A state without its events, because nobody watches at the edge.
     Bare(Publication),
-    /// A staged state reads from other files than the state before it.
+    /// Marks that a staged state reads from different files than the previous state.
     OtherFiles,
     Status(Status),
 }
@@ -162,8 +162,8 @@ impl Mailbox {
         self.content.is_empty() && self.staged.is_empty()
     }
 
-    /// Called when the edge is about to wait. With `attentive` it wants to be woken for states,
-    /// too. Returns false if the mailbox already has something that the edge would be woken for.
+    /// Called when the edge is about to wait. If `attentive`, a new state wakes it, too. Returns
+    /// false if the mailbox already has something that would wake it.
     pub fn rest(&mut self, attentive: bool) -> bool {
         self.attentive = attentive;
         !(self.due || attentive && self.states > 0)
@@ -184,7 +184,7 @@ impl Mailbox {
     }
 
     /// Moves staged results to the content, if the router has released them. Both threads call
-    /// this, because an edge can get a request before the router has come back to its mailbox.
+    /// this, because an edge can get a request before the router has visited its mailbox again.
     fn admit(&mut self) {
         if self.staged.is_empty() || self.is_staging.load(Ordering::Acquire) {
             return;
@@ -288,7 +288,7 @@ impl Mailbox {
         let urgent =
             |it: Status| (it.term, it.leader, it.role, it.fence, it.offers_rescue, it.withdrawal);
         let news = urgent(told) != urgent(status);
-        // Writes may wait for the end of a checkpoint.
+        // Wakes the edge when a checkpoint ends, because writes may be waiting for that.
         let has_saved = self.attentive && told.saving && told.unsaved_bytes > status.unsaved_bytes;
         self.due |= news || has_saved || compacted.is_some();
         self.content.status = Some(status);
@@ -320,8 +320,8 @@ pub trait MailboxAccess {
 /// mailbox is left half filled until then.
 pub struct SharedMailbox {
     mailbox: Mutex<Mailbox>,
-    /// Whether the mailbox has anything, staged or not. An edge reads this flag for each request,
-    /// which takes no lock.
+    /// Whether the mailbox has anything, staged or not. An edge checks this flag for each request
+    /// without taking the lock.
     is_filled: AtomicBool,
 }
 
@@ -354,7 +354,7 @@ pub struct Router {
     further: Vec<Further>,
     /// Set from the first staged result of a turn until all mailboxes have all of them.
     is_staging: Arc<AtomicBool>,
-    /// The status at the end of the present turn if it is known, and otherwise the last one.
+    /// The status at the end of the current turn if already known, otherwise that of the last turn.
     status: Status,
     /// The last status that was staged, and the status after the last turn.
     staged: Status,
@@ -382,7 +382,7 @@ impl Router {
     }
 
     /// Announces the status that [`Router::turned`] will get. The router then stages it together
-    /// with the turn's state, which saves locking each mailbox once.
+    /// with the turn's state, which saves one lock of each mailbox.
     pub fn begin_turn(&mut self, status: Status) {
         self.status = status;
     }
@@ -425,7 +425,7 @@ impl Router {
         if seen_by_clients(status) != seen_by_clients(self.staged) {
             self.stage(|_| {});
         }
-        // Only this thread writes the flag.
+        // `Relaxed` is enough, because only this thread writes the flag.
         let has_staged = self.is_staging.load(Ordering::Relaxed);
         if has_staged {
             self.is_staging.store(false, Ordering::Release);

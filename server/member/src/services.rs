@@ -78,7 +78,7 @@ pub struct EdgeServices {
     is_withdrawn: bool,
 }
 
-/// Counters of services for metrics, beside those of their streams.
+/// The services' counters for metrics, other than those of their streams.
 pub struct ServiceCounts {
     pub edge: EdgeCounts,
     /// Samples of the requests by prefix and user, one table for each thread.

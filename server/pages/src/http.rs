@@ -134,7 +134,7 @@ pub enum Surface {
 
 #[derive(Clone, Debug, Default)]
 pub struct AcceptedConnection {
-    /// The bytes that were already read from it.
+    /// The bytes that were already read from the connection.
     pub first_bytes: Bytes,
     pub is_secure: bool,
     /// Whether its client's certificate has a common name, which is a user name for gRPC
@@ -186,8 +186,7 @@ pub struct HttpOptions {
     pub gateway: Option<Rc<Gateway>>,
     /// Whether [`Surface::Client`] serves pprof profiles.
     pub profiles: bool,
-    /// A connection is closed if the head of a request is still incomplete after two of these
-    /// periods.
+    /// A connection is closed if a request's head is still incomplete after twice this time.
     pub head_timeout: Duration,
     /// A connection is closed after this many head timeouts without a request. It is also closed if
     /// its client reads nothing of an answer for as long.
@@ -296,7 +295,7 @@ async fn serve_http2_request(
         Visitor { remote: incoming.remote, transport, certified_user, relaying: Relaying::No };
     let handler = async |mut request: Request<RequestBody>, line| {
         request.extensions_mut().insert(visitor);
-        // HTTP/2 forbids the fields that ask for a WebSocket.
+        // The WebSocket slot is unused, because HTTP/2 forbids the upgrade headers.
         handle(request, &*probe, &options, (true, is_named), line, &Cell::default()).await
     };
     http2::serve(incoming, patience, handler).await;
@@ -367,7 +366,7 @@ fn refusal<B>(
     options: &HttpOptions,
     (is_secure, is_named): (bool, bool),
 ) -> Option<Reply> {
-    // If there were two hosts, a proxy in front of this server could check the other one.
+    // With two `Host` headers, a proxy in front could check a different one than this server.
     match request.headers().get_all(header::HOST).iter().count() {
         0 if request.version() == Version::HTTP_11 => {
             return Some(error(StatusCode::BAD_REQUEST, "missing required Host header"));
@@ -379,8 +378,8 @@ fn refusal<B>(
         return None;
     }
     if !is_secure {
-        // With TLS, no check is needed: after DNS rebinding, the browser itself refuses the
-        // certificate, which is for another name.
+        // Only plain connections need the host check. With TLS, the browser itself detects DNS
+        // rebinding, because the certificate is for another name.
         return options.access.refusal(request);
     }
     let is_call = is_call(request.uri().path());
@@ -391,8 +390,8 @@ fn refusal<B>(
 /// etcd's refusal of a gateway call whose client certificate has a common name.
 const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
-/// Answers a request, with the CORS headers for browsers. `elsewhere` is the redirect or the error
-/// for a path that is not served as it is.
+/// Answers a request, with the CORS headers for browsers. `elsewhere` is the redirect or error that
+/// normalising the path has produced, if any.
 async fn answer(
     request: Request<RequestBody>,
     elsewhere: Option<Reply>,
@@ -446,7 +445,7 @@ async fn answer(
     response
 }
 
-/// Accepts a WebSocket. The connection becomes one when the client has the response.
+/// Accepts a WebSocket. The connection is upgraded once the client has the response.
 fn upgrade<B>(
     request: Request<B>,
     gateway: &Rc<Gateway>,

@@ -94,9 +94,9 @@ pub fn start(level: Level, format: Format, sinks: Vec<Sink>) -> io::Result<(Line
     Ok((layer, Logging { queue }))
 }
 
-/// Writes the reason for the end of the process to standard error, for use when the log is not open
-/// yet, or does not show errors. A terminal gets `sentence`. Everything else gets a line in the
-/// log's format, which log collectors expect.
+/// Writes why the process ends to standard error, for when the log is not open yet or hides errors.
+/// A terminal gets `sentence`. Any other output gets a line in the log's format, which log
+/// collectors expect.
 #[track_caller]
 pub fn report_end(sentence: &str, message: &str, fields: &[(&str, &str)]) {
     let text = match io::stderr().is_terminal() {
@@ -116,7 +116,7 @@ pub fn report_step(format: Format, message: &str, fields: &[(&str, &str)]) {
     let _ = io::stderr().write_all(&line);
 }
 
-/// The target of the error with which a process fails. Its line has the level `fatal`, as in etcd.
+/// The `tracing` target of the error that ends a process. Its line has the level `fatal`, as in etcd.
 pub const FATAL: &str = "holdfast::fatal";
 
 /// How long a process that ends waits for the log's last lines.
@@ -134,8 +134,7 @@ pub struct Logging {
 }
 
 impl Logging {
-    /// Waits until every line so far is written, but no longer than `patience`. Returns whether
-    /// they are.
+    /// Waits at most `patience` until all lines so far are written. Returns whether they were.
     pub fn flush(&self, patience: Duration) -> bool {
         let deadline = Instant::now() + patience;
         let (done, written) = sync_channel(1);

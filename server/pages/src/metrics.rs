@@ -116,7 +116,7 @@ pub struct Sources {
     pub archive: Option<Rc<RefCell<Archive>>>,
 }
 
-/// The part of the metrics text about calls and the process: thousands of lines.
+/// The data for the long part of the metrics text: thousands of lines about calls and the process.
 pub struct Rest {
     calls: Vec<Arc<CallTallies>>,
     extensive: bool,
@@ -441,7 +441,7 @@ impl Metrics {
         counts.failed += u64::from(!passed);
     }
 
-    /// Appends the text exposition, without its [`Metrics::rest`] and [`Metrics::render_usage`].
+    /// Appends the metrics text, except the parts from [`Metrics::rest`] and [`Metrics::render_usage`].
     pub fn render(&self, out: &mut String) {
         let mut exposition = Exposition::new(out);
         self.render_server(&mut exposition);

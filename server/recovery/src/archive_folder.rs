@@ -19,11 +19,11 @@ use crate::datadir::cause::unfit;
 /// `--data-dir` has an archive and no member, and `--archive-url` does not name the same folder.
 pub fn refuse_as_data_dir(config: &Config) -> Result<(), Cause> {
     let data_dir = &config.data_dir;
-    // An archive has a folder `member`, too.
+    // An archive also has a folder `member`, so look for a member's files inside that folder.
     let has_member = ["member", "holdfast"].iter().any(|folder| {
         ["lock", "data", "wal", "snap"].iter().any(|name| data_dir.join(folder).join(name).exists())
     });
-    // A member that shares one folder with its archive may be reset.
+    // A reset member has no files, but must still start if it shares this folder with its archive.
     let is_shared = || match config.archive.as_ref().map(|archive| kind(&archive.url)) {
         Some(Ok(Kind::Directory(path))) => path.canonicalize().ok() == data_dir.canonicalize().ok(),
         _ => false,

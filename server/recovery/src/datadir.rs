@@ -58,7 +58,7 @@ pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
 pub struct DataDir {
     layout: Layout,
     wal_dir: Option<PathBuf>,
-    /// Whether a member runs in the directory. A restore leaves nothing outside of `member`.
+    /// Whether a member will run here. False for a restore, which writes only within `member`.
     is_served: bool,
     pub warnings: Vec<String>,
 }
@@ -72,7 +72,7 @@ impl DataDir {
         DataDir::at(path).map_err(|cause| advised(cause, path))
     }
 
-    /// As [`DataDir::prepare`], with the kind of the error.
+    /// Like [`DataDir::prepare`], but the error includes its kind.
     #[doc(hidden)]
     pub fn at(path: &Path) -> Result<DataDir, Cause> {
         let mut warnings = Vec::new();
@@ -120,9 +120,9 @@ impl DataDir {
         self.layout.data_dir.display().to_string()
     }
 
-    /// Marks the data in the directory as unusable, with the reason. This is for a member that has lost
-    /// its data and has started again empty. Its peers refuse it. But without the mark, a member that
-    /// founded its cluster alone would serve clients after each start until a peer refuses it.
+    /// Marks the directory's data as unusable, and records why. This is for a member that lost its
+    /// data, restarted empty, and was refused by its peers. Without the mark, a member that founded
+    /// its cluster alone would serve clients after each start, until a peer refused it again.
     pub fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
         mark_unusable(&self.holdfast(), why)
     }
@@ -139,7 +139,7 @@ impl DataDir {
         self.abandon(disk).map_err(|cause| advised(cause, &self.layout.data_dir))
     }
 
-    /// As [`DataDir::give_up_files`], with the kind of the error.
+    /// Like [`DataDir::give_up_files`], but the error includes its kind.
     #[doc(hidden)]
     pub fn abandon(&self, disk: Arc<FileDisk>) -> Result<(), Cause> {
         within(disk.directory(), |member| lost::decision(member).run())?;
@@ -182,7 +182,7 @@ impl DataDir {
         })
     }
 
-    /// As [`DataDir::open_within`], with the kind of the error.
+    /// Like [`DataDir::open_within`], but the error includes its kind.
     #[doc(hidden)]
     pub fn acquire(
         &self,
@@ -210,8 +210,8 @@ impl DataDir {
         }
     }
 
-    /// Records that an import is complete, if there was one. While `member` has etcd's files, logs
-    /// what deleting that folder would do.
+    /// Records that an import is complete, if there was one. While `member` still has etcd's files,
+    /// logs that they are unused, and how to reset the member.
     pub fn conclude_import(&self) {
         if self.state() == Ok(State::Beside) && self.layout.side.join(SUPERBLOCK).exists() {
             let done = self.layout.side.join(origin::DONE);
@@ -333,8 +333,8 @@ impl DataDir {
             let shared = layout.member.join("wal");
             let place = link::place(&layout.side);
             if place != layout.side.join("wal") && log::are_same(&place, &shared) {
-                // This directory is a copy. Link it to its own log, which would otherwise count as
-                // a remnant of the original's log.
+                // This data directory is a copy whose link still leads to the original's log. Link
+                // it to the copied log, which would otherwise be taken for a leftover.
                 link::make(&layout.side, &place)?;
             }
             steps::run(&steps::log_extraction(layout)?)?;
@@ -444,7 +444,7 @@ impl Drop for Lock {
     }
 }
 
-/// Locks a file that stands for a folder.
+/// Takes an exclusive lock on `file`, which guards `folder`.
 fn exclusive(file: io::Result<File>, folder: &Path) -> Result<Lock, Obstacle> {
     let place = folder.display();
     let refused = |error: io::Error| failed("lock", folder, &error);

@@ -66,7 +66,7 @@ pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
     pending(config).map_err(|cause| advised(cause, &config.data_dir))
 }
 
-/// As [`find`], with the kind of the error.
+/// Like [`find`], but the error includes its kind.
 #[doc(hidden)]
 pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
     let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
@@ -74,7 +74,7 @@ pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
         return Ok(None);
     }
     let Some(etcd) = origin::open(&layout, wal_dir)? else { return Ok(None) };
-    // If the log changes the members, they are checked after the log is applied.
+    // If the log has membership changes, the members are checked only after it is applied.
     let may_change = etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE);
     if !may_change && !config.force_new_cluster {
         refuse_others(config, &etcd, &members_of(&etcd))?;
@@ -90,7 +90,7 @@ pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), 
     perform(config, disk, etcd).map_err(|cause| advised(cause, &config.data_dir))
 }
 
-/// As [`run`], with the kind of the error.
+/// Like [`run`], but the error includes its kind.
 #[doc(hidden)]
 pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), Cause> {
     if Engine::exists(&**disk).map_err(|fault| fault.kind.because(&fault))? {
@@ -203,7 +203,7 @@ fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
             is_interrupted || !has_file(&side.join("wal"), &["seg"])?
         }
         State::Replaced => layout.has_data_of_etcd()?,
-        // A log of etcd without its database must be refused, unless it was imported before.
+        // Refuse an etcd log in `--wal-dir` without its database, unless already imported.
         State::InMember => {
             !member.join("lock").exists() && wal_dir.is_some_and(|folder| !is_marked(folder))
         }

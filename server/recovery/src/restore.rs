@@ -79,7 +79,7 @@ pub enum Source<'a> {
         /// A file with secret keys, if the archive is encrypted.
         keys: Option<&'a Path>,
         target: Target,
-        /// The timeline to restore from. `None`: the newest one that has the moment.
+        /// The timeline to restore from. `None`: the newest one that contains the requested point.
         timeline: Option<Timeline>,
     },
 }
@@ -106,7 +106,7 @@ pub struct Order<'a> {
 pub struct Restored {
     pub members: Vec<Member>,
     pub revision: Revision,
-    /// The number of records of keys.
+    /// The number of key-value records.
     pub records: u64,
     /// The timeline that was restored. `None` if the source is no archive.
     pub timeline: Option<Timeline>,
@@ -119,7 +119,7 @@ pub struct Restored {
     pub is_next_undated: bool,
 }
 
-/// Makes the data directory.
+/// Makes the new member's data directory from the source in `order`.
 ///
 /// # Errors
 /// The directory is not empty, the snapshot is damaged, or the disk fails. The text says what to

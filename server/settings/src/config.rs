@@ -148,7 +148,7 @@ pub struct Config {
     pub initial_advertise_peer: Vec<MemberUrl>,
     /// `--listen-metrics-urls`; may be empty.
     pub listen_metrics: Vec<MemberUrl>,
-    /// `--metrics extensive`: metrics tell how long the calls of each method take.
+    /// `--metrics extensive`: the metrics include the latency of each gRPC method.
     pub extensive_metrics: bool,
     /// `--metrics-key-names`
     pub metrics_key_names: bool,
@@ -159,8 +159,8 @@ pub struct Config {
     pub tracing: Option<TracingFlags>,
     /// `--initial-cluster`, in name order.
     pub initial_cluster: Vec<InitialMember>,
-    /// What is wrong with `--initial-cluster`, if anything. The list is then empty. A member that
-    /// has data ignores the flag and its errors.
+    /// The error in `--initial-cluster`, if any. `initial_cluster` is then empty. A member that has
+    /// data ignores the flag and its errors.
     pub initial_flaw: Option<String>,
     /// `--discovery-srv`, `--discovery-endpoints`: where to find the initial members.
     /// `initial_cluster` then has only this member.
@@ -180,7 +180,7 @@ pub struct Config {
     /// `--watch-progress-notify-interval`. As in etcd, 0 becomes 10 minutes, and short intervals
     /// become 100 ms.
     pub watch_progress_interval: Duration,
-    /// `--unsafe-no-fsync`: an acknowledged write may be lost with the machine's power.
+    /// `--unsafe-no-fsync`: a power failure may lose acknowledged writes.
     pub unsafe_no_fsync: bool,
     /// `--quota-backend-bytes`: 0 means a share of the file system, a negative number no limit.
     pub quota_backend_bytes: i64,
@@ -271,12 +271,12 @@ type Variables = Vec<(String, String)>;
 #[doc(hidden)]
 pub fn is_setting(variable: &str) -> bool {
     let flag = flags::of_variable(variable).and_then(|name| flags::find(&name));
-    // Scripts often have `ETCD_VERSION` for the release that they download.
+    // `ETCD_VERSION` is no setting: scripts often use it for the release that they download.
     flag.is_some_and(|flag| flag.standing == flags::Support::Served && flag.name != "version")
 }
 
-/// Decodes the arguments, and the variables whose names begin with `ETCD_`. No error contains a
-/// value, which can be a password.
+/// Decodes the arguments, and the variables whose names begin with `ETCD_`. Errors never quote a
+/// value, because it may be a password.
 fn decoded(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
@@ -447,8 +447,8 @@ fn data_dir(values: &Values, name: &str) -> PathBuf {
 
 fn limits(values: &Values) -> Result<Limits, ConfigError> {
     let election_timeout = Duration::from_millis(values.count("election-timeout"));
-    // In etcd a negative number means no limit. Here the work of one turn always has a limit, which
-    // clients cannot observe.
+    // In etcd a negative number means no limit. Here each compaction batch always has a limit,
+    // which clients cannot observe.
     let compaction_batch = match usize::try_from(values.signed("compaction-batch-limit")) {
         Ok(given @ 1..) => given,
         _ => Limits::default().compaction_batch,

@@ -194,9 +194,9 @@ fn quote_char(letter: char, out: &mut String) {
     }
 }
 
-/// Whether Go prints a character unescaped: it is no control character, unusual space or unassigned
-/// code. `escape_debug` follows the same rule, but also escapes an apostrophe, and a combining
-/// character at the start of a text. So this function puts another character in front.
+/// Whether Go prints a character unescaped. Go escapes control characters, unusual spaces and
+/// unassigned code points. So does `escape_debug`, which also escapes an apostrophe, and a
+/// combining character at the start of a text. So this function puts another character in front.
 fn is_print(letter: char) -> bool {
     letter == '\'' || format!(".{letter}").escape_debug().nth(1) == Some(letter)
 }

@@ -31,7 +31,7 @@ impl Client {
         candidate.acquire().await.map(Leadership)
     }
 
-    /// The entry of the election's leader, with its value; `None` without a candidate.
+    /// The key and value of the election's leader; `None` if there is no candidate.
     pub async fn leader(&self, election: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         let oldest = Get::new(candidates(election.as_ref())).sort_by(SortBy::Created).limit(1);
         Ok(self.range(oldest).await?.entries.pop())
@@ -44,8 +44,8 @@ impl Client {
     }
 }
 
-/// The lead in an election. Dropping it resigns in the background. The warning at [`Lock`] applies
-/// to a leader, too.
+/// This client's leadership of an election. Dropping it resigns in the background. The warning at
+/// [`Lock`] applies to a leader, too.
 #[derive(Debug)]
 #[must_use = "dropping the leadership resigns"]
 pub struct Leadership(Lock);
@@ -72,7 +72,7 @@ impl Leadership {
         self.0.is_held()
     }
 
-    /// Waits until the lead is lost, or may be lost: see [`Session::lost`](crate::Session::lost).
+    /// Waits until leadership is lost, or may be: see [`Session::lost`](crate::Session::lost).
     pub async fn lost(&self) {
         self.0.lost().await;
     }

@@ -33,7 +33,7 @@ impl Client {
     }
 }
 
-/// The addresses of a cluster's members, and the client's files for TLS. The files have the format PEM.
+/// The addresses of a cluster's members, and the client's TLS files, which are in PEM format.
 ///
 /// A URL with `https://` uses TLS. One without a scheme uses TLS if any file is given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,12 +58,12 @@ impl Endpoints {
         }
     }
 
-    /// Trusts the authorities in this file, instead of the system's.
+    /// Trusts the certificate authorities in this file, instead of the system's.
     pub fn trust(self, authority: impl AsRef<Path>) -> Endpoints {
         Endpoints { authority: Some(text(authority)), ..self }
     }
 
-    /// Shows this certificate to the members. Each new connection reads the files again.
+    /// Presents this certificate to the members. Each new connection reads the files again.
     pub fn certificate(self, certificate: impl AsRef<Path>, key: impl AsRef<Path>) -> Endpoints {
         Endpoints { own: Some((text(certificate), text(key))), ..self }
     }
@@ -101,8 +101,7 @@ impl Endpoints {
     }
 }
 
-/// Replaces the flags of `holdfast ctl` in a transport error with plain words, because the caller
-/// has not used them.
+/// Rewords a transport error that names flags of `holdfast ctl`, which a library caller has not used.
 fn without_flags(message: &str) -> String {
     let message = message.replace("--cacert ", "the authority ");
     message.replace("--cert ", "the certificate ").replace("--key ", "the key ")

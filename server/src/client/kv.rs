@@ -49,7 +49,7 @@ impl Client {
         answer.map(Deleted::of).map_err(Error::of_call)
     }
 
-    /// Discards the old revisions before `revision`. Reads and watches of them then fail.
+    /// Discards the history before `revision`. Reads and watches of earlier revisions then fail.
     pub async fn compact(&self, revision: Revision) -> Result<(), Error> {
         let request = pb::CompactionRequest { revision: revision.0, physical: false };
         self.timed().ask(&method::COMPACT, &request).await.map(drop).map_err(Error::of_call)
@@ -84,7 +84,7 @@ impl Keys {
     /// The keys from `start` on that are below `end`.
     pub fn between(start: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Keys {
         match end.as_ref() {
-            // These ends give an empty range, but have special meanings in etcd's protocol.
+            // The range is empty. etcd would read these two ends as "one key" and "no upper bound".
             [] | [0] => Keys::between([1], [1]),
             end => Keys { end: copy(end), ..Keys::starting_at(start) },
         }
@@ -215,8 +215,8 @@ pub struct Listing {
     pub entries: Vec<Entry>,
     /// The number of keys in the range, including those beyond the limit.
     pub count: u64,
-    /// The newest revision at the time of the read. A watch after it misses no change. If the
-    /// read has used [`Get::at`], watch after that revision instead.
+    /// The newest revision at the time of the read. A watch that starts after this revision misses
+    /// no change. If the read used [`Get::at`], watch after the revision given there instead.
     pub revision: Revision,
 }
 

@@ -59,7 +59,7 @@ impl Client {
     pub async fn session(&self, ttl: Duration) -> Result<Session, Error> {
         let mut asked = Instant::now();
         let lease = self.grant(ttl).await?;
-        // After a slow grant, as during an election, little of the TTL is certain to be left.
+        // After a slow grant, as during an election, much of the TTL may already have passed.
         if asked.elapsed() > lease.ttl / 3 {
             asked = Instant::now();
             self.renew(lease.id).await?;
@@ -105,10 +105,10 @@ pub struct Lease {
 pub struct Session {
     pub(super) client: Client,
     lease: LeaseId,
-    /// The task drops the other end when the lease is lost. tokio's `watch` would wake several waiters
-    /// in a random order, which a simulation cannot repeat.
+    /// Closes when the lease is lost, because the renewal task drops the receiver. tokio's `watch`
+    /// would wake several waiters in a random order, which a simulation cannot repeat.
     kept: mpsc::Sender<()>,
-    /// The task revokes the lease when this end is dropped.
+    /// The renewal task revokes the lease when this sender is dropped.
     _wanted: oneshot::Sender<()>,
     task: AbortHandle,
 }

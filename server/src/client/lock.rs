@@ -20,8 +20,8 @@ use crate::error::Error;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// Waits for the lock with this name, behind all who have asked earlier. Dropping the future
-    /// ends the wait. If this process crashes, the lock is free again after `ttl`.
+    /// Waits for the lock with this name. Waiters get it in the order in which they asked. Dropping
+    /// the future ends the wait. If this process crashes, the lock is free again after `ttl`.
     ///
     /// The keys of a lock begin with its name and a slash.
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {

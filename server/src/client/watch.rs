@@ -90,8 +90,8 @@ impl Watch {
         Ok(self.events.pop_front().expect("an event has arrived"))
     }
 
-    /// Waits for the next revision that changes the watched keys, and returns all those changes that
-    /// [`Watch::next`] has not returned. Dropping the future loses no change.
+    /// Waits for the next revision that changes the watched keys. Returns that revision's changes,
+    /// except those that [`Watch::next`] has already returned. Dropping the future loses no change.
     ///
     /// # Errors
     /// As for [`Watch::next`].
@@ -153,7 +153,7 @@ pub struct Event {
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// The key was created, or has got a value again.
+    /// The key was created or overwritten.
     Put,
     /// The key was deleted, or its lease has ended.
     Delete,

@@ -50,13 +50,13 @@ pub struct Cluster {
     folder: TempDir,
 }
 
-/// What belongs to one member across its restarts.
+/// The resources of one member that outlive its restarts.
 #[derive(Debug)]
 struct Seat {
     member: Option<Member>,
     config: Config,
     client_urls: Vec<String>,
-    /// The shared state of the member's latest start, for the cluster's clients.
+    /// The state that the member's latest run shares with the cluster's clients.
     latest: Arc<Mutex<Arc<Shared>>>,
     relay_address: SocketAddr,
     /// The task that accepts clients at `relay_address`. It ends with the member.
@@ -64,7 +64,7 @@ struct Seat {
     _ports: [Reservation; 3],
 }
 
-/// Connects a client to the latest start of a member, through the relay or directly.
+/// Connects a client to the latest run of a member, through the relay or directly.
 #[derive(Debug)]
 struct LatestRun {
     index: usize,
@@ -122,8 +122,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A new client that calls one member, and the next one when that member stops. It also finds
-    /// members that were restarted.
+    /// A new client that calls one member, and moves to the next when that member stops. It can
+    /// also reconnect to members that were restarted.
     pub fn client(&self) -> Client {
         self.client_through(Some(&self.relay.handle))
     }
@@ -212,7 +212,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits for all members at once, because one that fails can keep the others from a quorum.
+    /// Waits for all members at once, because one that fails may leave the rest without a quorum.
     async fn ready(&self) -> Result<(), Error> {
         let mut waits = JoinSet::new();
         for member in self.seats.iter().flat_map(|seat| &seat.member) {
@@ -231,8 +231,8 @@ impl Cluster {
         timeout(PATIENCE, all).await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// Whether each running member has dialled every other one. Readiness needs only the connections with
-    /// the leader. A follower that cannot send to the next leader would lose its clients' writes.
+    /// Whether each running member has dialled every other one. Readiness needs only the leader,
+    /// but a follower that cannot yet reach the next leader would lose its clients' writes.
     async fn is_connected(&self) -> bool {
         let ids: Vec<_> = self.running().filter_map(Member::id).collect();
         for member in self.seats.iter().flat_map(|seat| &seat.member) {

@@ -97,8 +97,8 @@ impl Config {
         (settings.listen_client, settings.advertise_client) = Default::default();
         settings.listen_peer.clear();
         config.set_only_member(MemberUrl::parse(NO_PEER_URL).expect("it is a URL"));
-        // Short heartbeats and small files speed up a start. A start waits for the first heartbeat.
-        // The first start also writes a whole log file, and the reserve for a full disk.
+        // A start waits for the first heartbeat, and the first start also writes a whole log file
+        // and the full-disk reserve. So short heartbeats and small files speed it up.
         config.wal.reserve_bytes = 4 << 20;
         let config = config.heartbeat_interval(Duration::from_millis(20)).log_file_mib(2);
         config.memory_bytes(512 << 20).data_dir(data_dir)
@@ -163,8 +163,8 @@ impl Config {
         Config { listen_clients: Some(address.into()), ..self }
     }
 
-    /// The address for clients in the cluster's list of members. The default is that of
-    /// [`Config::listen_clients`], with the loopback address in the place of `0.0.0.0`.
+    /// The client address that is published in the member list. The default is that of
+    /// [`Config::listen_clients`], with the loopback address in place of `0.0.0.0`.
     pub fn advertise_clients(self, address: impl Into<Address>) -> Config {
         Config { advertise_clients: Some(address.into()), ..self }
     }
@@ -204,8 +204,8 @@ impl Config {
         self
     }
 
-    /// A text that goes into the ids of a new cluster. It keeps clusters with the same addresses
-    /// apart.
+    /// A text from which the ids of a new cluster are derived. It keeps clusters with the same
+    /// addresses apart.
     pub fn cluster_token(mut self, token: impl Into<String>) -> Config {
         self.settings.initial_cluster_token = token.into();
         self
@@ -248,9 +248,9 @@ impl Config {
         self
     }
 
-    /// The budget from which the member's limits on memory follow. A quarter is for cached values,
-    /// a quarter for writes that are not in a checkpoint, and a half for answers. The index of the
-    /// keys needs memory beside that. The default is 512 MiB.
+    /// The member's memory budget. A quarter is for cached values, a quarter for writes that are
+    /// not in a checkpoint yet, and half for answers. The key index needs additional memory. The
+    /// default is 512 MiB.
     pub fn memory_bytes(mut self, bytes: usize) -> Config {
         self.settings.memory_bytes = Some(bytes);
         self
@@ -262,9 +262,9 @@ impl Config {
         self
     }
 
-    /// The size of each file of the write-ahead log, from 1 to 1024 MiB. Small files make the first
-    /// start quick. Large files suit many writes. The default is 2 MiB. In the program `holdfast`,
-    /// the files grow from 4 to 64 MiB. A volume below 2 GiB reduces the size only if it is 64 MiB.
+    /// The size of each write-ahead log file, from 1 to 1024 MiB. The default is 2 MiB. Small files
+    /// make the first start quick, and large files suit many writes. In the program `holdfast`, the
+    /// files grow from 4 to 64 MiB. A setting of exactly 64 MiB is reduced on a volume below 2 GiB.
     pub fn log_file_mib(mut self, mebibytes: u32) -> Config {
         self.wal.segment_bytes = u64::from(mebibytes) << 20;
         self.wal.first_segment_bytes = self.wal.segment_bytes;
@@ -288,8 +288,8 @@ impl Config {
         }
         let has_addresses = self.listen_clients.or(self.listen_peers).or(self.listen_metrics);
         let mut settings = self.settings;
-        // The program `holdfast` binds its ports only after it has got its data directory. Until
-        // then, the process that it replaces may hold them.
+        // The program `holdfast` binds its ports only after it has locked its data directory. Until
+        // then, the process that it replaces may hold the ports.
         let reserves = !owns_process || has_addresses.is_some();
         let ports = if reserves { ports::reserve(&mut settings)? } else { Vec::new() };
         let folder = self.is_temporary.then(temporary_folder).transpose()?;
@@ -365,7 +365,7 @@ impl Config {
         Ok(())
     }
 
-    /// Refuses a URL from the flags that would serve without the TLS that a method has asked for.
+    /// Refuses a plaintext listen URL from the flags if `client_tls` or `peer_tls` demands TLS.
     fn check_schemes(&self) -> Result<(), ConfigError> {
         let Settings { listen_client, http, listen_peer, .. } = &*self.settings;
         let clients = listen_client.iter().chain(&http.listen).filter(|_| self.demands_client_tls);
@@ -435,7 +435,7 @@ fn make_paths_absolute(settings: &mut Settings) -> Result<(), Fault> {
         paths.extend(pairs.flat_map(|files| [&mut files.certificate, &mut files.key]));
         paths.extend(tls.trusted_ca.iter_mut().chain(&mut tls.revoked));
     }
-    // An empty path of a TLS file gets its error when the file is read.
+    // Skip the empty path of a TLS file. It causes an error later, when the file is read.
     for path in paths.into_iter().filter(|path| !path.as_os_str().is_empty()) {
         *path = absolute(path)?;
     }
@@ -491,7 +491,7 @@ impl<S: Into<String>> From<(S, u16)> for Address {
 }
 
 impl Tls {
-    /// The member shows this certificate. Both files have the format PEM.
+    /// The member presents this certificate. Both files are in PEM format.
     pub fn new(certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Tls {
         let own = KeyFiles { certificate: certificate.into(), key: key.into() };
         Tls { own: Some(own), authority: None }
@@ -503,7 +503,7 @@ impl Tls {
         Tls { own: None, authority: None }
     }
 
-    /// The other end must show a certificate that an authority in this PEM file has signed. The
+    /// The other end must present a certificate that an authority in this PEM file has signed. The
     /// common name of a client's certificate is its user name.
     pub fn trust(self, authority: impl Into<PathBuf>) -> Tls {
         Tls { authority: Some(authority.into()), ..self }

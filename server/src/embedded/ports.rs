@@ -33,7 +33,7 @@ impl Reservation {
     }
 }
 
-/// Reserves all ports on which the member will listen, and puts the real ones in the place of 0.
+/// Reserves all ports on which the member will listen, and replaces each port 0 with the real port.
 pub(super) fn reserve(settings: &mut Settings) -> Result<Vec<Reservation>, Error> {
     let mut reservations = Vec::new();
     let listen = (settings.listen_client.iter_mut().chain(&mut settings.listen_peer))

@@ -22,7 +22,7 @@ use tokio::signal::unix::{self, SignalKind};
 
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// The depth to which a pause stops the command's descendants.
+/// The number of generations of processes that a pause stops, beginning with the command.
 const GENERATIONS_MAX: usize = 32;
 
 pub(super) struct Child {
@@ -89,7 +89,8 @@ impl Child {
         }
     }
 
-    /// Parents stop first and continue last. So no parent sees a stopped child, or frees a child's pid.
+    /// Stops the command and its descendants. Parents stop first and continue last, so no parent
+    /// sees a stopped child, or frees a child's pid.
     pub fn pause(&self) -> Paused {
         let (mut paused, mut generation) = (Paused(Vec::new()), Vec::from_iter(self.pid()));
         for _ in 0..GENERATIONS_MAX {
@@ -115,7 +116,7 @@ fn send(processes: impl IntoIterator<Item = Pid>, signal: Signal) {
     processes.into_iter().for_each(|pid| _ = kill_process(pid, signal));
 }
 
-/// Leaves out processes that somebody else has stopped, because the pause must not continue them.
+/// The children of `parents`, except those already stopped, which the pause must not resume.
 fn running_children(parents: &[Pid]) -> Vec<Pid> {
     let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
     let child = |entry: fs::DirEntry| {

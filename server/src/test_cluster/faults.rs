@@ -16,11 +16,11 @@ use tokio::time::{sleep, timeout};
 use super::child::Child;
 use super::say;
 
-/// The longest lease TTL that a fault outlasts. It is the default TTL of a session in etcd's Go client.
+/// The longest lease TTL that a fault tries to outlast: the default for etcd's Go sessions.
 const TTL_MAX: Duration = Duration::from_secs(60);
 
-/// The longest duration of a fault that need not outlast a lease. It exceeds a timeout of ten
-/// seconds. With longer faults, few would fit into a run.
+/// The longest duration of a fault that need not outlast a lease. It is enough to trigger a timeout
+/// of ten seconds. With longer faults, few would fit into a run.
 const LASTS_MAX: Duration = Duration::from_secs(12);
 
 pub(super) struct Player<'a> {
@@ -37,7 +37,7 @@ impl<'a> Player<'a> {
         Player { seed, child, may_crash, began: Cell::new(Instant::now()), played: Cell::new(0) }
     }
 
-    /// Returns only if the cluster fails.
+    /// Injects faults for ever. Returns only if the cluster fails.
     pub async fn play(&self, cluster: &mut Cluster) -> Error {
         // Faults begin when the command first uses the cluster, because it may compile first, for a
         // varying time.
@@ -54,7 +54,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Lets an answer pass between two lost ones, so that a client that retries makes progress.
+    /// Drops answers repeatedly. Some pass in between, so that a retrying client makes progress.
     async fn lose_answers(&self, relay: &Relay) -> Infallible {
         let mut rng = Rng::new(self.seed).fork(1);
         loop {
@@ -143,8 +143,8 @@ impl<'a> Player<'a> {
         let tell = |what: &str| self.strike(fault.kind, what);
         let time = format!("{:.1} s", lasts.as_secs_f64());
         match fault.kind {
-            // Two clients can both believe that they hold a lock only if one of them still reaches
-            // the cluster.
+            // Cut only some connections: two clients can both believe that they hold a lock only if
+            // one of them still reaches the cluster.
             Kind::CutOff if fault.rng.chance(50) => {
                 tell(&format!(
                     "about half of the connections are silent for {time}, and then break"

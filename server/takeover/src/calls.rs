@@ -32,12 +32,12 @@ use super::Takeover;
 use super::client::{SILENCE, success, within};
 use super::link::Link;
 
-/// The numbers of the questions that are under way to one etcd.
+/// The ids of the lease requests that are in flight to one etcd.
 pub(super) type OpenCalls = RefCell<BTreeSet<u64>>;
 
 const OPEN_CALLS_MAX: usize = 16_384;
 
-/// The HTTP endpoint that a member answers after a linearizable read.
+/// An HTTP endpoint that a member answers only after a linearizable read.
 pub(super) const LINEARIZABLE: &str = "/downgrade/enabled";
 
 /// The body of `/leases/internal`.
@@ -95,8 +95,8 @@ pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
     }
 }
 
-/// Asks in a task of its own, unless the same question is in flight (law 1). Passes the answer to
-/// the core.
+/// Sends a lease request in its own task, unless it is already in flight (law 1). Passes the answer
+/// to the core.
 fn ask(
     takeover: &Rc<Takeover>,
     link: &Rc<Link>,
@@ -118,7 +118,7 @@ fn ask(
     }
 }
 
-/// The request and the learner, if a message proposes a promotion.
+/// The request id and the learner's id, if the message proposes a promotion.
 fn promotion(message: &RaftMessage) -> Option<(RequestId, MemberId)> {
     let entry = message
         .entries
@@ -167,8 +167,8 @@ async fn lease(
         return Ok(LeaseOutcome::Alive { ttl, granted: ttl, applied: Index(0) });
     }
     let time = TimeAnswer::decode(body).map_err(|error| error.to_string())?.inner;
-    // This member must catch up, because it reads the lease's keys locally and etcd does not report
-    // its applied index.
+    // etcd does not report its applied index, and this member reads the lease's keys locally. So it
+    // must catch up with the cluster first.
     takeover.current_state().await?;
     Ok(LeaseOutcome::Alive { ttl: time.ttl, granted: time.granted_ttl, applied: Index(0) })
 }

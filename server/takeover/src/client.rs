@@ -34,14 +34,14 @@ pub(super) const HOLDFAST: &str = "x-holdfast";
 /// etcd gives up a connection after this time without a byte.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
-/// A connection is used again only well before etcd closes it.
+/// An idle connection is reused only within this time, well before etcd closes it.
 const REUSE: Duration = Duration::from_secs(2);
 
 pub fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
     u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
 }
 
-/// The release in the headers of an etcd, if Holdfast knows its rules.
+/// Reads etcd's release from its headers. Fails for a release that Holdfast cannot run beside.
 pub(super) fn release(headers: &HeaderMap) -> Result<Release, String> {
     match headers.get(RELEASE).and_then(|value| Release::parse(value.to_str().ok()?)) {
         Some(release @ Release(3, 6 | 7, _)) => Ok(release),

@@ -49,7 +49,7 @@ const REST: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The stored bytes up to which a store is small.
+/// A store of up to this many bytes counts as small.
 const SMALL_BYTES: u64 = 64 << 20;
 
 /// What the comparisons keep between two rounds.
@@ -168,8 +168,7 @@ impl Pair<'_> {
         of_hashes.and(of_ranges)
     }
 
-    /// Skips the hash during the pause between two hashes. This is an error only if the last hash
-    /// has failed.
+    /// Skips a hash that would come too soon after the last one. Returns an error if that one failed.
     fn skip_hash(&self, has_failed: bool) -> Result<(), String> {
         let (name, seconds) = (&self.etcd.name, self.rest_left().as_secs() + 1);
         match has_failed {

@@ -76,10 +76,10 @@ use visit::Visit;
 
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// The most links to etcds that the state does not list yet.
+/// The limit on links to etcds that are not in the member list yet.
 const UNLISTED_MAX: usize = 16;
 
-/// The shortest time between two warnings, because a peer repeats the request that has caused one.
+/// The shortest time between two warnings. A peer would otherwise cause one with each retry.
 const WARNING_PAUSE: Duration = Duration::from_secs(5);
 
 /// The folder in the data directory in which a snapshot from an etcd is imported.
@@ -93,7 +93,7 @@ pub struct Takeover {
     runtime: TokioRuntime,
     peers: Weak<Peers>,
     services: Rc<RefCell<EdgeServices>>,
-    /// Starts a turn of the driver.
+    /// Wakes the member's driver loop.
     wake: Arc<Notify>,
     /// This member's data differ from an etcd's, and the core has not been told yet.
     has_new_difference: Cell<bool>,
@@ -102,7 +102,7 @@ pub struct Takeover {
     known: RefCell<Membership>,
     links: RefCell<BTreeMap<MemberId, Rc<Link>>>,
     inbound: RefCell<Inbound>,
-    /// The recipient and the success of each finished snapshot for an etcd, kept until the next turn.
+    /// Finished snapshot transfers (recipient, success), kept until the driver's next turn.
     shipped: RefCell<Vec<(MemberId, bool)>>,
     /// The channel for the member's answers while it receives a snapshot from an etcd.
     receiving: RefCell<Option<mpsc::Sender<Transfer>>>,
@@ -143,7 +143,7 @@ impl Takeover {
             visits: Rc::default(),
             next_warning: Instant::now().into(),
         });
-        // The folder is left only by a process that has ended during a snapshot.
+        // Remove the folder that a process may have left if it ended while importing a snapshot.
         drop(std::fs::remove_dir_all(takeover.scratch_folder()));
         takeover.set_mixed(Mixed::of(&takeover.state()).is_some());
         takeover.update(&machine::membership(&takeover.state()));
@@ -233,7 +233,7 @@ impl Takeover {
         oldest.or_else(cluster).unwrap_or(Release::OLDEST).max(Release::OLDEST)
     }
 
-    /// A leader raises the cluster's version to that of its oldest etcd (law 3).
+    /// If this member leads, raises the cluster version to that of the oldest etcd (law 3).
     fn raise_cluster_version(&self) {
         let (state, links) = (self.state(), self.links.borrow());
         let etcds = links.values().filter(|link| link.program.get() != Some(Program::Holdfast));
@@ -258,8 +258,8 @@ impl Takeover {
         }
     }
 
-    /// Does blocking work on another thread. The work should end when its argument returns false,
-    /// because nobody waits for its result then.
+    /// Runs blocking `work` on another thread. `work` gets a function that returns false once
+    /// nobody waits for the result, and should then return.
     async fn apart<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
@@ -268,7 +268,7 @@ impl Takeover {
         let seen = Arc::downgrade(&waiter);
         let data_dir = self.data_dir.clone();
         let work = move || {
-            // The data directory must stay open, because the work's paths lead through it.
+            // Keep the data directory open, because the paths in `work` depend on its descriptor.
             let _data_dir = data_dir;
             work(&|| seen.strong_count() > 0)
         };

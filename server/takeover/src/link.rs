@@ -47,7 +47,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// The interval between probes for a peer's program and release, as in etcd.
 const PROBE_PAUSE: Duration = Duration::from_secs(4);
 
-/// The most connections for questions about leases.
+/// The connection limit for lease requests to one peer.
 const CALL_CONNECTIONS_MAX: usize = 32;
 
 pub(super) struct Link {

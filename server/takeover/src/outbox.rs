@@ -15,7 +15,7 @@ use tokio::time::timeout;
 const BYTES_MAX: usize = 64 << 20;
 const MESSAGES_MAX: usize = 4096;
 
-/// A write takes no further message after this many bytes.
+/// Messages are batched into one write until it has this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// The keep-alive interval: a third of the time after which etcd closes a silent stream.

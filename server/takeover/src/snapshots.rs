@@ -58,8 +58,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// flushes the file.
 const SENDING: Duration = Duration::from_secs(420);
 
-/// The longest time for which etcd's request stays open after its last byte. etcd's leader keeps its whole
-/// log in memory meanwhile. The download itself has no timeout, because a retry would be as slow.
+/// How long etcd's request may stay open after its last byte arrives. etcd's leader keeps its whole
+/// log in memory meanwhile. The download has no timeout, because a retry would be as slow.
 const RECEIVING: Duration = Duration::from_secs(900);
 
 /// The longest wait for the installation of complete files.
@@ -173,7 +173,7 @@ pub(super) async fn receive(
     within(RECEIVING, async { task.await.map_err(text)? }).await
 }
 
-/// Drops `downloading` when the body has ended.
+/// Downloads and imports a snapshot. Drops `downloading` when the body has ended.
 async fn import(
     takeover: &Takeover,
     release: Release,
@@ -279,7 +279,7 @@ async fn install(
             _ => return Err("this member could not copy the imported files".into()),
         }
     }
-    // Raft discards the snapshot of a deposed leader, so the wait may be in vain.
+    // Raft discards a snapshot from a deposed leader, so this wait needs a timeout.
     while !is_installed() && heard.elapsed() < INSTALLING {
         sleep(Duration::from_millis(10)).await;
     }

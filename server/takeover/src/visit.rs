@@ -51,10 +51,10 @@ use super::client::{
 use super::link::Link;
 use super::{Takeover, snapshots};
 
-/// The most connections of etcds that stay open. Further ones get one answer, within 5 s.
+/// The limit on open connections from etcds. Each further one gets one answer, within 5 s.
 const VISITS_MAX: usize = 256;
 
-/// Connections for leases stay open only below this number of connections, to leave room for Raft's.
+/// A connection for lease requests stays open only below this total, which leaves room for Raft.
 const LEASE_VISITS_MAX: usize = 128;
 
 /// A connection is closed after one or two such periods without use.
@@ -240,8 +240,8 @@ fn check_cluster(takeover: &Takeover, headers: &HeaderMap) -> Result<(), Refusal
     }
 }
 
-/// Whether the caller counts as a member. A caller without an id does while any peer may be an etcd
-/// (law 5).
+/// Whether the caller counts as a member. A caller that sends no member id counts as one as long as
+/// any peer may be an etcd (law 5).
 fn is_member(takeover: &Takeover, headers: &HeaderMap) -> bool {
     let members = &takeover.known.borrow().members;
     match headers.contains_key(FROM) {

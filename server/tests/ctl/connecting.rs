@@ -73,7 +73,7 @@ fn an_environment_variable_selects_an_http_proxy() {
     };
     assert_eq!(put(&right, "member.test:2379", "--debug").text(), "OK\n");
     assert_eq!(put(&wrong, &cluster.members.client_url(0), "--debug").text(), "OK\n", "loopback");
-    // The system accepts connections for this listener, but nobody reads from them.
+    // The kernel accepts connections for this listener, but nobody reads from them.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let (first, port) =
         (silent.local_addr().expect("it is bound"), cluster.members.layout.ports[0].0);

@@ -11,8 +11,8 @@ use holdfast_net::call::Method;
 use crate::deaf::Deaf;
 use crate::world::{Cluster, Running, ctl};
 
-/// Waits until other members have renewed the lease of a lock's key three times. One renewal would
-/// prove nothing, because a new leader gives every lease its full time.
+/// Waits until a lock's lease has been renewed three times through other members. One renewal would
+/// prove nothing, because a new leader resets every lease to its full TTL.
 fn is_renewed_elsewhere(cluster: &Cluster, key: &str) {
     let lease = key.rsplit('/').next().expect("a key ends with its lease").to_owned();
     let (mut left, mut renewals) = (0, 0);
@@ -117,8 +117,8 @@ fn a_signal_ends_lock_and_elect_while_their_first_transaction_hangs() {
     }
 }
 
-/// A client without a token is identified by its certificate, so a retry can succeed. A token from
-/// the command line stays outdated.
+/// A client without a token is identified by its certificate, so its retry can succeed. A token
+/// from the command line stays outdated, so a retry with it cannot.
 #[test]
 fn a_call_is_repeated_if_users_have_changed_meanwhile() {
     let server = Deaf::start();
@@ -132,7 +132,7 @@ fn a_call_is_repeated_if_users_have_changed_meanwhile() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_endpoint_that_never_answers_holds_up_nothing() {
     let cluster = Cluster::start("silent", 1);
-    // The system accepts connections for this listener, but nobody reads from them.
+    // The kernel accepts connections for this listener, but nobody reads from them.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let silent = silent.local_addr().expect("it is bound").to_string();
     let endpoints = format!("{silent},{}", cluster.members.client_url(0));

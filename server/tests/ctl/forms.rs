@@ -192,7 +192,7 @@ fn a_member_is_printed_as_a_line_or_as_a_json_object() {
     assert_eq!(hex.text(&all).expect("json"), format!("{expected}\n").into_bytes());
 }
 
-/// A pair whose value has control characters and invisible letters.
+/// A key-value pair whose value has control characters and invisible characters.
 fn odd() -> KeyValue {
     let value = "\u{1}\u{a0}\u{ad}é\u{301}\u{200b}\u{1f600}\"\\\t\u{1b}[31m".as_bytes();
     let key = b"b\xff".as_slice().into();

@@ -426,8 +426,7 @@ fn check_workloads_have_short_and_long_names() {
     assert_eq!(refusal(check::scale("XL")), unknown);
 }
 
-/// The lines after a minute of puts that took `latency` seconds each, except for one that took
-/// `slowest`.
+/// The report for a minute of puts that took `latency` seconds each, except for one that took `slowest`.
 fn verdict(count: usize, latency: f64, slowest: f64) -> (String, bool) {
     let mut latencies = vec![latency; count];
     latencies[count / 2] = slowest;

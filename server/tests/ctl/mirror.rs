@@ -44,7 +44,7 @@ fn a_mirror_goes_on_after_lost_connections_and_a_compaction() {
     put(&source, &[("/a/2", "new")]);
     there.until(&all, "/b/2\nnew\n/b/3\nthree\n/b/4\nfour\n/b/own\n0\n");
 
-    // After the compaction, a watch can no longer give the changes since the connection was lost.
+    // Compact while the mirror is stopped, so that its watch cannot replay the missed changes.
     mirror.signal(Signal::STOP);
     restart(&mut source);
     assert_eq!(source.ctl(&["del", "/a/3"], "").text(), "1\n");

@@ -12,7 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{FREE_PORT, Outcome};
 
-/// This variable is set in the test's own process.
+/// This variable is set in the child process that runs the test alone.
 const ALONE: &str = "HOLDFAST_TEST_ALONE";
 
 #[test]

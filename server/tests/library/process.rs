@@ -14,7 +14,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{FREE_PORT, Outcome, channel, flags};
 
-/// This variable is set in the test's own process.
+/// This variable is set in the child process that runs the test alone.
 const ALONE: &str = "HOLDFAST_TEST_ALONE";
 
 /// The lines printed before and after the members run, to delimit their output.
@@ -64,7 +64,7 @@ fn a_member_survives_a_seccomp_filter_that_kills_for_optional_system_calls() -> 
 }
 
 async fn alone() -> Outcome {
-    // A low limit shows whether a member raises it.
+    // Lower the limit of open files, so that the test notices if a member raises it.
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(900), ..limit }).expect("it is lower");
     // The C library installs a signal handler of its own when the first thread starts.
@@ -138,7 +138,7 @@ async fn with_every_thread(driver: &str, end: &str) -> Outcome {
     for key in 0..16 {
         client.put([key + 1], vec![key; 1 << 20]).await?;
     }
-    // Edges start with their first connections, and other helper threads with their first work.
+    // Client-serving threads start at their first connection, and helpers at their first job.
     let mut channels = Vec::new();
     for name in ["a", "b", "c"].map(String::from) {
         let channel = channel(&member.client_urls()[0]).await;
@@ -189,8 +189,8 @@ fn thread_names() -> Vec<String> {
     names.map(|name| name.trim().to_owned()).collect()
 }
 
-/// Waits for this number of threads. Linux lists a thread for a moment after its join, and ends the
-/// workers of io_uring later. The wait is shorter than the periods of the threads for TLS and the archive.
+/// Waits until `count` threads are left. Linux lists joined threads and io_uring's workers a little
+/// longer. The timeout is shorter than the periods of the TLS and archive threads.
 fn await_threads(count: usize) {
     let start = Instant::now();
     while thread_names().len() != count {

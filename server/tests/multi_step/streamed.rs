@@ -175,7 +175,7 @@ proptest! {
         for op in history {
             world.write(op).expect("it is in order");
         }
-        // Refused if the revision is higher than the newest one.
+        // Ignore the error: the compaction is refused if its revision is in the future.
         let _ = world.write(Op::Compact { revision: Revision(compacted) });
         for (request, request_bytes_max) in requests {
             let message = request.encode_to_vec().into();

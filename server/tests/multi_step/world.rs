@@ -51,7 +51,7 @@ enum Next {
     Ask(Query),
     /// Events of these keys from a revision on.
     Watch(KeyRange, i64),
-    /// Room for another message in its stream.
+    /// The call waits for room for another message in its stream.
     Room,
 }
 

@@ -58,9 +58,9 @@ const EIO: i32 = 5;
 
 #[derive(Clone, Debug)]
 pub struct Latency {
-    /// The shortest operation.
+    /// The minimum duration of an operation.
     pub base: Duration,
-    /// The highest additional time, evenly distributed.
+    /// The upper bound of a uniformly distributed extra delay.
     pub spread: Duration,
     /// The number of stalls in ten thousand operations.
     pub stalls: u64,
@@ -81,14 +81,13 @@ impl Default for Latency {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overwrites {
-    /// In place, which needs no space.
+    /// An overwrite happens in place, and needs no space.
     #[default]
     InPlace,
-    /// At a new place, which needs space. Then it frees the old place. The disk reports this
+    /// Copy-on-write: an overwrite needs new space, and then frees the old. The disk reports this
     /// property.
     Elsewhere,
-    /// At a new place too, but the disk does not report it, like a thin volume below another file
-    /// system.
+    /// Copy-on-write that the disk does not report, as with a thin volume below a file system.
     ElsewhereUnseen,
 }
 
@@ -115,8 +114,8 @@ struct State {
     slowdown: u32,
     capacity: u64,
     overwrites: Overwrites,
-    /// The results of checking that data were durable before a superblock or a final name referred
-    /// to them.
+    /// One result per check that data were durable before a superblock referred to them, or before
+    /// their file got its final name.
     findings: Vec<Result<(), String>>,
     names: BTreeMap<FileName, u64>,
     files: BTreeMap<u64, File>,
@@ -135,7 +134,7 @@ struct State {
     unlinked: BTreeSet<FileName>,
     /// The lost log files whose entries the running process has saved elsewhere.
     replaced: BTreeSet<FileName>,
-    /// The contents of the files that a start has kept aside.
+    /// The contents of the files that a starting member has moved aside.
     aside: Vec<Vec<u8>>,
     failures: Failures,
     has_failed_read: bool,
@@ -153,7 +152,7 @@ struct File {
     /// The old data that non-durable writes have overwritten, oldest first.
     undo: Vec<Replaced>,
     len_durable: u64,
-    /// The damaged sectors that were not written again.
+    /// The damaged sectors that have not been overwritten since.
     marks: BTreeMap<usize, Mark>,
 }
 
@@ -312,7 +311,7 @@ impl SimDisk {
         self.lock().is_misplaced = is_misplaced;
     }
 
-    /// Ends all stalls from now on.
+    /// Makes sure that no operation stalls from now on.
     pub fn set_calm(&self) {
         self.lock().latency.stalls = 0;
     }
@@ -322,8 +321,8 @@ impl SimDisk {
         self.lock().capacity = capacity;
     }
 
-    /// Gives this disk the speed and the capacity of `other`, which it replaces. If it already uses
-    /// more bytes, it is full.
+    /// Gives this disk the speed and the capacity of `other`, which it replaces. If this disk
+    /// already holds more than that capacity, it becomes exactly full.
     pub fn replace(&self, other: &SimDisk) {
         let (capacity, slowdown) = {
             let other = other.lock();
@@ -399,7 +398,7 @@ impl Disk for SimDisk {
         let mut state = self.lock();
         let begun = state.tick();
         if let Err(error) = state.burn_fuse() {
-            // The operation during which the power fails never ends.
+            // The power fails now. The operation stays pending, so the crash can tear it.
             let number = u64::MAX - begun;
             let token = Token { owner: Owner::Engine, number };
             state.pending.insert(token, Pending { op, begun });
@@ -427,7 +426,7 @@ impl Disk for SimDisk {
 /// The data that the sync of a write makes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Covers {
-    /// Only the parts of the write, or the whole file if there are none.
+    /// Only the parts that this operation writes. If it writes none, the whole file.
     OwnParts,
     /// Also all data that were written to the file before the write began.
     All,
@@ -440,7 +439,7 @@ impl State {
     }
 
     fn used(&self) -> u64 {
-        // Every file has one name.
+        // There are no hard links, so no file is counted twice.
         self.files.values().map(|file| file.bytes.len() as u64).sum()
     }
 
@@ -597,7 +596,7 @@ impl State {
             let mut bytes = vec![0; len as usize];
             self.read(file, 0, &mut bytes).map(|()| bytes)
         });
-        // A file that was damaged later says nothing about the order of the writes.
+        // Ignore files with injected damage: they say nothing about the order of writes.
         let damaged = self.damaged.clone();
         let excused = |what: String| match damaged.iter().any(|file| what.contains(file.name())) {
             true => Ok(()),
@@ -703,8 +702,8 @@ impl File {
         self.len_durable = self.bytes.len() as u64;
     }
 
-    /// Writes at a sector. With a `step`, the write is not durable, so the old data are kept. A
-    /// write that its own operation syncs has no `step`.
+    /// Writes at a sector. With a `step`, the write is not durable yet, so the old data are kept
+    /// for a crash. `step` is `None` if the same operation syncs the write.
     fn write(&mut self, sector: usize, bytes: &[u8], step: Option<u64>) {
         let start = sector * SECTOR;
         let end = start + bytes.len().next_multiple_of(SECTOR);

@@ -54,8 +54,8 @@ impl fmt::Display for Mask {
     }
 }
 
-/// Returns the largest mask found with which the run still fails as it did with `mask`. The
-/// schedule has `faults` faults, and `still_fails` runs it with a mask.
+/// Masks as many more faults as it can while the run still fails in the same way. The schedule has
+/// `faults` faults, and `still_fails` runs it with a mask.
 pub fn shrink_mask(faults: u32, mask: Mask, mut still_fails: impl FnMut(&Mask) -> bool) -> Mask {
     let mut left: Vec<u32> = (0..faults).filter(|ordinal| !mask.0.contains(ordinal)).collect();
     let mut best = mask;

@@ -88,7 +88,7 @@ impl<H: SimHost> Machine for SimMachine<H> {
             disk.kill();
         }
         host.member_ended();
-        // The tasks close their listeners when they are next scheduled.
+        // Yield, because the ended tasks close their listeners only when they are next scheduled.
         host.sleep(Duration::ZERO).await;
         ended
     }

@@ -23,7 +23,7 @@ use crate::world::{clients, player, world};
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster(pub(crate) ());
 
-/// One instance of your program. A fault of the process hits all its clients together.
+/// One instance of your program. A fault that hits the process hits all its clients together.
 #[derive(Clone, Copy, Debug)]
 pub struct Process(Owner);
 
@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// Ends the faults that the seed chooses, and waits until the cluster has recovered. Call it
-    /// before your final checks. A test that calls it first gets only the faults that it orders.
+    /// before your final checks. A test that starts with this call gets only its own faults.
     ///
     /// It neither ends nor waits for a fault that the test has ordered. It gives your clients two minutes to notice their [half-open](Process::leave_half_open)
     /// connections.
@@ -103,7 +103,7 @@ impl Cluster {
         world().time_limit.set(limit);
     }
 
-    /// Lets the test pass although two runs of a seed differ. Its failures may then not repeat.
+    /// Lets the test pass even if two runs of a seed differ. Failures may then not reproduce.
     pub fn allow_nondeterminism(self) {
         world().record().may_differ = true;
     }

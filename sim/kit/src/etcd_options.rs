@@ -47,7 +47,7 @@ async fn endpoint_of(options: &ConnectOptions) -> Result<Endpoint, Error> {
     let (updates, mut updated) = channel(1);
     let client =
         Client::connect_with_balanced_channel([URL], Some(options.clone()), Nowhere(updates)).await;
-    // A login fails on the dummy channel, but only after the crate has sent the endpoint.
+    // A login on the dummy channel fails, but `etcd-client` has already sent the endpoint by then.
     match updated.try_recv() {
         Ok(Change::Insert(_, endpoint)) => Ok(endpoint),
         _ => Err(client.err().expect("a client has its endpoint")),

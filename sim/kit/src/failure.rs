@@ -21,7 +21,7 @@ const SHRINK_TIME_MAX: Duration = Duration::from_secs(60);
 const FEW_FAULTS: usize = 2;
 const LATER_SEEDS_MAX: usize = 100;
 
-/// The most faults in the message, and the most operations in the table of the HTML report.
+/// The limit on the faults listed in the message, and on the operations in the HTML report's table.
 const LISTED_MAX: usize = 40;
 
 const USUAL_CAUSES: &str = "The usual causes are:
@@ -39,7 +39,7 @@ const INSTEAD_OF_SOCKETS: &str = "The simulated members have no URLs, and a test
     your code take a client from its caller, and give it Cluster::client, Process::etcd_client_with or \
     Process::channel_with. To test code that connects by URL, use `holdfast test-cluster`.";
 
-/// The message for a run that has failed, or for a simpler one among the `later` plans.
+/// The failure message for `run`, or for a simpler failing run among the `later` plans.
 pub(crate) fn report(mut plan: Plan, mut run: Run, later: impl Iterator<Item = Plan>) -> String {
     let (replayed, deadline) = (check_replay(&plan, &run), Instant::now() + SHRINK_TIME_MAX);
     let is_shrunk = replayed.is_ok() && shrink(&mut plan, &mut run, deadline);
@@ -112,7 +112,7 @@ pub(crate) fn check_replay(plan: &Plan, first: &Run) -> Result<(), String> {
     ))
 }
 
-/// Leaves out faults while the test fails at the same place. Returns whether the search has ended.
+/// Leaves out faults while the test still fails at the same line. Returns false at `deadline`.
 fn shrink(plan: &mut Plan, run: &mut Run, deadline: Instant) -> bool {
     let (count, mut is_complete) = (run.record.planned_faults, true);
     let others = |numbers: &BTreeSet<u32>| (0..count).filter(|it| !numbers.contains(it)).collect();

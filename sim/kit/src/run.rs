@@ -27,7 +27,7 @@ use crate::cluster::Cluster;
 use crate::world::record::Record;
 use crate::world::{World, members, player};
 
-/// A run is stuck if, for this many real seconds, there is no moment at which all its tasks wait.
+/// A run is stuck if it stays busy for this many real seconds, without all its tasks ever waiting.
 const STUCK_SECONDS: u32 = 30;
 
 /// Unoptimised futures are large.
@@ -57,7 +57,7 @@ pub(crate) struct Failure {
     backtrace: Arc<Backtrace>,
 }
 
-/// The simulated clock stands still. The thread of the run cannot be ended, and is left behind.
+/// A run whose simulated clock has stopped. Its thread cannot be ended, and is leaked.
 pub(crate) struct Stuck;
 
 // The first panic of a run, or `None` if the test has ended before.
@@ -79,7 +79,7 @@ impl Plan {
             drop(report.send(run));
         });
         let thread = thread.expect("the system gives the simulation a thread");
-        // A stop in a debugger counts as one second, however long it is.
+        // Count timeouts, not elapsed time, so that a stop in a debugger counts as only one second.
         let mut busy_seconds = 0;
         while busy_seconds < STUCK_SECONDS {
             match reported.recv_timeout(Duration::from_secs(1)) {
@@ -143,7 +143,7 @@ impl Failure {
         }
     }
 
-    /// Adds advice if this process still waits on a dead connection.
+    /// Adds advice to the message if there is a `process` that waits on a dead connection.
     fn with_half_open(mut self, process: Option<usize>) -> Failure {
         self.message.extend(process.map(|process| format!(
             "\nA connection of p{process} is still half open. If the test has waited for it, the client needs \

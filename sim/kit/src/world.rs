@@ -91,7 +91,7 @@ impl World {
         self.processes.borrow().get(index).expect("a process belongs to one run").clone()
     }
 
-    /// The first process that has not noticed the end of a connection.
+    /// The first process that still has a half-open connection.
     pub fn half_open(&self) -> Option<usize> {
         self.processes.borrow().iter().position(|process| process.relay.has_half_open())
     }

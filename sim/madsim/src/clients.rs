@@ -66,7 +66,7 @@ pub(crate) async fn run(world: &World, client: usize) {
     while world.phase.get() < Phase::Settle {
         let host = in_use(world, world.clients.borrow()[client].member);
         if channel.as_ref().is_none_or(|channel| channel.host != host) {
-            // Most clients ask a health check first, as a load balancer does.
+            // Most clients connect only to a member that is serving, as if behind a load balancer.
             let is_wanted = world.hosts[host].is_serving() || rng.chance(20);
             channel = if is_wanted { Channel::open(world, host).await } else { None };
         }

@@ -64,7 +64,7 @@ pub(crate) async fn inject(world: &World, fault: Fault, alone: &Mutex<()>) {
     Injection { world, fault, host, rng }.run().await;
 }
 
-/// The host of a target, among the hosts that are in use.
+/// Picks the host that a target means, among the hosts that are in use.
 fn resolve(world: &World, target: Target) -> &Host {
     let (Target::Member(wanted) | Target::Leader(wanted) | Target::Follower(wanted)) = target;
     let leader = world.leader().map(|host| host.number);
@@ -78,8 +78,8 @@ fn resolve(world: &World, target: Target) -> &Host {
     used.clone().find(fits).or(used.next()).unwrap_or(&world.hosts[wanted])
 }
 
-/// Waits until all members serve, know the membership and each other's births (random ids of the
-/// data directories), and no removed member runs. Returns false if the faults end first.
+/// Waits until all members serve, all know the membership and each other's data directory ids, and
+/// no removed member runs. Returns false if the faults end first.
 async fn agreed(world: &World) -> bool {
     while world.is_chaos() {
         let members = world.members();
@@ -210,7 +210,7 @@ impl<'a> Injection<'a> {
         let is_used =
             |ip| self.world.hosts.iter().any(|n| n.is_in_use() && address(n.number) == ip);
         let mut links = self.links(shape);
-        // A partition may cut no link that is in use, such as a ring of three members.
+        // If the shape cuts no link in use, as with a ring of three, isolate the target.
         if !links.iter().any(|(from, to)| is_used(*from) && is_used(*to)) {
             links = self.links(Shape::Isolate(Direction::Both));
         }

@@ -107,7 +107,7 @@ fn check_exit(world: &World, host: &Host, failure: &Failure) {
     }
 }
 
-/// Whether a lost disk explains the fault. Such a member is refused before its start or by its
+/// Whether a lost disk explains the fault. A wiped member is refused before its start or by its
 /// first peer, and then marks its directory as unusable.
 fn is_of_lost_disk(host: &Host, fault: &Fault) -> bool {
     let state = host.state.borrow();
@@ -123,8 +123,8 @@ fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
     state.disk.explains(fault, before) || lacks_room && is_starting
 }
 
-/// Whether being new explains the fault: a member cannot join while its peers are unreachable, or
-/// have not heard of it.
+/// Whether the fault is a new member's failure to join, because its peers are unreachable or have
+/// not heard of it.
 fn is_of_new_member(host: &Host, fault: &Fault) -> bool {
     let excuses = ["cannot fetch cluster info", "error validating peerURLs"];
     host.member().is_none() && excuses.iter().any(|excuse| fault.cause.starts_with(excuse))

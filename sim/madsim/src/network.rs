@@ -44,7 +44,7 @@ struct Links {
 /// The firewall of one machine. It stops only dials between members (law 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Firewall {
-    /// Whether it stops the dials to its machine. Otherwise it stops the dials of that machine.
+    /// Whether it blocks connections to its machine. Otherwise it blocks those from its machine.
     pub is_inbound: bool,
     /// Whether a stopped dial gets no answer. Otherwise the dial is refused.
     pub is_silent: bool,

@@ -57,8 +57,8 @@ fn listed_at(world: &World, host: &Host) -> Option<Member> {
 fn install(world: &World, host: &Host, member: &Member) {
     let hosts: Vec<usize> = world.members().iter().map(|(host, _)| host.number).collect();
     let founders: Vec<usize> = (0..world.config.members).collect();
-    // The host's own generator is not used, because it depends on earlier faults, which shrinking
-    // leaves out.
+    // The host's own random generator is not used: its state depends on earlier faults, which
+    // shrinking leaves out.
     let mut rng = RngPurpose::Members.rng(world.config.seed).fork(1_000 + host.number as u64);
     // After `ctl member replace`, a founder may keep its flags.
     let is_founder = founders.contains(&host.number) && founders.iter().all(|n| hosts.contains(n));

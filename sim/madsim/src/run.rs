@@ -45,14 +45,14 @@ const CHAOS: Duration = Duration::from_secs(40);
 /// The least time for which clients continue after the last fault.
 const HEAL: Duration = Duration::from_secs(4);
 
-/// The time after the last request. No lease lives longer, even on the slowest clock.
+/// How long the run goes on after the last request. No lease outlives it, even on the slowest clock.
 const SETTLE: Duration = Duration::from_secs(16);
 
 /// The most members of a run, with those that were removed.
 const MEMBERS_MAX: usize = 64;
 
-/// The rate that the checkers assume for a clock that jumps. A lease or a token may then end almost at
-/// once, and all other laws about them still hold.
+/// The clock rate that the checkers assume if a clock jumps. It lets a lease or a token expire
+/// almost at once, but all other laws about leases and tokens are still checked.
 const RATE_OF_JUMPS: u64 = RATE_TRUE * 4_000;
 
 fn config_of(seed: u64) -> SeedConfig {
@@ -265,8 +265,8 @@ async fn serve_behind_firewall(world: &World) {
 }
 
 async fn heal(world: &World, is_whole: bool) {
-    // Makes sure that some crash has lost unsynced writes. Other faults may have come between each
-    // planned power cut and its write.
+    // Make sure that some crash has lost unsynced writes. Other faults may have kept the planned
+    // power cuts from hitting a write.
     for _ in 0..20 {
         world.eventually("V1", async || common_leader(world)).await;
         let Some(leader) = world.leader() else { continue };

@@ -69,7 +69,7 @@ pub(crate) struct World {
     pub counts: RefCell<Counts>,
     pub phase: Cell<Phase>,
     pub clients: RefCell<Vec<Client>>,
-    /// The time at which a client has sent the last write that was answered.
+    /// When a client sent the latest write that has been answered.
     pub last_write: Cell<Moment>,
     /// The entries that leaders have sent and no member has applied yet.
     pub sent_entries: RefCell<BTreeMap<Position, Entry>>,
@@ -87,7 +87,6 @@ impl World {
         WORLD.with(|world| world.get_or_init(|| Rc::new(self)).clone())
     }
 
-    /// Adds an event to the trace.
     pub fn note(&self, what: impl Display) {
         let line = format!("{} {what}", truth());
         let hash = u64::from(crc32fast::hash(line.as_bytes()));

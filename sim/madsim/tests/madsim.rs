@@ -61,7 +61,7 @@ fn a_partition_silences_connections() {
     assert!(trace.contains("no sign of life for 5 s"), "{trace}");
 }
 
-/// Seed 1 has TLS, whose keys do not come from the seed.
+/// Seed 1 uses TLS. Its trace must repeat although the TLS keys do not come from the seed.
 #[test]
 fn a_seed_repeats_its_trace_and_has_an_html_page() {
     let page = concat!(env!("CARGO_TARGET_TMPDIR"), "/madsim-1.html");

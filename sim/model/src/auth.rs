@@ -31,7 +31,7 @@ pub struct Users {
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Vec<Permission>>,
-    /// Set while a command is checked with etcd's search for permissions.
+    /// Set while permissions are looked up as in etcd's interval tree (see `intervals.rs`).
     pub(super) searches_as_etcd: bool,
 }
 
@@ -42,7 +42,7 @@ impl Default for Users {
     }
 }
 
-/// What a request that does not go through the log wants to do.
+/// The access that a request needs, for requests that do not go through the log.
 #[derive(Clone, Copy, Debug)]
 pub enum Access<'a> {
     /// Read or watch a range.
@@ -61,7 +61,7 @@ pub enum Access<'a> {
 
 type Decision = Result<(), Rejection>;
 
-/// The keys attached to a lease.
+/// A function that returns the keys attached to a lease id.
 pub(super) type Attached<'a> = &'a dyn Fn(i64) -> Vec<Bytes>;
 
 impl Users {
@@ -125,7 +125,7 @@ impl Users {
         self.allows(user, Access::Root)
     }
 
-    /// Decides for a token of the present auth revision. An empty name is a client without a user.
+    /// Whether `user` has this access with an up-to-date token. An empty name means no user.
     fn allows(&self, user: &str, access: Access<'_>) -> bool {
         let auth_revision = if user.is_empty() { 0 } else { self.revision };
         let who = Identity { user: Bytes::copy_from_slice(user.as_bytes()), auth_revision };
@@ -209,7 +209,7 @@ impl Users {
         self.root(who).or_else(|_| self.may_touch_all(who, &attached(id.0), true))
     }
 
-    /// Checks the keys of leases. The role root is enough, even with an old auth revision.
+    /// Checks access to each of a lease's keys. The role root passes even with an old auth revision.
     fn may_touch_all(&self, who: &Identity, keys: &[Bytes], write: bool) -> Decision {
         let may = |key: &Bytes| self.may_touch(who, &KeyRange::single(key.clone()), write);
         self.root(who).or_else(|_| keys.iter().try_for_each(may))
@@ -258,7 +258,7 @@ impl Users {
         });
         let inside = borders.filter(|border| is_inside(border, keys));
         let start = std::iter::once(keys.start.to_vec());
-        // An open range also contains keys after the last boundary.
+        // An open range also has keys beyond all permission boundaries, so a very high key is tested.
         let open = (keys.end == RangeEnd::Open).then(|| vec![0xff; 64]);
         let all = match &keys.end {
             RangeEnd::Before(end) if self.searches_as_etcd && *end < keys.start => {
@@ -278,7 +278,7 @@ impl Users {
         if user.roles.contains("root") { Ok(()) } else { Err(Rejection::PermissionDenied) }
     }
 
-    /// Runs a call that is allowed.
+    /// Runs an auth call whose permission has been checked.
     pub(super) fn call(&mut self, op: &AuthOp) -> Result<AuthReply, Rejection> {
         match op {
             AuthOp::Enable if !self.enabled => {
@@ -463,7 +463,7 @@ impl Users {
         &self.roles
     }
 
-    /// etcd replaces a permission only if it is the first one with its key.
+    /// Runs a call as etcd does: a grant can replace only the role's first permission with its key.
     pub(super) fn call_as_etcd(&mut self, op: &AuthOp) -> Result<AuthReply, Rejection> {
         let AuthOp::RoleGrantPermission { role, permission: Some(new) } = op else {
             return self.call(op);
@@ -479,7 +479,7 @@ impl Users {
         Ok(reply)
     }
 
-    /// Leaves one permission for each range of a role.
+    /// Merges each role's permissions that have the same range.
     pub(super) fn merge_permissions(&mut self) {
         for granted in self.roles.values_mut() {
             let mut kinds = BTreeMap::new();

@@ -15,7 +15,7 @@ struct Item {
     is_red: bool,
 }
 
-/// Whether etcd 3.7 finds a permission that contains `start`.
+/// Whether etcd 3.7's search for the range `start..end` finds a permission that contains `start`.
 pub(super) fn finds(grants: &[&Permission], start: &[u8], end: &[u8]) -> bool {
     let mut items: Vec<Item> = Vec::new();
     for grant in grants {

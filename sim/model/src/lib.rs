@@ -56,7 +56,7 @@ pub type Verdict = Result<(Revision, AnswerBody), Rejection>;
 #[derive(Clone, Debug)]
 pub struct Step {
     pub op: Op,
-    /// The right answer.
+    /// The answer that a member must give.
     pub verdict: Verdict,
     /// The revision after the command.
     pub revision: Revision,
@@ -66,7 +66,7 @@ pub struct Step {
     pub stored: u64,
 }
 
-/// One change, with what a watcher gets for it.
+/// A change of one key, with the data of its watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub at: RevSub,
@@ -87,11 +87,11 @@ pub struct Model {
     alarms: BTreeSet<Alarm>,
     /// All states of the alarms, each with the number of commands that led to it.
     alarms_were: Vec<(usize, BTreeSet<Alarm>)>,
-    /// The bytes of the readable versions.
+    /// The total size of the versions that can still be read, in bytes.
     readable: u64,
     /// Granted leases and their TTL.
     leases: BTreeMap<i64, i64>,
-    /// The entry that granted the last lease of each id.
+    /// For each lease id, the log entry of its latest grant.
     granted: BTreeMap<i64, Index>,
     steps: Vec<Step>,
     changes: Vec<Change>,
@@ -134,8 +134,8 @@ impl Model {
         model
     }
 
-    /// The same data in a new cluster of these members, without alarms and removed members.
-    /// `granted` contains the entry that counts as the grant of each lease.
+    /// Moves the data to a new cluster of `members`, and clears the alarms and the removed members.
+    /// `granted` gives the log entry that counts as the grant of each lease.
     pub fn in_new_cluster(mut self, members: &[Member], granted: BTreeMap<i64, Index>) -> Model {
         let steps = self.steps.len();
         self.members.all = members.iter().map(|member| (member.id, member.clone())).collect();
@@ -169,7 +169,7 @@ impl Model {
         &self.members.removed
     }
 
-    /// Applies the next command of the log, with the permissions of the cluster itself.
+    /// Applies the next command of the log as a command of the cluster itself, not of a user.
     pub fn apply(&mut self, op: &Op) -> &Step {
         self.apply_at(Index(0), &Identity::SYSTEM, op)
     }
@@ -264,8 +264,8 @@ impl Model {
         between(&self.alarms_were, first, last)
     }
 
-    /// The lowest and the highest number of commands after which `revision` was the newest
-    /// revision. If the first number is greater, it never was.
+    /// The lowest and the highest command count at which `revision` was the newest revision. If it
+    /// never was the newest, the first count is greater than the second.
     pub fn steps_at(&self, revision: Revision) -> (usize, usize) {
         let before = self.steps.partition_point(|step| step.revision < revision);
         let upto = self.steps.partition_point(|step| step.revision <= revision);
@@ -285,8 +285,7 @@ impl Model {
         self.attached_after(steps, |lease| lease == id)
     }
 
-    /// The keys that were attached to the leases selected by `is_meant` after `steps` commands, in
-    /// order.
+    /// The keys, in order, that were attached after `steps` commands to a lease that `is_meant` selects.
     pub fn attached_after(&self, steps: usize, is_meant: impl Fn(i64) -> bool) -> Vec<Bytes> {
         let revision =
             steps.checked_sub(1).map_or(Revision::EMPTY, |last| self.steps[last].revision);
@@ -306,7 +305,7 @@ impl Model {
         range::evaluate(self, revision.after(), range)
     }
 
-    /// The live keys of a range before `below`, with their versions at that point, in key order.
+    /// The keys of a range that existed just before revision `below`, in order, with their versions.
     fn live(&self, keys: &KeyRange, below: RevSub) -> Vec<(&Bytes, &Version)> {
         let low = Bound::Included(keys.start.clone());
         let high = match &keys.end {
@@ -415,7 +414,7 @@ impl Model {
         Ok((self.revision, AnswerBody::LeaseRevoke))
     }
 
-    /// The version of a key before `below`, if the key existed then.
+    /// The version that a key had just before revision `below`, if the key existed then.
     fn current(&self, key: &[u8], below: RevSub) -> Option<&Version> {
         let versions = self.keys.get(key)?;
         let version = versions.iter().rev().find(|version| version.at < below)?;

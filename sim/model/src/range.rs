@@ -9,7 +9,7 @@ use holdfast_core::id::RevSub;
 
 use super::{Model, Version, encode};
 
-/// The answer to `range` from the versions before `below`.
+/// Answers `range` from the state just before revision `below`.
 pub(super) fn evaluate(model: &Model, below: RevSub, range: &Range) -> RangeAnswer {
     let mut found = model.live(&range.keys, below);
     let count = found.len() as i64;
@@ -67,7 +67,7 @@ fn show(range: &Range, key: &Bytes, version: &Version) -> Bytes {
     if !range.keys_only {
         return encode(key, version);
     }
-    // The server answers this from its key index, which has no leases, unless it sorts by value.
+    // The server answers `keys_only` from its key index, which has no leases, unless sorting by value.
     let lease = if range.target == SortTarget::Value { version.lease } else { 0 };
     encode(key, &Version { value: None, lease, ..version.clone() })
 }

@@ -10,10 +10,10 @@ use holdfast_core::id::Revision;
 
 use super::{Model, Version};
 
-/// The bytes that a version counts in addition to key and value.
+/// The overhead that is counted for each version beyond its key and value, in bytes.
 const AROUND: u64 = 64;
 
-/// The bytes that a lease counts.
+/// The size that is counted for each lease, in bytes.
 pub(super) const OF_LEASE: u64 = 64;
 
 impl Model {
@@ -34,8 +34,7 @@ impl Model {
         }
     }
 
-    /// Adds the changes from `from` on to the count. After a compaction, it counts all versions
-    /// again.
+    /// Adds `changes[from..]` to the readable bytes. After a compaction, recounts all versions.
     pub(super) fn count(&mut self, from: usize, compacted: bool) {
         if compacted {
             self.readable = self.readable_bytes();
@@ -70,13 +69,13 @@ fn version_bytes(key: &[u8], version: &Version) -> u64 {
     (key.len() + value) as u64 + AROUND
 }
 
-/// The most by which a member's count may exceed the model's, because members free space in steps.
+/// How far a member's count of stored bytes may exceed the model's. Members count freed bytes in steps.
 pub fn slack(stored: u64) -> u64 {
-    // Allows for two steps: one, and as much again for a step that began when more was stored.
+    // Two steps (a 4096th, or 4 KiB, each): a step may have begun when more bytes were stored.
     (stored >> 11) + (8 << 10)
 }
 
-/// The bytes that a command counts when it is compared with the quota.
+/// The size of a command for the quota check, in bytes.
 pub fn cost(op: &Op) -> u64 {
     match op {
         Op::Put(put) => 256 + (put.key.len() + put.value.len()) as u64,

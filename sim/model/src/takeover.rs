@@ -44,7 +44,7 @@ impl Model {
         self.etcd.as_ref()?.switched
     }
 
-    /// Whether the expiry of an earlier lease with this id can end the current lease, as in etcd.
+    /// Whether the expiry of an earlier lease with this id can also end the current one, as in etcd.
     pub fn may_expire_early(&self, id: LeaseId) -> bool {
         self.etcd.as_ref().is_some_and(|past| past.reused.contains(&id))
             && self.granted.get(&id.0) == Some(&Index(0))

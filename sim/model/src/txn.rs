@@ -150,7 +150,7 @@ fn shown(at: RevSub) -> Revision {
 fn holds(model: &Model, below: RevSub, compare: &Compare) -> bool {
     let found = model.live(&compare.keys, below);
     if found.is_empty() {
-        // An empty range compares like a missing key: all numbers are 0, and there is no value.
+        // If the range has no keys, it compares like a missing key: all numbers are 0, with no value.
         return !matches!(compare.target, CompareTarget::Value(_)) && relates(compare, None);
     }
     found.iter().all(|(_, version)| relates(compare, Some(version)))

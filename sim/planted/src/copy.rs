@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use diffy::patch_set::{ParseOptions, PatchSet};
 use diffy::{DiffOptions, Line, Patch};
 
-/// The number of lines around a change by which a hunk finds its place.
+/// The number of context lines on each side of a hunk.
 const CONTEXT: usize = 1;
 
 pub struct Copy {
@@ -108,7 +108,7 @@ impl Copy {
         self.mark_saved()
     }
 
-    /// The file whose time tells when the copy and the patches last agreed.
+    /// The file whose modification time says when the copy last matched the patches.
     fn marker(&self) -> PathBuf {
         self.originals.join("saved")
     }
@@ -117,7 +117,7 @@ impl Copy {
         fs::write(self.marker(), "").map_err(at(&self.marker()))
     }
 
-    /// A file of the copy that somebody has changed since the copy and the patches last agreed.
+    /// Finds a file of the copy that was edited since the copy last matched the patches.
     fn edited(&self) -> Result<Option<PathBuf>, String> {
         let time = |path: &Path| fs::metadata(path).and_then(|file| file.modified());
         let Ok(saved) = time(&self.marker()) else { return Ok(None) };
@@ -137,8 +137,8 @@ impl Copy {
                 let file = file.map_err(|error| format!("{}: {error}", path.display()))?;
                 patches.extend(file.patch().as_text().cloned());
             }
-            // Counts the hunks, because the parser skips what it does not know, such as the marker
-            // of a merge conflict.
+            // The parser silently skips unknown lines, such as merge conflict markers. So the hunks
+            // are counted.
             let read: usize = patches[before..].iter().map(|patch| patch.hunks().len()).sum();
             if read != hunks {
                 return Err(format!("{}: {read} of {hunks} hunks can be read", path.display()));
@@ -172,8 +172,8 @@ fn is_for(patch: &Patch<'_, str>, file: &Path) -> bool {
     Path::new(name(patch)) == file
 }
 
-/// Applies each hunk at the nearest place where it fits. The search assumes the same offset as for
-/// the previous hunk. Also returns the line numbers of the hunks that fit nowhere.
+/// Applies each hunk at the matching place nearest to its line number plus the previous hunk's
+/// offset. Returns the patched text, and the line numbers of the hunks that match nowhere.
 fn plant(original: &str, patch: &Patch<'_, str>) -> (String, Vec<usize>) {
     let mut lines: Vec<&str> = original.split_inclusive('\n').collect();
     let (mut unfit, mut moved) = (Vec::new(), 0);
@@ -210,8 +210,7 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::write(path, content)
 }
 
-/// The files that cargo needs: those in the root, and all in the folders of packages. The paths
-/// begin at the root.
+/// The files that cargo needs, relative to `root`: those in `root`, and all in package folders.
 fn files(root: &Path) -> io::Result<Vec<PathBuf>> {
     let (mut found, mut folders) = (Vec::new(), vec![root.to_owned()]);
     while let Some(folder) = folders.pop() {

@@ -33,7 +33,7 @@ const SEARCHES: [Search; 6] = [
     Search { bug: 60, flags: "--faults kill --workloads leases", checkers: &["leases"] },
 ];
 
-/// The most rounds in which a checker may miss its bug.
+/// The most rounds that a checker gets to find its bug.
 const ROUNDS_MAX: u64 = 40;
 
 /// Builds the server with the bugs, and runs the fault test on it.
@@ -76,7 +76,7 @@ fn build_server(out: &Path, server: &Path) -> Result<(), String> {
     if out.exists() {
         fs::remove_dir_all(out).map_err(|error| format!("{}: {error}", out.display()))?;
     }
-    // Moves the binary with the bugs away from the path where people expect the real one.
+    // Moves the buggy binary out of `target/debug`, so that nobody mistakes it for the real one.
     let moved =
         fs::create_dir(out).and_then(|()| fs::rename(target().join("debug/holdfast"), server));
     moved.map_err(|error| format!("{}: {error}", server.display()))
@@ -97,7 +97,7 @@ fn play(search: &Search, seed: u64, server: &Path, out: &Path) -> Result<(bool, 
     Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-/// The last cell in a checker's row of the summary.
+/// The number of anomalies that a checker reports: the last cell of its row in the summary.
 fn anomalies(report: &str, checker: &str) -> usize {
     let row = report.lines().find(|line| line.starts_with(&format!("| {checker} |")));
     row.and_then(|row| row.rsplit('|').nth(1)?.trim().parse().ok()).unwrap_or(0)

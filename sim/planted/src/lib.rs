@@ -19,13 +19,13 @@ pub use faults::run_fault_test;
 /// The test programs that need the bugs. The first two are those of the simulated worlds.
 const TESTS: [&str; 4] = ["mutants", "madsim_mutants", "properties", "engine"];
 
-/// The modules of the program `properties` that must each run a test with the bugs.
+/// Each of these modules of the test program `properties` must run a test with planted bugs.
 const PROPERTY_MODULES: [&str; 5] =
     ["lessor", "watch", "models::proposals", "models::lost_entries", "models::replacements"];
 
 const FEATURES: [&str; 2] = ["--features", "holdfast-madsim/mutants"];
 
-/// The target folder of the workspace. This program lies in it, and tests lie one folder deeper.
+/// The workspace's target folder, derived from the path of this program or test binary.
 fn target() -> PathBuf {
     let program = std::env::current_exe().expect("the running program has a path");
     let folder = program.parent().expect("a program lies in a folder");
@@ -40,15 +40,15 @@ fn workspace_copy() -> Copy {
     Copy { workspace, copy, originals, patches: package.join("bugs") }
 }
 
-/// `cargo SUBCOMMAND` for the updated copy.
+/// Updates the copy, and returns the command `cargo SUBCOMMAND` for it.
 fn cargo(subcommand: &str) -> Result<Command, String> {
     let copy = workspace_copy();
     copy.update()?;
     let mut cargo = plain_cargo();
     cargo.args([subcommand, "--locked", "--manifest-path"]);
     cargo.arg(copy.copy.join("Cargo.toml")).arg("--target-dir").arg(target());
-    // Cargo would give a package without planted bugs the same build files in both workspaces, and then
-    // miss changes of the original. A different path to the same rustc wrapper keeps the files apart.
+    // Cargo would share an unpatched package's artefacts between both workspaces, and so miss changes to
+    // the original. Another spelling of the rustc wrapper's path makes it keep them apart.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", copy.workspace.join("sim/../.cargo/rustc"));
     Ok(cargo)
 }
@@ -63,7 +63,7 @@ fn plain_cargo() -> Command {
             cargo.env_remove(&name);
         }
     }
-    // In the workspace, cargo finds the workspace's configuration.
+    // Cargo looks for its configuration in the current directory.
     cargo.current_dir(workspace_copy().workspace);
     cargo
 }
@@ -84,7 +84,6 @@ pub fn save() -> Result<(), String> {
     workspace_copy().save()
 }
 
-/// Which tests show their output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
     /// All tests show their output.
@@ -104,7 +103,7 @@ pub fn run_tests(numbers: Option<&str>, output: Output) -> Result<(), String> {
     // Bug numbers apply only to the tests of the two simulators.
     let tests = if numbers.is_some() { &TESTS[..2] } else { &TESTS[..] };
     cargo.args(tests.iter().flat_map(|test| ["--test", test]));
-    // The other tests in these files need no bugs.
+    // Runs only the tests with `mutant` in their names. The others need no planted bugs.
     cargo.args(["--", "mutant"]);
     cargo.args((output == Output::Shown).then_some("--nocapture"));
     if let Some(numbers) = numbers {

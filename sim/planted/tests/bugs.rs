@@ -35,7 +35,7 @@ fn mutants_md_lists_the_planted_bugs() {
 /// The list in `sim/MUTANTS.md` follows this text.
 const LIST_HEAD: &str = "| why it is caught |\n|---|---|---|---|---|\n";
 
-/// The rows of the list. They are made from the text of the code, because the table of bugs is
+/// Builds the rows of the list by parsing the source of the table of bugs, because that table is
 /// compiled only with the feature `mutants`.
 fn list() -> String {
     let numbers = read(&workspace().join("core/src/support/mutant.rs"));
@@ -61,7 +61,7 @@ fn list() -> String {
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-/// The number that the source of the type `Bug` gives a bug.
+/// Finds the number of a bug in the source text of the enum `Bug`.
 fn number_of(name: &str, source: &str) -> u16 {
     let number = source.lines().find_map(|line| {
         line.trim().strip_prefix(name)?.strip_prefix(" = ")?.strip_suffix(',')?.parse().ok()

@@ -47,7 +47,7 @@ impl Axis {
         (x, (self.percent(end) - x).max(0.25))
     }
 
-    /// Which of `columns` equal parts of the axis has this time.
+    /// Divides the axis into `columns` equal parts, and returns the one that contains `at`.
     pub(crate) fn column(&self, at: Duration, columns: usize) -> usize {
         ((self.percent(at) / 100.0 * columns as f64) as usize).min(columns - 1)
     }
@@ -67,7 +67,7 @@ impl Axis {
         format!("<div>{label}</div><svg height='{height}'>{shapes}{lines}</svg>\n")
     }
 
-    /// The row with the times.
+    /// The row with the axis labels.
     pub(crate) fn scale(&self) -> String {
         let label = |(x, time)| format!("<text x='{x:.2}%' y='14'>{time}</text>");
         let labels: String = self.ticks().map(label).collect();

@@ -20,7 +20,7 @@ const FACTS_MAX: usize = 100;
 const FAULTS_LISTED_MAX: usize = 500;
 const SLOWEST_LISTED: usize = 20;
 const OPERATIONS_LISTED_MAX: usize = 1000;
-/// The most bars for roles, and for faults: in the chart of the run, and in the chart of a broken law.
+/// The most role bars, and the most fault bars, in the run's chart and in a broken law's chart.
 const RUN_BARS_MAX: usize = 3000;
 const FINDING_BARS_MAX: usize = 200;
 
@@ -165,7 +165,7 @@ fn slowest(page: &Page) -> String {
     folded("The slowest operations", &operation_table(sorted.into_iter().take(SLOWEST_LISTED)))
 }
 
-/// The last operations, because a failure usually ends the run.
+/// Lists the last operations of the run, because a violation usually ends the run.
 fn operation_list(page: &Page) -> String {
     let mut operations: Vec<_> = page.operations.iter().collect();
     operations.sort_by_key(|operation| operation.begin);

@@ -97,7 +97,7 @@ fn shape(bar: &Bar, axis: &Axis) -> String {
     let Bar { class, label, .. } = bar;
     let (x, width) = axis.place(bar.begin, bar.end);
     let (begin, end) = (text::moment(bar.begin), text::moment(bar.end.max(bar.begin)));
-    // Only HTML can end a long caption with an ellipsis. The tooltip has all of it.
+    // The caption is HTML, because SVG cannot cut text with an ellipsis. The tooltip has the full text.
     let caption = match width < 5.0 {
         true => String::new(),
         false => format!("<foreignObject width='100%' height='20'><p>{label}</p></foreignObject>"),

@@ -16,12 +16,12 @@ use crate::text::{self, SHORT};
 const HEIGHT: u32 = 220;
 const GRID_COLUMNS: usize = 400;
 const CELL_HEIGHT: u32 = 4;
-/// How many operations of each outcome are drawn singly.
+/// The most operations of each outcome that are drawn individually.
 const SINGLE_MAX: usize = 400;
 const RATE_COLUMNS: usize = 200;
 const RATE_HEIGHT: u32 = 48;
 
-/// The logarithmic scale. Its ends are powers of ten of a second.
+/// The logarithmic latency scale. Its ends are powers of ten, in seconds.
 struct Scale {
     lowest: i32,
     highest: i32,
@@ -41,7 +41,7 @@ impl Scale {
         10 + (share * f64::from(HEIGHT - 20)).round() as u32
     }
 
-    /// The labels, and the lines that belong to them.
+    /// The labels and the grid lines of the scale, as SVG.
     fn grid(&self) -> (String, String) {
         let decades = (self.lowest..=self.highest).map(|power| {
             let latency = Duration::from_secs_f64(10_f64.powi(power));

@@ -25,7 +25,7 @@ pub struct Page {
 pub struct Member {
     /// A short name, such as `n1`.
     pub name: String,
-    /// Its roles over time. Its row is empty where no span covers it.
+    /// The member's roles over time. Its row is blank at times that no span covers.
     pub roles: Vec<RoleSpan>,
 }
 
@@ -93,7 +93,7 @@ pub struct Operation {
     pub client: String,
     /// The name of the member that got the request.
     pub member: String,
-    /// The request and its answer. Keys and values need no escaping.
+    /// The request and its answer, as raw bytes. The caller need not escape keys and values.
     pub text: Vec<u8>,
 }
 

@@ -57,7 +57,7 @@ fn escaped(bytes: &[u8], verbatim: &[char]) -> String {
                 '\'' => html += "&#39;",
                 _ if verbatim.contains(&character) => html.push(character),
                 _ if character.is_ascii() => html += &(character as u8).escape_ascii().to_string(),
-                // The standard library knows which characters are invisible or combine.
+                // `escape_debug` escapes invisible and combining characters.
                 _ => html.extend(character.escape_debug()),
             }
         }
@@ -94,7 +94,7 @@ pub(crate) fn length(time: Duration) -> String {
     format!("{} {unit}", (value * 10.0).round() / 10.0)
 }
 
-/// A note that `count` things are missing, or nothing if none is.
+/// A note that `count` items are left out. Empty if `count` is 0.
 pub(crate) fn left_out(count: usize, noun: &str) -> String {
     match count {
         0 => String::new(),

@@ -186,7 +186,7 @@ fn hostile_keys_stay_text_in_a_browser() {
     let dom = load(&browser, &hostile);
 
     assert_eq!(elements(&dom), elements(&page_of("plain", b"plain").html()));
-    // A browser writes text with these three escapes.
+    // When a browser serialises text, it escapes only these three characters.
     let markup = MARKUP.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     assert!(dom.contains(&format!("<title>{markup}\\u{{202e}}\\x1b</title>")), "{dom}");
     assert!(dom.contains(&format!(">{markup}\\x00\\r\\u{{202e}}\\\\\\xff</td>")), "{dom}");
@@ -235,7 +235,7 @@ fn load(browser: &Path, page: &Path) -> String {
     String::from_utf8(output.stdout).expect("the browser writes UTF-8")
 }
 
-/// Repeats `holdfast_storage::test_aids::skipped`, on which this crate does not depend.
+/// A copy of `holdfast_storage::test_aids::skipped`, because this crate does not depend on that one.
 fn skipped(reason: &str) {
     let line = format!("{}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     std::io::stdout().write_all(format!("skipped: {line}").as_bytes()).expect("an open output");

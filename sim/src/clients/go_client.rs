@@ -122,7 +122,7 @@ impl GoClient {
         }
     }
 
-    /// Begins a call. Its end appears in [`GoClient::finished`] within `patience`.
+    /// Begins a call. Its result appears in [`GoClient::finished`] within `patience`.
     pub(crate) fn call(&mut self, query: Query, now: Moment, patience: Duration) {
         self.numbered += 1;
         let (deadline, attempt) = (now.after(patience), Attempt::Due(now));
@@ -149,7 +149,7 @@ impl GoClient {
         self.connections.values().any(|it| it.member == member && it.is_in_rotation())
     }
 
-    /// For each watch: the first revision that it lacks, and the member of its stream.
+    /// For each watch: the first revision not yet received, and the member that serves it.
     pub(crate) fn watches(&self) -> impl Iterator<Item = (i64, Option<usize>)> {
         self.watches.iter().map(|watch| (watch.create.start, self.member_of(watch.attempt)))
     }
@@ -345,7 +345,7 @@ impl Watch {
     }
 }
 
-/// The next connection of the rotation, with its number.
+/// Picks the next connection, round robin, and returns it with its number.
 fn pick<'a>(
     connections: &'a mut BTreeMap<usize, Connection>,
     picks: &mut usize,

@@ -42,7 +42,7 @@ pub struct Record {
     /// The login that gave that token.
     pub login: Option<OpId>,
     pub query: Query,
-    /// Whether it is a call that the member carries out with several requests
+    /// Whether the member serves this call with several internal requests
     /// ([`crate::clients::wire::multi_step`]).
     pub multi_step: bool,
     /// The time at which the client sent the request.
@@ -52,9 +52,9 @@ pub struct Record {
     pub outcome: Outcome,
     /// The highest revision that any client knew when the request was sent.
     pub floor: Revision,
-    /// The number of commands that any member had applied when the request was sent.
+    /// The number of commands in the committed log when the request was sent.
     pub steps_before: usize,
-    /// Which start of the member sent the answer. The member may have restarted before the answer arrives.
+    /// The number of the member's process that answered. It may have ended before the answer arrives.
     pub run: u64,
 }
 

@@ -39,7 +39,7 @@ pub enum Purpose {
     Op(OpId),
     Watch {
         client: usize,
-        /// The number of the stream in this client.
+        /// The client's own number for the watch stream.
         stream: u64,
     },
     /// A call with a known answer.
@@ -65,7 +65,7 @@ pub enum Kind {
     Unary,
     /// One request, and one response in several messages.
     Pieces,
-    /// A stream that the client ends after the answer to its request.
+    /// A stream that the client closes once its request is answered.
     Asking,
     /// A stream that stays open until it is cancelled or breaks.
     Lasting,
@@ -86,7 +86,7 @@ pub enum End {
 /// Something that a client learns about its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// A message of a call that can have several.
+    /// A message has arrived on a streaming call.
     Message(Purpose, Bytes),
     /// A call has ended. For a call with a single response, this includes the response, if one came.
     Ended(Purpose, Option<Bytes>, End),
@@ -212,7 +212,7 @@ impl Http2Client {
         std::mem::take(&mut self.notes)
     }
 
-    /// Opens a call. The caller must send its first message next.
+    /// Opens a call, and returns its stream id. The caller must send the call's first message next.
     pub fn call(&mut self, path: &str, kind: Kind, purpose: Purpose, more: &[(&str, &str)]) -> u32 {
         let stream = self.next;
         self.next += 2;
@@ -264,7 +264,7 @@ impl Http2Client {
         self.send(stream);
     }
 
-    /// Sends `bytes` of a longer message, and never its rest.
+    /// Sends only the first `bytes` bytes of a longer message. The rest never follows.
     pub(crate) fn say_beginning(&mut self, stream: u32, bytes: usize) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.unsent.extend(&frame::framed(&vec![7; bytes])[..bytes]);
@@ -525,7 +525,7 @@ impl Http2Client {
     }
 }
 
-/// Decodes a status text, in which special bytes have the form `%XX`.
+/// Decodes a percent-encoded status text.
 fn unescaped(text: &str) -> String {
     let mut out = Vec::new();
     let mut bytes = text.bytes();

@@ -34,7 +34,6 @@ pub mod watch;
 /// The revisions that clients may use in their requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KnownRevisions {
-    /// The newest revision.
     pub revision: i64,
     pub compacted: i64,
 }
@@ -42,7 +41,7 @@ pub struct KnownRevisions {
 pub struct Client {
     number: usize,
     rng: Rng,
-    /// The member that gets its requests.
+    /// The member to which the client sends its requests.
     pub member: usize,
     /// The request that has no answer yet.
     pub waits_for: Option<crate::clients::history::OpId>,
@@ -52,9 +51,9 @@ pub struct Client {
     leases: Vec<i64>,
     grants: i64,
     shared: lease::Shared,
-    /// Draws options of reads, and rare requests.
+    /// The random generator for read options and for rare requests.
     extra: Rng,
-    /// Draws requests that are sent only over HTTP/2.
+    /// The random generator for requests that are sent only over HTTP/2.
     parsed: Rng,
     /// The client's requests about alarms. They have their own random generator, so that seeds
     /// without them are not affected.
@@ -116,7 +115,7 @@ impl Client {
             return Query::MoveLeader { to };
         }
         if self.extra.below(60) == 0 {
-            // Rounding leaves few distinct revisions, so that several members compute the same hash.
+            // Rounding makes different members hash the same revisions.
             return Query::HashKv { revision: (known.revision / 64 * 64).max(known.compacted) };
         }
         if mix.parsed && self.parsed.below(100) == 0 {
@@ -171,8 +170,8 @@ impl Client {
         }
     }
 
-    /// Called when the shared lease is about to expire. One client revokes it, and the others grant
-    /// it again.
+    /// Queues a request that races with the shared lease's expiry: a revocation if `revokes`,
+    /// otherwise a new grant.
     pub fn contend(&mut self, revokes: bool) {
         self.again.get_or_insert_with(|| lease::at_the_end(revokes));
     }
@@ -187,7 +186,7 @@ impl Client {
         let mut value = format!("c{}-{}", self.number, self.values).into_bytes();
         let len = self.rng.below(bytes_max + 1) as usize;
         while value.len() < len {
-            // The values of every second client are compressible.
+            // Clients with odd numbers write compressible values.
             let word = self.rng.next();
             let word = if self.number.is_multiple_of(2) { word } else { word % 2 };
             value.extend_from_slice(&word.to_le_bytes());

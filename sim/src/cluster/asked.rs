@@ -17,8 +17,8 @@ pub struct Asked {
     made: Vec<(RequestId, OpId)>,
     /// The newest request that was examined.
     last: RequestId,
-    /// The client request of each call. A call that waits for a token or a password gets its
-    /// request at the edge later.
+    /// The client request of each call. The call's edge request may come later, after a token or
+    /// password check.
     calls: BTreeMap<StreamId, OpId>,
 }
 
@@ -29,7 +29,7 @@ impl Asked {
         Asked { made: Vec::new(), last, calls: BTreeMap::new() }
     }
 
-    /// Returns the client request that a call or a message carries. For a call, also records it.
+    /// Returns the client request that a call or a stream message carries, and records it for a call.
     pub fn hear(&mut self, event: &FromClient) -> Option<OpId> {
         match event {
             FromClient::Call(call) => {
@@ -48,8 +48,8 @@ impl Asked {
         requests.ops.extend(self.made.drain(..));
     }
 
-    /// Examines the edge's new requests. They belong to `op`, if it is given. This must happen
-    /// before the services learn that a call was cancelled, because they then forget the call.
+    /// Maps the edge's new requests to client requests, or to `op` if given. Call it before the
+    /// services learn that a call was cancelled, because they then forget the call.
     pub fn note(&mut self, services: &EdgeServices, op: Option<OpId>) {
         let last = services.view().last_request();
         for sequence in self.last.sequence + 1..=last.sequence {
@@ -60,7 +60,7 @@ impl Asked {
         self.last = last;
     }
 
-    /// The client request behind a request of the edge. The call may consist of several requests.
+    /// The client request that caused an edge request. One call may cause several edge requests.
     fn op_of(&self, services: &EdgeServices, id: RequestId) -> Option<OpId> {
         let call = services.view().asker(id)?;
         let call = services.multi_step_call_of(call).unwrap_or(call);

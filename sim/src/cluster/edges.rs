@@ -65,7 +65,7 @@ impl SimMailbox {
     }
 }
 
-/// The router's access to a mailbox, around which the other threads may run.
+/// The router's access to a mailbox. The other edges may run just before and after each access.
 struct Access {
     mailbox: Rc<SimMailbox>,
     interleaving: Rc<RefCell<Option<Interleaving>>>,
@@ -88,11 +88,11 @@ struct Interleaving {
     further: Vec<Further>,
     rng: Rng,
     now: Instant,
-    /// What the edges would have served, in the order of time.
+    /// The state that an edge would have served at each mailbox check, in order of time.
     looks: Vec<Look>,
 }
 
-/// The last entry of the state, and the term, with which an edge would answer a request now.
+/// The applied index and the term with which an edge would answer a request now.
 struct Look {
     edge: usize,
     applied: Index,
@@ -136,7 +136,7 @@ pub(crate) struct Further {
     due: Moment,
     /// Whether it has found work that needs another turn.
     is_busy: bool,
-    /// Whether the edge wants a wake-up for each new state. `None` once it has told its mailbox.
+    /// `Some` until the edge tells its mailbox that it sleeps: whether each new state must wake it.
     resting: Option<bool>,
 }
 
@@ -154,8 +154,8 @@ impl Further {
         self.due = clock.when(self.endpoint.deadline()).max(now.after(TURN));
     }
 
-    /// Tells the mailbox that the edge goes to sleep, unless that is done. This is the last step of
-    /// its turn.
+    /// Tells the mailbox that the edge goes to sleep, if it has not done so yet. This is the last
+    /// step of the edge's turn.
     fn rest(&mut self) {
         if let Some(attentive) = self.resting.take() {
             self.is_busy |= !self.mailbox.shared.with(|mailbox| mailbox.rest(attentive));
@@ -169,7 +169,7 @@ pub(crate) struct Edges {
     /// Holds the edges of other threads while the router works in an interleaved turn.
     interleaving: Rc<RefCell<Option<Interleaving>>>,
     rng: Rng,
-    /// Whether the driver's turn has saved a checkpoint, or published another member's.
+    /// Whether the driver's turn has saved a checkpoint, or published a peer's snapshot.
     pub has_checkpoint: bool,
 }
 
@@ -209,7 +209,7 @@ impl Edges {
         }
     }
 
-    /// The edge that gets the request or stream number `n`.
+    /// The index of the edge that handles the request or stream with the number `n`.
     pub(crate) fn place_of(&self, n: usize) -> usize {
         n % (1 + self.further.len())
     }
@@ -248,7 +248,7 @@ impl Edges {
         self.further.iter().any(|further| !further.offered.is_empty())
     }
 
-    /// The earliest next step of the other edges.
+    /// The earliest time at which an edge on another thread has something to do.
     pub(crate) fn next_due(&self, now: Moment) -> Moment {
         let due = |further: &Further| match further.resting {
             Some(_) => further.due.min(now.after(PREEMPTION)),
@@ -297,7 +297,7 @@ impl Edges {
                 let (edge, member, what) = (place + 1, slot.number, panic_message(&*panic));
                 cx.broke("P0", format!("edge {edge} of member {member} panics: {what}"));
             }
-            // If the edge does not go to sleep here, the driver has its next turn first.
+            // Sometimes the edge is preempted before it sleeps, so the driver runs first.
             if !self.rng.chance(INTERLEAVED) {
                 further.rest();
             }

@@ -47,8 +47,7 @@ impl Direct {
         }
     }
 
-    /// Passes the waiting requests to the edge, and notes the client request behind each request of
-    /// the edge.
+    /// Passes the waiting requests to the edge, and maps the edge's requests to these client requests.
     fn collect(&mut self, now: Instant, inbox: &mut Vec<DriverInput>, requests: &mut Requests) {
         let before = inbox.len();
         for (op, query, by) in std::mem::take(&mut self.asks) {

@@ -45,10 +45,10 @@ use crate::config::transport::TransportMix;
 use crate::hardware::pipe::Socket;
 use crate::laws::Requests;
 
-/// The number of times that one turn polls a task that wakes itself again.
+/// The most times that one turn polls a task that keeps waking itself.
 const PASSES: usize = 4;
 
-/// Only the writes that pile up while there is no leader can fill a pool of this size.
+/// The size of the memory pool for requests. It fills only if writes pile up without a leader.
 pub(super) const REQUEST_POOL_BYTES: usize = 128 << 10;
 
 /// The numbers of calls without an answer, of watch streams, and of connections.
@@ -64,8 +64,8 @@ pub(crate) struct GrpcServer {
     asked: Rc<RefCell<Asked>>,
     options: GrpcOptions,
     tasks: BTreeMap<u64, Task>,
-    /// Whether the services have requests for the driver that no task has made. Calls that consist
-    /// of several requests make their next request after an answer.
+    /// Whether the services have queued requests for the driver outside any connection task. A
+    /// multi-step call does so when it gets an answer and makes its next request.
     woken: Rc<Cell<bool>>,
     pub stopping: bool,
     ended: Vec<(u64, Result<(), ServeError>)>,
@@ -85,7 +85,7 @@ pub(crate) struct GrpcServerConfig<'a> {
     pub mix: &'a TransportMix,
     /// The pool for unsent messages, if the connections share their memory.
     pub unsent_pool_bytes: Option<usize>,
-    /// The index of the edge. `mailbox` is its mailbox, unless it is the first edge.
+    /// The index of the edge. Every edge except the first has a `mailbox`.
     pub place: usize,
     pub mailbox: Option<Rc<SimMailbox>>,
 }
@@ -240,7 +240,6 @@ impl GrpcServer {
         self.streams.drain();
     }
 
-    /// The numbers of calls, watch streams and connections that this edge holds.
     pub(crate) fn held(&self) -> Held {
         let watches = self.services.borrow_mut().edge().watches().0.counts().streams;
         (self.streams.open(), watches, self.streams.connections())

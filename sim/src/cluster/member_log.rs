@@ -24,8 +24,8 @@ impl MemberLog<'_> {
         read.ok()?.into_iter().next()
     }
 
-    /// Returns the entry that this member is the first to apply. If a damaged log has lost it,
-    /// takes the leader's copy from `sent`. Removes all entries up to `at` from `sent`.
+    /// Returns the entry at `at`, which this member is the first to apply. If its damaged log has lost
+    /// the entry, uses the leader's copy in `sent`. Removes all entries up to `at` from `sent`.
     pub fn applied(&self, at: Position, sent: &mut BTreeMap<Position, Entry>) -> Option<Entry> {
         let copy = sent.remove(&at).filter(|_| self.disk.has_had_damaged_log());
         sent.retain(|other, _| other.index > at.index);

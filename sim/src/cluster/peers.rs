@@ -23,7 +23,7 @@ use crate::laws::Seen;
 /// The interval at which two unconnected members try to connect.
 const REDIAL: Duration = Duration::from_millis(150);
 
-/// The interval at which a member notices the parts of a long message.
+/// While a long message arrives, its receiver is told so at this interval.
 const PART_PAUSE: Duration = Duration::from_millis(50);
 
 impl Cluster {
@@ -202,9 +202,8 @@ impl Cluster {
         let frame = frame.freeze();
         cx.counts.messages += 1;
 
-        // A real connection never duplicates a message, and nobody sends a forwarded proposal
-        // again. A second copy would be a second request. Raft must tolerate copies of all other
-        // messages.
+        // Forwarded proposals are never duplicated: neither TCP nor a member resends one, and a copy
+        // would count as a second request. Raft must tolerate duplicates of all other messages.
         let once = matches!(message, Message::Raft(raft) if raft.kind == RaftKind::Propose);
         let [first, again] = self.network.link(from, place).send(cx.now(), frame.len());
         self.send_parts(from, place, first, frame.len(), cx);
@@ -215,7 +214,7 @@ impl Cluster {
         true
     }
 
-    /// Schedules the parts of a message that is complete at `end`, unless the message is lost.
+    /// Schedules the progress notices of a long message that arrives at `end` (`None` if it is lost).
     fn send_parts(
         &mut self,
         from: usize,
@@ -274,8 +273,9 @@ impl Cluster {
         if let Message::Raft(raft) = &message {
             slot.reads.note(raft, from, connection, frame);
         }
-        // A new member cannot recognise a wiped peer yet, and neither can a learner that replays the log
-        // from before that peer's removal. Accepting the peer's summary of an empty log is harmless.
+        // A new member cannot tell yet that a peer was wiped. Neither can a learner that replays
+        // the log from before that peer's removal. It is harmless if they accept the peer's summary
+        // of an empty log.
         let is_successor = || {
             cx.model().removed().contains(&member_id(from))
                 && cx.model().members().get(&member_id(to)).is_some_and(|it| it.is_learner)
@@ -326,14 +326,14 @@ impl Cluster {
     }
 }
 
-/// The most messages that are kept of one read: the request, and an answer of each member.
+/// The most messages that are kept for one read: the request, and one answer from each member.
 const ROUND_MAX: usize = 8;
 
 /// Received messages, each with its sender and connection.
 type Received = Vec<(usize, u64, Bytes)>;
 
-/// The messages of the last two reads that other members have asked a leader to confirm: the
-/// request, and the answers to the leader's heartbeats.
+/// The messages of the last two read index requests that peers have sent to a leader: each request,
+/// and the answers to the heartbeats that confirm it.
 #[derive(Default)]
 pub(crate) struct ReadRounds {
     context: Bytes,

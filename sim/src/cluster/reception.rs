@@ -38,7 +38,7 @@ const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Reception {
     ready: Readiness,
-    /// The answer to the member's proposal of its name and URLs, which makes it ready.
+    /// The answer to the member's proposal of its name and URLs. With it, the member becomes ready.
     published: Option<oneshot::Receiver<Answered>>,
     next_publication: Moment,
     passed_on: Rc<PassedOn>,
@@ -69,7 +69,7 @@ impl Reception {
         server.begin(self.connections, Box::pin(task));
     }
 
-    /// Follows the state of the member, and gives accepted connections to its edges.
+    /// Tells the reception the member's state, and passes accepted connections to the edges.
     pub(crate) fn hand_over_connections(&mut self, member: usize, edges: &mut Edges, now: Moment) {
         let Endpoint::Grpc(first) = &mut edges.first else { return };
         self.ready.follow(&first.with_edge(|edge| edge.status()));
@@ -118,7 +118,7 @@ impl HttpHandler<Socket> for NoHttp {
     }
 }
 
-/// A member's clock. Without TLS the reception uses nothing else of its runtime.
+/// A runtime that provides only the member's clock. Without TLS, the reception needs no more.
 #[derive(Clone)]
 struct OnlyClock(Rc<dyn Timer>);
 

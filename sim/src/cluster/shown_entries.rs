@@ -11,7 +11,7 @@ use holdfast_storage::disk::FileName;
 
 use crate::hardware::clock::Moment;
 
-/// A member may fail to notice the loss of an entry only while the entry is younger than this.
+/// A member must notice the loss of any entry that it showed to clients at least this long ago.
 const UNPROVEN: Duration = Duration::from_secs(1);
 /// The longest write of a disk that does not count as slow.
 const PROMPT: Duration = Duration::from_millis(100);
@@ -19,13 +19,13 @@ const PROMPT: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct ShownEntries {
     pub newest: Index,
-    /// The newest entry that is older than [`UNPROVEN`].
+    /// The newest entry that the process has shown for at least [`UNPROVEN`].
     pub old: Index,
     /// The last term in which the process has voted, for itself or another member.
     pub voted_in: Term,
     /// The next candidate for `old`, and the time on the member's clock from which its age counts.
     ageing: Option<(Index, Instant)>,
-    /// The member cannot write promptly before this time.
+    /// Until this time the disk is too slow or full for prompt writes, so entries do not age.
     hindered_until: Moment,
     /// The segment that was written last.
     pub written: Option<FileName>,

@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::context::event::Event;
 use crate::laws::Seen;
 
-/// The interval between two checks whether a stopping member has stopped.
+/// The interval at which the simulator checks whether a stopping member has stopped.
 pub(crate) const STOP_LOOKS: Duration = Duration::from_millis(150);
 
 impl Cluster {

@@ -40,7 +40,7 @@ use crate::laws::Seen;
 /// A member must have stopped after this many failed writes of its state (law D6).
 const FAILED_WRITES_MAX: u64 = 15;
 
-/// The pause after which an operation of a hung disk tries again to end.
+/// The interval at which an operation on a hung disk checks whether it may complete.
 const HUNG_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Process {
@@ -83,43 +83,43 @@ pub(crate) struct Slot {
     pub disk: Arc<SimDisk>,
     pub clock: Clock,
     pub rate: u64,
-    /// It never restarts, because it was removed and has stopped, or is lost.
+    /// Whether the member is gone for good: it was removed and has stopped, or it is lost.
     pub over: bool,
-    /// It has lost its data, and restarts with an empty disk.
+    /// Whether the member has lost its data, and restarts with an empty disk.
     pub wiped: bool,
-    /// The member is the last of its cluster. Each start is forced, until the log records the
-    /// forced start.
+    /// Whether the member is its cluster's only survivor. It then starts with `--force-new-cluster`
+    /// until the log records the forced start.
     pub forced: bool,
     /// The value of the flag `--accept-copy`.
     pub(crate) accepted_copy: Option<u32>,
     /// The fatal error with which the member first stopped by itself.
     pub halt: Option<Fault>,
     pub started: bool,
-    /// Whether it runs etcd. It has no `process` then.
+    /// Whether the member runs etcd. If so, it has no `process`.
     pub is_etcd: bool,
-    /// The status of an etcd that runs.
+    /// The status of the member's etcd, while it runs.
     pub etcd_status: Option<Status>,
-    /// In a take-over, the founders that it has learnt at its first start.
+    /// In a take-over: the cluster's founding members, as this member learnt them at its first start.
     pub founders: Option<Vec<Member>>,
     /// The membership that it knows, and the shipped rules by which it accepts peers.
     pub admission: Admission,
     /// Counts its processes, so that events for an earlier process can be recognised.
     pub process_number: u64,
     pub process: Option<Box<Process>>,
-    /// It was started, but its process does not run.
+    /// Whether the member has been started before, but has no running process now.
     pub is_down: bool,
     /// The end of the present pause of its process.
     pub paused_until: Moment,
     pub planned_crash: Option<PlannedCrash>,
-    /// A fault that begins when it next installs a snapshot.
+    /// The schedule index of a fault that begins when the member next installs a snapshot.
     pub stalls: Option<usize>,
     /// The duration of a pause that begins when it next asks others to confirm a read.
     pub pause_after_read: Option<Duration>,
-    /// It sends no messages of repairs, like a member of an older release.
+    /// Whether the member sends no repair messages, like a member of an older release.
     pub withholds_repairs: bool,
-    /// The term in which it was told to campaign, until its next turn.
+    /// The term of a `TimeoutNow` message that the member has received since its last turn.
     pub ordered: Option<Term>,
-    /// Whether the machine runs, so that it closes the connections of a process that has ended.
+    /// Whether the machine has power. If so, it closes the connections of a process that has ended.
     pub has_power: bool,
     /// The number of restarts during which the power fails again.
     pub power_failures_left: u8,
@@ -128,19 +128,19 @@ pub(crate) struct Slot {
     pub has_refused_log: bool,
     /// No operation of the disk ends while this is set.
     pub is_disk_hung: bool,
-    /// Whether a fault has damaged its files, and it has not healed since.
+    /// Whether a fault has damaged the member's files, and they are not repaired yet.
     pub is_damaged: bool,
     /// Whether it has discarded its state to make room for a snapshot, and has no other one yet.
     pub has_discarded_state: bool,
-    /// The failures of its disk before the last start.
+    /// The disk's failure count at the member's last start.
     pub failures_at_start: u64,
     /// The failed writes of the state in this process, during the present fault.
     pub failed_writes: u64,
     /// `Some` if a log write has failed in this process, and `Some(true)` once a turn has seen the
     /// failure.
     pub failed_log: Option<bool>,
-    /// The connection on which each other member has sent its greeting, and whether this member's log
-    /// was empty then.
+    /// For each peer: the connection on which its greeting arrived, and whether this member's log
+    /// was empty at that time.
     pub greeted: BTreeMap<usize, (u64, bool)>,
     /// The messages of the last reads that it has confirmed as a leader. A fault can repeat them.
     pub reads: ReadRounds,
@@ -244,8 +244,7 @@ impl Slot {
         }
     }
 
-    /// Whether the turn with this ticket is the one that is scheduled for `now`. If so, no turn is
-    /// scheduled afterwards.
+    /// Whether `ticket` is the turn that is scheduled for `now`. If so, clears the schedule.
     pub(crate) fn takes_turn(&mut self, ticket: u64, now: Moment) -> bool {
         let is_due = self.ticket == ticket && self.turn_at == now;
         if is_due {

@@ -190,7 +190,7 @@ pub(crate) fn id_of_urls(urls: &[String]) -> MemberId {
 }
 
 fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> EdgeConfig {
-    // The number of edges does not change the seeds of the first edge.
+    // `own` is 0 for the first edge, so its seeds do not depend on the number of edges.
     let own = (place as u64) << 32;
     EdgeConfig {
         member: config.member,
@@ -203,7 +203,7 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
             catchup_bytes: 8 << 10,
             log_bytes: 16 << 10,
             catchup_watchers: 2,
-            // Resuming watchers scan all past events, only the changes of their own keys, or both.
+            // The seed decides if watchers catch up by a scan, an index search, or both.
             search_rows: [0, 8, 1000][(config.seed % 3) as usize],
             fragment_bytes: 400,
             stream_responses_max: 4,

@@ -38,7 +38,7 @@ impl Cluster {
         }
     }
 
-    /// Maps a number to one of the present members, because a take-over replaces all original members.
+    /// Maps any number to a current member. A take-over replaces the members with the first numbers.
     pub(crate) fn present(&self, number: usize) -> usize {
         self.among(number, |slot| slot.started && !slot.over)
     }

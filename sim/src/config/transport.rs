@@ -13,7 +13,7 @@ use holdfast_net::http2::{Http2Options, KeepaliveOptions, Rate};
 
 use super::pick;
 
-/// The properties of the connections. Shares are in percent.
+/// The properties of the client connections. Shares are in percent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransportMix {
     /// The number of client processes. The clients of a process share its connections.
@@ -40,9 +40,9 @@ pub struct TransportMix {
     pub cut: u64,
     /// The mean time between two hostile clients, or `None` without hostile clients.
     pub hostile: Option<Duration>,
-    /// The unsent bytes at which a stream is full.
+    /// A stream counts as full when it has this many unsent bytes.
     pub stream_bytes_max: usize,
-    /// The limits of the members.
+    /// The HTTP/2 limits of the members.
     pub options: Http2Options,
     /// Whether clients use TLS. Hostile clients never do.
     pub tls: bool,
@@ -50,7 +50,7 @@ pub struct TransportMix {
     pub ceiling_bytes: Option<usize>,
 }
 
-/// Draws the connections, for a quarter of the seeds.
+/// Draws the connection settings. `None` in the three quarters of seeds that do not use HTTP/2.
 pub(super) fn draw(mut rng: Rng) -> Option<TransportMix> {
     rng.chance(25).then(|| draw_mix(&mut rng))
 }

@@ -47,7 +47,7 @@ fn put_body(bytes: &mut Vec<u8>, body: &AnswerBody) {
             put_pairs(bytes, &delete.prev_kvs);
         }
         AnswerBody::Txn(txn) => put_txn(bytes, txn),
-        // The debug format of a secret does not contain it.
+        // The token is hashed directly, because `Debug` hides secrets.
         AnswerBody::Auth(AuthReply::Authenticated { token, .. }) => put(bytes, &token.0),
         few => put_text(bytes, few),
     }

@@ -23,7 +23,6 @@ pub(crate) enum ConnectionEvent {
     ResumeReading {
         connection: u64,
     },
-    /// Clients send pings.
     KeepAlive,
     HostileConnect,
     HostileStep {
@@ -31,7 +30,7 @@ pub(crate) enum ConnectionEvent {
         first: bool,
     },
 
-    /// The next stage in ending all connections.
+    /// The next stage of closing all connections at the end of a run.
     EndAll {
         stage: u8,
     },
@@ -50,8 +49,8 @@ impl ConnectionEvent {
             ConnectionEvent::Connect { connection } => (22, *connection, 0),
             ConnectionEvent::Arrive { connection, up, encrypted, piece } => {
                 let digest = match piece {
-                    // Encrypted bytes do not follow from the seed, so only their length counts. See
-                    // [`crate::clients::tls`].
+                    // Encrypted bytes differ between runs of a seed, so the trace has only their
+                    // length. See [`crate::clients::tls`].
                     Piece::Bytes(bytes) if *encrypted => bytes.len() as u64,
                     Piece::Bytes(bytes) => u64::from(crc32fast::hash(bytes)),
                     Piece::End => 1 << 32,

@@ -21,7 +21,7 @@ pub struct Counts {
     pub revisions: u64,
     pub entries: u64,
     pub elections: u64,
-    /// Orders of a leader to another member to take over.
+    /// Requests from a leader to another member to take over the leadership.
     pub handovers: u64,
     pub faults: u64,
     /// Processes that started.
@@ -57,20 +57,20 @@ pub struct Counts {
     pub forced: u64,
     /// Members that have restarted with an older copy of their disk.
     pub older_copies: u64,
-    /// Runs in which members of two histories have met.
+    /// Runs in which members with divergent histories of one cluster have met.
     pub two_histories: u64,
     /// Members that have learnt from their leader which acknowledged entries they lack.
     pub reminded: u64,
     /// Connections from members of another cluster that were refused.
     pub strangers_refused: u64,
-    /// Lost bytes that were not synced.
+    /// Unsynced bytes that crashes have lost.
     pub bytes_lost: u64,
     pub checkpoints: u64,
     /// Checkpoints that have freed disk space.
     pub reclaims: u64,
-    /// Moments that were restored from archives and compared with the model.
+    /// Points in time that were restored from archives and compared with the model.
     pub restored: u64,
-    /// Clusters that have started from a restored moment.
+    /// Clusters that have started from a state restored from an archive.
     pub restored_clusters: u64,
     pub snapshots: u64,
     /// Installed snapshots that had more than one chunk.

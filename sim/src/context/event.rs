@@ -126,7 +126,7 @@ pub(crate) enum Event {
     /// An event on a client's HTTP/2 connection.
     Connection(ConnectionEvent),
     Operate,
-    /// An event of a take-over, which stores the event's content under this number.
+    /// An event of a take-over run. That run stores the event's content under this number.
     Scripted(u64),
 }
 

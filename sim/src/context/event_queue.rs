@@ -18,7 +18,7 @@ use crate::hardware::clock::Moment;
 
 #[derive(Default)]
 pub(crate) struct EventQueue {
-    /// The keys: time, tie, number of insertions, and index in `places`.
+    /// A heap of (time, tie-breaker, insertion number, index into `places`).
     order: BinaryHeap<Reverse<(Moment, u64, u64, usize)>>,
     places: Vec<Option<Event>>,
     free: Vec<usize>,

@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-/// An operation that must work during any fault.
+/// A kind of operation that must work during any fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Race {
     /// A change of users, roles or permissions.
@@ -54,10 +54,8 @@ impl Race {
 /// The faults that are present at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trouble {
-    /// A member is down.
     pub crash: bool,
     pub partition: bool,
-    /// A member's process is paused.
     pub pause: bool,
 }
 

@@ -40,8 +40,8 @@ const HEALING_STEP: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct BadDisks {
     episode: Option<Episode>,
-    /// For each member whose writes or flushes fail: the member, the fault, and its disk's earlier
-    /// failure count.
+    /// For each disk whose writes or flushes fail: the member, the fault's index in the schedule,
+    /// and the disk's failure count before the fault.
     failing: Vec<(usize, usize, u64)>,
     is_ruined: bool,
 }
@@ -67,7 +67,7 @@ enum Stage {
     Proving { places: Vec<Place>, process: u64, proof: Proof },
     /// The disk will fake a flush or garble a write. `failures` is its failure count before that.
     Armed { failures: u64, process: u64 },
-    /// The member is damaged. Its log went up to this entry.
+    /// The member is damaged, and must recover its log up to this entry.
     Healing(Position),
 }
 
@@ -94,7 +94,7 @@ impl Faults {
         self.bad_disks.episode.is_some()
     }
 
-    /// Whether the cluster may have lost the last good copy of something.
+    /// Whether the cluster may have lost the last good copy of some data.
     pub(crate) fn is_ruined(&self) -> bool {
         self.bad_disks.is_ruined
     }
@@ -128,7 +128,7 @@ impl FaultHandler<'_> {
         victims.any(|victim| victim.member == member && matches!(victim.stage, Stage::Armed { .. }))
     }
 
-    /// Ends the errors of a disk, or continues the episode.
+    /// The next step of a disk fault: ends the disk's I/O errors, or advances each damaged member.
     pub(super) fn step_bad_disk(&mut self, place: usize, what: BadDisk) {
         let bad = &mut self.faults.bad_disks;
         if let Some(nth) = bad.failing.iter().position(|(_, fault, _)| *fault == place) {
@@ -176,7 +176,7 @@ impl FaultHandler<'_> {
             .cluster
             .iter()
             .any(|slot| slot.forced || slot.wiped && all.contains_key(&member_id(slot.number)));
-        // An etcd that leads during its own removal can end before the others learn of the commit.
+        // An etcd leader may exit before the others learn that its removal is committed.
         let is_gone_etcd = |id: &MemberId| {
             !all.contains_key(id)
                 && place_of(*id)
@@ -200,7 +200,7 @@ impl FaultHandler<'_> {
         let is_harmless = what == BadDisk::Failure(Failure::GarbledWrite);
         let may_begin = match what {
             BadDisk::Ruin => {
-                // A run cannot continue after this fault, so it must have tested enough before.
+                // This fault ends the run, so enough must have been tested before.
                 let has_tested = self.cx.history().completed() as u64 >= OPERATIONS_MIN
                     && self.cx.counts.crashes_dirty > 0;
                 has_tested
@@ -261,8 +261,8 @@ impl FaultHandler<'_> {
         self.proving(member, places)
     }
 
-    /// Selects values to damage on all members, so that each keeps a good copy (rule 2). Does so
-    /// only in seeds that remove no member.
+    /// Selects values to damage on all members, so that each value keeps a good copy somewhere
+    /// (rule 2). Selects none in seeds that may remove members.
     fn select_values(&self, damage: Damage, rng: &mut Rng) -> Vec<Victim> {
         let members = self.running_members();
         if self.cx.config.spares > 0 {
@@ -301,7 +301,7 @@ impl FaultHandler<'_> {
         Some(Victim { member, stage })
     }
 
-    /// The next stage of a victim. `None` if the episode is over for it.
+    /// Returns the next stage of a damaged member, or `None` if the fault is over for that member.
     fn advance(&mut self, episode: &mut Episode, member: usize, stage: Stage) -> Option<Stage> {
         let is_late = self.cx.phase() != Phase::Chaos;
         match (stage, episode.what) {
@@ -376,12 +376,13 @@ impl FaultHandler<'_> {
         if episode.what == BadDisk::Ruin {
             self.cx.see(&Seen::Ruined);
         }
-        // A leader may replace the entries that are not committed.
+        // The member need recover only committed entries, because a leader may replace the others.
         let committed = self.cx.log().last().map_or(Position::default(), |entry| entry.at);
         Stage::Healing(last.min(committed))
     }
 
-    /// Cuts the power after a faked flush, and waits for the power cut that garbles a write.
+    /// Advances an armed failure: cuts the power after a faked flush, or waits for the power cut
+    /// that garbles a write.
     fn fire(
         &mut self,
         episode: &mut Episode,

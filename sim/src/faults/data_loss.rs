@@ -41,8 +41,8 @@ impl FaultHandler<'_> {
         self.cx.see(&Seen::Wiped { member });
     }
 
-    /// Whether a member may lose its disk: the others must have a majority without it, and must
-    /// know its birth (random id of its data directory).
+    /// Whether a member may lose its disk. The others must have a majority without it, and must
+    /// know its birth (the random id of its data directory).
     fn may_wipe(&self, member: usize) -> bool {
         let id = member_id(member);
         let all = self.cx.model().members();
@@ -53,7 +53,7 @@ impl FaultHandler<'_> {
             || self.cluster.other_has_lost_log_file(member)
             || self.faults.has_damage();
         let listed = self.cluster.iter().filter(|slot| all.contains_key(&member_id(slot.number)));
-        // A wiped member asks the founding members for votes, including a removed one that still runs.
+        // The founders must know the birth too, even removed ones: a wiped member asks them for votes.
         let asked = self.cluster.iter().take(self.cx.genesis.len()).filter(|slot| !slot.over);
         let knows = |slot: &Slot| slot.admission.membership().births.contains_key(&id);
         let known = listed.clone().chain(asked).all(knows);
@@ -82,7 +82,7 @@ impl FaultHandler<'_> {
         let Some(survivor) = survivor.filter(|_| !lonely && self.traffic.is_operator_idle()) else {
             return;
         };
-        // Until its next check of the files, the member may write entries to a deleted segment.
+        // Such a member is not forced: until its next file check, it may write to a deleted segment.
         if self.cluster[survivor].disk.has_unrepaired_log_file() {
             return;
         }
@@ -100,7 +100,7 @@ impl FaultHandler<'_> {
     }
 }
 
-/// Whether a voter has all entries on its disk that any member has applied.
+/// Whether a voter's disk has every entry that any member has applied.
 fn has_everything(member: usize, cluster: &Cluster, cx: &Context) -> bool {
     let slot = &cluster[member];
     let listed = cx.model().members().get(&member_id(member));

@@ -97,8 +97,8 @@ impl FaultHandler<'_> {
             Some(OlderCopy { member, disk, voters, promised, has_run, cuts, early });
         self.cluster[member].power_failures_left = 0;
         self.cluster[member].disk.admit_faked_flush();
-        // The check of D2 (lost log is noticed) would add a second fault, and a faked flush cannot
-        // be noticed.
+        // Turns off the D2 check (a lost log is noticed) for this crash. That check would add a
+        // second fault, and no member can notice a faked flush.
         self.cluster[member].shown = ShownEntries::default();
         self.crash(member, true, Duration::from_millis(50));
         self.cx.after(LOOK_EVERY, Event::FaultStep { fault: place, on: true });
@@ -177,8 +177,8 @@ impl FaultHandler<'_> {
             return self.forget_copy();
         }
         if self.cx.phase() > Phase::Chaos || self.leader_of(Some(term)).is_none() {
-            // Without the leader that knows the missing entries, the cluster needs the follower
-            // that was cut off.
+            // The leader that knew the missing entries is gone, or the faults are over. So the
+            // follower that was cut off is reconnected.
             let copy = self.faults.older_copy.as_mut().expect("it was just found");
             let own = |link: &(usize, usize)| link.0 == member || link.1 == member;
             let (kept, others) = std::mem::take(&mut copy.cuts).into_iter().partition(own);
@@ -240,8 +240,7 @@ impl FaultHandler<'_> {
         true
     }
 
-    /// Whether the others have committed an entry after the last one that the member could have
-    /// acknowledged.
+    /// Whether the others have committed an entry beyond all that the member may have acknowledged.
     fn has_committed_past(&self, term: Term, last: Position) -> bool {
         self.cx.log().last().is_some_and(|entry| entry.at > rules::promised(term, last))
     }

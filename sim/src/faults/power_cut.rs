@@ -71,7 +71,7 @@ impl FaultHandler<'_> {
             self.cluster.present(others[self.cx.chance.below(others.len() as u64) as usize]);
         let lasts = Duration::from_millis(self.cx.chance.between(1, 40));
         if self.cx.chance.chance(50) {
-            // It crashes during its next write, which probably saves a vote.
+            // The member crashes during its next write, which probably saves a vote.
             let planned_crash = PlannedCrash { power: true, lasts, receiving: false };
             self.cluster[struck].planned_crash = Some(planned_crash);
         } else {

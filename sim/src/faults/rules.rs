@@ -25,8 +25,8 @@ use super::schedule::{BadDisk, Failure, Files};
 use crate::hardware::disk::SimDisk;
 use crate::model::{Model, Step};
 
-/// Write and flush errors do not count: they lose no acknowledged data, so they may hit any member
-/// at any time.
+/// Whether a fault destroys data. Write and flush errors do not: they lose no acknowledged data, so
+/// they may hit any member at any time.
 pub fn destroys_data(what: BadDisk) -> bool {
     match what {
         BadDisk::Failure(failure) => matches!(failure, Failure::FakedFlush | Failure::GarbledWrite),
@@ -34,12 +34,12 @@ pub fn destroys_data(what: BadDisk) -> bool {
     }
 }
 
-/// Rule 1: a majority remains without any one voter.
+/// Rule 1: whether the cluster keeps a majority if it loses any one voter.
 pub fn can_spare_a_voter(model: &Model) -> bool {
     model.members().values().filter(|member| !member.is_learner).count() >= 3
 }
 
-/// Each member, and whether it is a learner. Members must agree on this before one loses data.
+/// Lists each member with its learner flag. All members must agree on this list before one loses data.
 pub fn votes<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<(MemberId, bool)> {
     members.map(|member| (member.id, member.is_learner)).collect()
 }
@@ -54,7 +54,7 @@ pub fn may_fail(disk: &SimDisk, failure: Failure) -> bool {
     failure != Failure::GarbledWrite || !disk.has_lost_log_file()
 }
 
-/// Rule 4: what one process must still do, so that a start notices damage to its present log.
+/// Rule 4: what a process must still write before a restart can notice damage to its present log.
 #[derive(Clone, Copy)]
 pub enum Proof {
     Syncing(WalSeq),
@@ -88,8 +88,8 @@ pub fn knows_no_damage(driver: &Driver) -> bool {
         && !driver.engine().is_receiving()
 }
 
-/// The last entry that a member may have acknowledged, if it has stopped in `term` with a log up to
-/// `last`. It may return with an older disk when the others have committed a later one.
+/// The last entry that a member may have acknowledged, if it stopped in `term` with a log up to
+/// `last`. The member may return with an older disk once the others have committed a later entry.
 pub fn promised(term: Term, last: Position) -> Position {
     Position { term, index: last.index }
 }
@@ -100,8 +100,8 @@ pub fn has_on_disk(driver: &Driver, entry: Position) -> bool {
     node.durable_last().index >= entry.index && node.log_term(entry.index) == Some(entry.term)
 }
 
-/// Whether the commands try to remove `member`. Such a member is not forced: a forced start would empty
-/// the refused removal unless it knows that it is committed, and R2 would report a changed entry.
+/// Whether a command tries to remove `member`, which must then not be forced. Its forced start would
+/// blank the refused removal's entry unless it knows it to be committed, and R2 would report the change.
 pub fn has_removal(steps: &[Step], member: MemberId) -> bool {
     steps
         .iter()

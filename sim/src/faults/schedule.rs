@@ -30,9 +30,9 @@ mod bad_disks;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Member(usize),
-    /// The leader with the highest term, or this member if there is none.
+    /// The leader with the highest term. If there is no leader, the member with this index.
     Leader(usize),
-    /// This member, or another one if this member leads.
+    /// The member with this index, or another one if that member leads.
     Follower(usize),
 }
 
@@ -80,8 +80,8 @@ pub enum FaultKind {
     },
     /// All members lose their power.
     PowerCut,
-    /// Happens only if no crash has interrupted or lost a write by the end of all other faults. The
-    /// next member that writes loses its power during this write.
+    /// The next member that writes loses its power during the write. This happens only if, after
+    /// all other faults, no crash has interrupted or lost a write.
     FinalPowerCut,
     /// A member's process is paused, but its clock continues.
     Pause {
@@ -124,8 +124,8 @@ pub enum FaultKind {
     /// The operator changes the membership. This is not a fault, but it disturbs the cluster.
     Members(MemberOrder),
     /// A member loses its disk, and restarts under its old id with an empty one. This happens to
-    /// one member at a time. The others must know its birth (random id of its data directory), or
-    /// they could not distinguish it from a new member.
+    /// one member at a time. The others must know its birth (the random id of its data directory),
+    /// or they would mistake it for a new member.
     Wipe {
         target: Target,
     },
@@ -225,7 +225,7 @@ impl FaultKind {
     }
 }
 
-/// The fate of a follower that needs a snapshot.
+/// What happens to a follower that needs a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Then {
     /// It receives the snapshot.
@@ -311,7 +311,7 @@ fn add_resets(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     }
 }
 
-/// Adds, in a fifth of the seeds, a member with slow links. A chunk or a large entry takes up to seconds.
+/// In a fifth of the seeds, slows one member's links, so that a chunk or large entry may take seconds.
 fn add_slow_links(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let mut rng = RngPurpose::Quality.rng(swarm.seed).fork(1);
     let chaos = swarm.chaos.as_nanos() as u64;
@@ -334,16 +334,16 @@ fn add_older_copy(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     }
     let at = Moment(rng.between(5_000_000_000, chaos - 25_000_000_000));
     let (early, member) = (rng.chance(50), rng.below(swarm.members as u64) as usize);
-    // A leader that is cut off has entries that no other member gets. But only another leader can
-    // remember what a member has acknowledged, so an early return needs a follower.
+    // A leader is the usual target, because when cut off it has entries that nobody else gets. An
+    // early return needs a follower: only its leader remembers what a member has acknowledged.
     let target = if early { Target::Follower(member) } else { Target::Leader(member) };
     let kind = FaultKind::OlderCopy { target, early };
     let (ordinal, lasts) = (faults.len() as u32, millis(&mut rng, 5_000, 15_000));
     faults.push(Fault { ordinal, at, lasts, kind });
 }
 
-/// Adds, in a fifth of the seeds, leaders that do not know of their successor and receive old
-/// answers again.
+/// In a fifth of the seeds, adds deposed leaders that do not know it, and that receive old read
+/// confirmations again.
 fn add_late_reads(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let root = RngPurpose::Faults.rng(swarm.seed).fork(6);
     let chaos = swarm.chaos.as_nanos() as u64;
@@ -397,7 +397,7 @@ fn add_pauses(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     }
 }
 
-/// Adds faults of client connections. They come last, so that they change no other fault.
+/// Adds faults of client connections. They are added last, so that they change no other fault.
 fn add_of_transport(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
     let root = RngPurpose::Faults.rng(swarm.seed).fork(2);
     let chaos = swarm.chaos.as_nanos() as u64;

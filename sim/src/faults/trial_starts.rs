@@ -30,7 +30,7 @@ use crate::context::Context;
 use crate::hardware::disk::SimDisk;
 use crate::laws::Seen;
 
-/// The crashes after which copies are started, in percent.
+/// The percentage of crashes after which copies of the disk are started.
 const TRIED_PERCENT: u64 = 20;
 const UNLIMITED_BYTES: u64 = u64::MAX / 2;
 
@@ -62,7 +62,7 @@ struct Trial<'a> {
     now: Instant,
     shown: ShownEntries,
     rng: Rng,
-    /// What has happened to the present copy.
+    /// The faults that the present copy has had, for error messages.
     story: Vec<String>,
     cx: &'a mut Context,
 }

@@ -42,7 +42,7 @@ impl fmt::Display for Moment {
     }
 }
 
-/// The rate of a perfect clock: the nanoseconds that it shows for a true millisecond.
+/// The rate of a perfect clock, in clock nanoseconds per true millisecond.
 pub const RATE_TRUE: u64 = 1_000_000;
 
 /// One member's monotonic clock.

@@ -26,19 +26,19 @@ use holdfast_core::support::rng::Rng;
 
 use crate::hardware::clock::Moment;
 
-/// The quality of a link. Probabilities are numbers of messages in ten thousand.
+/// The quality of a link. Probabilities are in units of 1 in 10,000.
 #[derive(Clone, Debug)]
 pub struct Quality {
-    /// Lost messages.
+    /// The probability that a message is lost.
     pub loss: u64,
-    /// Duplicated messages.
+    /// The probability that a message is duplicated.
     pub duplicate: u64,
     pub delay: Duration,
-    /// The highest additional delay, evenly distributed.
+    /// The highest extra delay. Extra delays are uniformly distributed.
     pub jitter: Duration,
-    /// Messages with a long delay.
+    /// The probability of a long delay.
     pub tail: u64,
-    /// The highest long delay.
+    /// The upper limit of a long delay.
     pub tail_delay: Duration,
     /// Whether messages arrive in order, as in a TCP stream.
     pub ordered: bool,
@@ -106,7 +106,7 @@ impl Link {
         self.cuts > 0
     }
 
-    /// Changes the quality. Messages on their way do not delay later ones.
+    /// Changes the quality. Messages that are already in flight do not delay later ones.
     pub fn set_quality(&mut self, quality: Quality) {
         self.quality = quality;
         (self.latest, self.busy_until) = (Moment(0), Moment(0));

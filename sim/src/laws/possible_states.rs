@@ -35,13 +35,13 @@ impl Newest {
         self.0.get(&member).copied().unwrap_or_default()
     }
 
-    /// The number of commands up to the entry at `index`.
+    /// The number of commands in the entries up to `index`.
     pub fn steps(scene: &Scene<'_>, index: Index) -> usize {
         let entry = scene.log.get((index.0 as usize).wrapping_sub(1));
         entry.map_or(0, |entry| entry.steps_after)
     }
 
-    /// Begins a request to a member.
+    /// Begins to track the states from which a member may answer a new request.
     pub fn open(&self, member: usize) -> PossibleStates {
         PossibleStates { member, since: self.of(member), before: Index(0) }
     }

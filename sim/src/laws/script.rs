@@ -50,7 +50,7 @@ use crate::hardware::clock::Moment;
 
 type Verdict = Result<(), String>;
 
-/// A member, with the number of commands that it has applied, and its state.
+/// A simulated member: its state, and the number of commands that it has applied.
 struct Member {
     state: MemoryStore,
     machine: Machine,

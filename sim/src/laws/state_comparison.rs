@@ -45,7 +45,7 @@ pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
         bytes.extend_from_slice(key);
         put_row(&mut bytes, row);
     }
-    // This reads all values together, as a range does. `equals_model` reads each value separately.
+    // This tests the batched read of values that ranges use. `equals_model` tests single reads.
     let newest: Vec<RevSub> = rows.iter().map(|(_, row)| row.modified).collect();
     let visited = view.pairs(&newest, &mut |pair| {
         bytes.extend_from_slice(&pair);
@@ -79,7 +79,7 @@ pub(crate) fn digest(view: &dyn View) -> Result<u32, String> {
     Ok(crc32fast::hash(&bytes))
 }
 
-/// Whether a row may differ after importing an etcd snapshot, which recounts the stored bytes.
+/// Whether a row may differ between members because importing an etcd snapshot recounts the stored bytes.
 fn depends_on_import(table: Table, key: &[u8]) -> bool {
     table == Table::Meta && (key == b"ledger" || key.starts_with(b"garbage/"))
 }

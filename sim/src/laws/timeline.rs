@@ -32,7 +32,7 @@ impl Timeline {
                 };
                 (member, role, Some(term.0))
             }
-            // A follower enters a new term without a new role.
+            // A follower can enter a new term without changing its role, so this fact updates the term.
             Seen::Fact { member, fact: Fact::LeaderChanged { term, .. } } => {
                 let last = self.members.get(*member).and_then(|member| member.roles.last());
                 (member, last.map_or(Role::Follower, |span| span.role), Some(term.0))

@@ -32,12 +32,12 @@ pub struct Verifier {
     slowest: u64,
     checkers: Checkers,
     violation: Option<Violation>,
-    /// The request whose event has caused the violation.
+    /// The client request whose event has broken the law.
     culprit: Option<OpId>,
     timeline: Timeline,
-    /// The last good copy of something may be lost, so a member may refuse to start.
+    /// Whether the last good copy of some data may be lost. A member may then refuse to start.
     is_ruined: bool,
-    /// When each member that has had damage has healed; `NEVER` while the damage lasts.
+    /// When each member's damage was healed; `NEVER` while the damage lasts.
     healed: BTreeMap<usize, Moment>,
 }
 
@@ -75,7 +75,7 @@ impl Verifier {
         &self.requests
     }
 
-    /// Lets the edges record the client request behind each of their requests.
+    /// Gives access to the map in which edges record the client request of each edge request.
     pub fn requests_mut(&mut self) -> &mut Requests {
         &mut self.requests
     }
@@ -217,7 +217,7 @@ impl Verifier {
     }
 }
 
-/// The position of an entry in the committed log.
+/// Converts a log index into an index of the slice of committed entries.
 pub fn log_place(index: Index) -> Option<usize> {
     index.0.checked_sub(1).map(|place| place as usize)
 }

@@ -64,8 +64,8 @@ pub(super) struct Connection {
     pub useless_frames: u64,
 }
 
-/// The useless frames and calls that an honest client may send. The server tolerates at least twice
-/// as many.
+/// The most useless frames and calls that an honest client sends on one connection. The server
+/// tolerates at least twice as many.
 const USELESS_FRAMES_MAX: u64 = 500;
 
 /// The state of a connection on the member's side.
@@ -81,7 +81,7 @@ enum Acceptance {
 
 pub(super) struct Connections {
     pub all: BTreeMap<u64, Connection>,
-    /// The connection that a client process uses for its next call to a member.
+    /// The connection for the next call, by client process and member.
     pub current: BTreeMap<(usize, usize), u64>,
     /// The connection and the call of each open request.
     pub ops: BTreeMap<OpId, (u64, u32)>,
@@ -89,7 +89,7 @@ pub(super) struct Connections {
     pub watches: BTreeMap<usize, super::http2::Watching>,
     next: u64,
     pub rng: Rng,
-    /// Draws which requests use a call that consists of several requests.
+    /// The random generator that decides which requests use a multi-step call.
     multi_step: Rng,
     links: ClientLinks,
 }
@@ -194,7 +194,7 @@ impl Connections {
             return cx.after(patience, ConnectionEvent::Closed { connection: number });
         }
         connection.process = slot.process_number;
-        // The transport must detect a silent client by its own timeout.
+        // Half of the hostile clients skip protocol detection, to test the transport's timeout.
         let silent = matches!(connection.who, ClientKind::Hostile(_)) && connection.rng.chance(50);
         connection.phase = Acceptance::Sniffed;
         if silent {
@@ -325,7 +325,7 @@ impl Connections {
         }
     }
 
-    /// Draws whether a request uses a call that the member carries out with several requests.
+    /// Draws whether a request is sent as a multi-step call (RangeStream, Lock or Election).
     pub(super) fn is_multi_step(&mut self, query: &Query, cx: &Context) -> bool {
         cx.config.transport.is_some()
             && multi_step::path(query).is_some()
@@ -367,8 +367,8 @@ impl TrafficHandler<'_> {
         connection.up.borrow_mut().arrive(piece);
         let (member, process) = (connection.member, connection.process);
         if connection.phase == Acceptance::Sniffed && self.cluster[member].is_running(process) {
-            // If the piece is HTTP/2, protocol detection has consumed it. Otherwise it stays in the
-            // socket.
+            // Protocol detection consumes the first piece only if it is HTTP/2. Any other piece
+            // stays in the socket.
             let sniffed = !first.is_empty() && sniff(&first) == Sniffed::Http2;
             let first = if sniffed { first } else { Bytes::new() };
             if !first.is_empty() {

@@ -34,7 +34,7 @@ pub(super) struct Watching {
     is_half_closed: bool,
 }
 
-/// A connection, its member, and the process of the member that serves it.
+/// A connection's number, its member, and the number of the process that serves it.
 type Named = (u64, usize, u64);
 
 impl TrafficHandler<'_> {
@@ -215,7 +215,7 @@ impl TrafficHandler<'_> {
                     self.watch_message(named, client, stream, &message);
                 }
                 Heard::Message(Purpose::Probe(_), message) => {
-                    // SERVING, or NOT_SERVING if the server is stopping.
+                    // The health status must be SERVING, or NOT_SERVING if the server is stopping.
                     if ![&b"\x08\x01"[..], b"\x08\x02"].contains(&&message[..]) {
                         self.cx
                             .broke("H1", format!("connection {connection} is told of bad health"));
@@ -462,8 +462,8 @@ impl TrafficHandler<'_> {
         }
     }
 
-    /// Ends all connections in three stages. First, clients send a last ping and health check. Then
-    /// all calls are cancelled. At last, all members stop.
+    /// Closes all connections in three stages: clients send a last ping and health check, then all
+    /// calls are cancelled, and finally all members stop.
     pub(crate) fn end_connections(&mut self, stage: u8) {
         match stage {
             0 => {

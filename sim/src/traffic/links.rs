@@ -3,8 +3,8 @@
 use crate::config::{RngPurpose, SeedConfig};
 use crate::hardware::network::{Link, Quality};
 
-/// The links of all clients. Watching clients have numbers after those of the others, and the
-/// operator is the last client.
+/// The links of all clients. Ordinary clients are numbered first, then watching clients, and the
+/// operator last.
 pub(super) struct ClientLinks {
     links: Vec<Link>,
     members: usize,

@@ -90,7 +90,7 @@ impl Operator {
         self.steps.is_empty() && self.waits_for.is_none()
     }
 
-    /// Whether a removal is the next step, or a goal of its own.
+    /// Whether the next step is a removal, or a pending goal is a plain removal.
     pub fn may_shrink_cluster(&self) -> bool {
         matches!(self.steps.front(), Some(Step::Remove(_)))
             || self.goals.iter().any(|goal| matches!(goal, Goal::Remove(_)))
@@ -119,8 +119,8 @@ impl Operator {
         if let Step::Add { place, .. } = step
             && (done || *outcome == Outcome::Unknown)
         {
-            // If the outcome is unknown, the member may have been added. So it is started: at the
-            // end, all members must run.
+            // After an unknown outcome the member may have been added. It is started, because all
+            // members must run at the end.
             cluster.start_spare(place, cx);
         }
         if done {
@@ -200,7 +200,7 @@ impl TrafficHandler<'_> {
     }
 }
 
-/// Whether a member is running and is not a learner, which would refuse all requests.
+/// Whether a member can take the operator's requests: it runs, and is not a learner.
 fn may_serve(member: usize, cluster: &Cluster) -> bool {
     let process = cluster[member].process.as_ref();
     process.is_some_and(|process| !process.is_learner())

@@ -85,7 +85,7 @@ impl TrafficHandler<'_> {
         let record = self.cx.history().record(op);
         let (member, query) = (record.member, record.query.clone());
         let process = self.cluster[member].process.as_mut().filter(|process| process.has_state());
-        // In the server, the gRPC services in front of the edge refuse this request on a learner.
+        // A learner refuses this request. In the server, the gRPC services do that before the edge.
         if process.as_ref().is_some_and(|process| process.is_learner() && !may_answer(&query)) {
             let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);
             return self.traffic.send_answer(&self.cluster[member], op, refused, self.cx);

@@ -15,7 +15,7 @@ use crate::context::event::{Event, Phase};
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 
-/// The most responses on their way on one stream. With more, the member must wait, as it does for a
+/// The most responses in flight on one stream. At this limit the member waits, as it does for a
 /// slow client.
 const WINDOW: u32 = 4;
 
@@ -312,9 +312,9 @@ impl Traffic {
             .collect()
     }
 
-    /// The last time at which a watching client was behind through its own fault. A connection with
-    /// a small window needs long for many past events. A client that picks members at random can
-    /// pick a learner repeatedly.
+    /// The last time at which a watching client lagged for a reason of its own. With a small
+    /// window, it receives many past events slowly. Or it picks members at random, and has picked a
+    /// learner, which refuses watches.
     pub(crate) fn last_watcher_progress(&self, cluster: &Cluster, cx: &Context) -> Option<Moment> {
         let progress = self.waiting_watchers(cx).into_iter().filter_map(|(client, _)| {
             let process = cluster[self.watchers[client].member].process.as_ref();

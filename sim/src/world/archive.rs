@@ -64,14 +64,14 @@ const PACE: Pace = Pace {
     clean: Duration::from_secs(15),
 };
 
-/// How long moments must stay in the archive.
+/// The retention time: how long a moment must stay restorable, in milliseconds.
 const KEPT_MS: u64 = 40_000;
 
 /// How long the archive may lack data while nothing fails.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
-/// The number of moments that are restored at the end, each from the whole archive and from a
-/// damaged one.
+/// The number of moments that are restored at the end of a run. Each is restored from the intact
+/// archive and from a damaged one.
 const MOMENTS: u64 = 5;
 
 /// The simulated object store, and the data that its checks need.
@@ -83,7 +83,7 @@ pub(super) struct SimArchive {
     commands: Vec<(Index, Command)>,
     timeline: Timeline,
     clocks: WallClocks,
-    /// The times that the leaders have given the entries of the log.
+    /// The timestamps that the leaders have given the entries of the log.
     entry_times: Vec<Time>,
     /// The archive as it was at some moments of the run.
     copies: Vec<(Moment, Objects)>,
@@ -107,8 +107,7 @@ impl SimArchive {
         }
     }
 
-    /// Continues the archive of `before`, from which this cluster was restored with the state
-    /// `origin`.
+    /// Continues the archive `before`. This cluster was restored from it, to the state `origin`.
     fn continue_from(&mut self, before: &SimArchive, origin: Model) {
         let before_timeline = before.timeline;
         let (before, mut store) = (before.store.borrow(), self.store.borrow_mut());
@@ -166,7 +165,7 @@ impl SimArchive {
         cx.config.archives.then(|| self.clocks.of_member(member, cx.now()))
     }
 
-    /// Tells the store the time, before a member's archiver works. Sometimes copies the archive.
+    /// Sets the store's time before a member's archiver runs. Sometimes takes a copy of the archive.
     pub(super) fn before_turn(&mut self, cx: &Context) {
         let mut store = self.store.borrow_mut();
         (store.now, store.due) = (cx.now(), Moment::NEVER);
@@ -193,7 +192,7 @@ impl SimArchive {
         for order in self.store.borrow().printed.iter().flatten() {
             cx.say(|| format!("m{member} orders from the archive: {order}"));
         }
-        // A snapshot that meets damage is made again later.
+        // Only damage excuses a snapshot that cannot read its values. It is then made again later.
         let unreadable = self.store.borrow_mut().unreadable.take();
         if let Some(name) = unreadable.filter(|_| !cluster[member].disk.has_had_damage()) {
             cx.broke("B3", format!("the values for {name} could not be read"));
@@ -227,9 +226,9 @@ impl SimArchive {
         let Some((timeline, inventory)) = catalog.timelines().next_back() else {
             return cx.broke("B3", "there is nothing in the archive");
         };
-        // If all members are replaced while the archive is unreachable, the new members do not
-        // recognise it as theirs, and may begin another timeline. A forced member that restarts
-        // before it reaches the archive cannot compare the end of its log with the archive's.
+        // A new timeline is allowed after a forced start: a forced member that restarts before it reaches
+        // the archive cannot compare its log's end with the archive's. Also, if all members are replaced
+        // while the archive is unreachable, the new ones do not recognise it, and may begin a timeline.
         let needless = self.store.borrow().needless.filter(|_| cx.counts.forced == 0);
         if let Some(needless) = needless {
             return cx.broke("B3", format!("the cluster has begun the timeline {}", needless.0));

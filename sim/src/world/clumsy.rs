@@ -50,16 +50,16 @@ use crate::cluster::slot::panic_message;
 use crate::laws::Violation;
 use site::Site;
 
-/// The laws that the main run does not check.
+/// The laws that only these runs check.
 pub(super) const LAWS: [&str; 9] = ["O1", "O2", "O3", "O4", "O5", "O8", "O9", "N2", "N3"];
 
 /// Machines without a member, which can run clones.
 const SPARES: usize = 2;
 
-/// Longer than any delay after which a member is fenced.
+/// This is longer than any delay before a member is fenced.
 const MEETING: Duration = Duration::from_secs(12);
 
-/// Does the run of a seed, if it has one, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let copies_files = options.seed.is_multiple_of(2);
     let is_of_run = |law| LAWS.contains(&law) && matches!(law, "O8" | "O9") == copies_files;

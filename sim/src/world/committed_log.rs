@@ -112,8 +112,8 @@ impl World {
         self.faults.count_race(race, &self.cluster, &mut self.cx);
     }
 
-    /// Keeps a copy of the only voter's unapplied entries. It sends them to nobody, and a damaged
-    /// log may lose them.
+    /// Keeps a copy of the unapplied entries of a cluster's only voter. No peer has them, and a
+    /// damaged log may lose them.
     pub(super) fn keep_unapplied_entries(&mut self, member: usize, driver: &Driver) {
         if self.faults.is_ruined() && self.cluster[member].disk.has_had_damaged_log() {
             let indexes = (self.cx.log().len() as u64 + 1..).map(Index);
@@ -154,8 +154,8 @@ impl World {
                 self.archive.remember(at.index, &command);
             }
             self.note_race(&command.op, &before);
-            // An interrupted start may have written the same command before. So only its first
-            // occurrence counts.
+            // An interrupted start may have logged the same command before. A repetition finds the
+            // member alone already, and is not checked.
             if let (Op::Member(MemberChange::ForceNew { id }), false) = (&command.op, alone) {
                 self.cluster.check_forced(*id, &mut self.cx);
             }

@@ -48,11 +48,11 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
 /// a torn write.
 const CONFIRMED: Duration = Duration::from_millis(1_500);
 
-/// The laws whose checkers expect that each state can be read, that each start succeeds, and that
-/// each request comes from a client.
+/// These laws are not checked, because they expect that each state can be read, each start
+/// succeeds, and each request comes from a client.
 const LEFT_OUT: [&str; 8] = ["R5", "R6", "A2", "A3", "L3", "K7", "U1", "R8"];
 
-/// For each kind of file and damage: how often it was done and noticed.
+/// For each kind of file and of damage: how often it was inflicted, and how often noticed.
 type Tally = BTreeMap<(&'static str, Damage), [u64; 2]>;
 
 impl Scenario {
@@ -95,8 +95,8 @@ impl Scenario {
         self.laws_hold()
     }
 
-    /// Whether the member has applied the whole log, and can read all its data. An error if they
-    /// are wrong (rule 1).
+    /// Whether the member has applied the whole log and can read all its data. Wrong data is an
+    /// error (rule 1).
     fn is_up_to_date(&self, member: usize) -> Result<bool, String> {
         let Some(process) = &self.world.cluster[member].process else { return Ok(false) };
         let view = process.driver.engine().snapshot();
@@ -105,7 +105,7 @@ impl Scenario {
             return Ok(false);
         }
         match equals_model(&view, self.world.cx.model()) {
-            // The digest may have found a value in the cache that this comparison reads from the disk.
+            // The digest may have used a cached value, and so missed damage on the disk.
             Err(what) if what.contains("damaged on the disk") => return Ok(false),
             compared => compared.map_err(|what| format!("m{member} has wrong data: {what}"))?,
         }

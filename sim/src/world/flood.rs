@@ -34,8 +34,8 @@ pub(super) const LAW: &str = "F1";
 const MEMBERS: usize = 3;
 const CONNECTIONS: u64 = 3;
 
-/// The size of the flood, and of the part that the quiet client may wait for. Each write counts with
-/// its value and [`WRITE_BYTES`].
+/// The size of the flood, and the most bytes of it that may go before the quiet client's write.
+/// Each write counts as the size of its value plus [`WRITE_BYTES`].
 const FLOOD_BYTES: usize = 6 << 20;
 const AHEAD_BYTES_MAX: usize = 3 << 20;
 const WRITE_BYTES: usize = 1 << 10;
@@ -48,7 +48,7 @@ const QUIET: [(u64, &str, usize); 3] = [
     (CONNECTIONS + 1, "/flood/events/quiet-and-large", 100_000),
 ];
 
-/// Does this run, if the seed has it, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
     if options.seed % 12 != 3 || !is_wanted {

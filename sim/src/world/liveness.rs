@@ -49,7 +49,7 @@ impl Liveness {
         self.healed.is_some_and(|healed| now.since(healed) < HEAL)
     }
 
-    /// Whether the faults have ended, and no write has succeeded since all members know the leader.
+    /// Whether the faults have ended, and no write has succeeded since all members agreed on a leader.
     pub(super) fn owes_a_write(&self, traffic: &Traffic) -> bool {
         let has_written =
             self.writes_at_leader.is_some_and(|then| traffic.writes_answered() > then);
@@ -80,7 +80,7 @@ impl LivenessHandler<'_> {
         }
         let Some(healed) = self.liveness.healed else { return };
         let timeout = self.cx.config.limits.election_timeout;
-        // The time on the slowest clock, and a second for starts and connections.
+        // Allows four election timeouts on the slowest clock, and a second for starts and connections.
         let slowest = timeout * RATE_TRUE as u32 / (RATE_TRUE as u32 * 5 / 6);
         let bound = slowest * 4 + Duration::from_secs(1);
         if self.liveness.writes_at_leader.is_none() && self.cx.now().since(healed) > bound {
@@ -152,7 +152,7 @@ impl LivenessHandler<'_> {
             }
         }
         for (client, what) in self.traffic.waiting_watchers(self.cx) {
-            // A removed member may run on for minutes to vote, like one that is cut off.
+            // A removed member may keep running for minutes only to vote. Its watchers count as cut off.
             let member = self.traffic.watched_member(client);
             let only_votes = self.cx.model().removed().contains(&member_id(member))
                 && self.cluster[member].status().is_some_and(|status| status.leader.is_none());

@@ -19,9 +19,9 @@ use crate::laws::Seen;
 const LAW: &str = "R12";
 const MEMBERS: usize = 3;
 
-/// Does these runs, if the seed has them, and adds the results to its report.
+/// Plays these runs if the seed has them, and adds the results to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    // The even seeds have a run with two histories.
+    // Uses odd seeds, because the even ones already have a run with two histories.
     if options.seed % 6 != 1 || options.only.is_some_and(|only| only != LAW) {
         return;
     }

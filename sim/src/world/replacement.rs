@@ -46,10 +46,10 @@ const STEP: usize = 5;
 /// The most successors of one member, including those of cancelled replacements.
 const SUCCESSORS_MAX: usize = 4;
 
-/// The most faults in the middle of the replacements of a run. Each may cancel one.
+/// The most faults that are injected during a run's replacements. Each may cancel a replacement.
 const FAULTS_MAX: u64 = 2;
 
-/// The pause between two rounds of questions of a process without data.
+/// The interval at which a process without data queries the members.
 const ROUND: Duration = Duration::from_millis(250);
 
 /// How long the script waits before it concludes that something does not happen.
@@ -61,7 +61,7 @@ type Outcome = Result<(), (&'static str, String)>;
 /// A process without data.
 struct Applicant {
     machine: usize,
-    /// Whether the peer URL of its machine leads to it.
+    /// Whether its machine's peer URL leads to this process.
     is_reached: bool,
     claim: Option<MemberId>,
     next_round: Moment,
@@ -84,7 +84,7 @@ struct Run {
     cuts: Vec<(Vec<(usize, usize)>, Moment)>,
 }
 
-/// Does the run of a seed, if it has one, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let (seed, variant) = (options.seed, options.seed / 6 % 8);
     let is_wanted = options.only.is_none_or(|only| LAWS.contains(&only));
@@ -162,8 +162,8 @@ impl Run {
         self.must_heal()
     }
 
-    /// A second process has the name of m1. First its requests to replace m1 reach the leader while m1
-    /// runs, as if the peer URL had moved. Then m1 is down, and the URL leads to the machine of m1.
+    /// A second process has m1's name. First, its requests to replace m1 reach the leader while m1
+    /// runs, as if the peer URL had moved. Then m1 is down, and the URL leads to m1's own machine.
     fn clone_starts(&mut self) -> Outcome {
         let end = self.now().after(LONG);
         while self.now() < end {

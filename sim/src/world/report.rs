@@ -98,7 +98,7 @@ pub struct Totals {
     pub seeds_chunked: u64,
     /// The number of runs for each number of members at the start.
     pub sizes: BTreeMap<usize, u64>,
-    /// The lost bytes of each run.
+    /// The unsynced bytes that crashes have lost, for each run.
     bytes_lost: Vec<u64>,
     pub failures: Vec<String>,
 }

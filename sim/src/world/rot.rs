@@ -45,8 +45,8 @@ pub struct Found {
     pub led: bool,
 }
 
-/// Corrupts the data of a member, and waits until the leader finds that by comparing hashes as
-/// `checks` says. With `leads`, the corrupt member becomes the leader, unless it is found first.
+/// Corrupts a member's data, and waits until the leader detects that with the hash comparisons in
+/// `checks`. With `leads`, the corrupt member becomes the leader, unless it is detected first.
 ///
 /// # Panics
 /// If a member panics, if there is an alarm before the data are corrupt, or if there is none within
@@ -72,7 +72,7 @@ pub fn compared(seed: u64, checks: HashChecks, leads: bool, patience: Duration) 
         scenario.write_for(Duration::from_millis(100));
     }
     let (after, led) = (scenario.world.cx.now().since(since), scenario.leader() == Some(rotten));
-    // Later comparisons could raise alarms for other members.
+    // Keeps running, to see whether later comparisons raise alarms for other members.
     scenario.write_for(patience);
     Found {
         rotten: member_id(rotten),
@@ -82,8 +82,8 @@ pub fn compared(seed: u64, checks: HashChecks, leads: bool, patience: Duration) 
     }
 }
 
-/// The results of a member that compares its hash with the others before it serves clients: first
-/// with right data, and then with corrupt data.
+/// Starts a member that compares its hash with its peers before it serves clients. Returns the
+/// results with intact data and with corrupt data.
 ///
 /// # Panics
 /// If a member panics, or gets no result.
@@ -106,8 +106,8 @@ pub fn compared_at_start(seed: u64) -> [Result<(), String>; 2] {
 }
 
 impl Scenario {
-    /// Starts three members, and waits for a leader. Also selects the member to corrupt. Sizes and
-    /// slices come from the seed.
+    /// Starts three members, waits for a leader, and selects the member to corrupt. The seed
+    /// determines the storage sizes and the work per turn.
     fn calm(seed: u64, hash_checks: HashChecks) -> (Scenario, usize) {
         let mut swarm = SeedConfig { hash_checks, ..quiet(seed, 3, 0) };
         swarm.limits.checkpoint_entries = 20;
@@ -142,9 +142,9 @@ impl Scenario {
         });
     }
 
-    /// Writes new keys for some time. Compacts only if the members compare hashes at compactions: a
-    /// starting member may have a state from before the last compaction, and the others could not
-    /// give it a hash of that state.
+    /// Writes new keys for some time. Compacts only if the members compare hashes at compactions.
+    /// Otherwise a compaction could break the check at a start: the peers cannot hash a state from
+    /// before their last compaction.
     fn write_for(&mut self, time: Duration) {
         let end = self.world.cx.now().after(time);
         while self.world.cx.now() < end {

@@ -138,7 +138,8 @@ impl Scenario {
         let now = slot.clock.read(self.world.cx.now());
         if let Some(process) = slot.process.as_mut().filter(|process| process.has_state()) {
             let inbox = &mut process.inbox;
-            // The driver takes an edge's requests in order, and its services may still hold earlier ones.
+            // The driver needs an edge's requests in order, so those that its services still hold
+            // go first.
             if let Endpoint::Grpc(server) = &mut process.edges.first {
                 server.collect(inbox, self.world.cx.verifier.requests_mut());
             }

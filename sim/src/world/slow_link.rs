@@ -41,7 +41,7 @@ const ROUND_BYTES: u64 = 400;
 const PUTS: usize = 64;
 const VALUE_BYTES: usize = 16 << 10;
 
-/// The size of chunks, appends and large values. A slow link needs two to four seconds for it.
+/// The size of snapshot chunks, appends and large values. A slow link carries it in 2 to 4 seconds.
 const MESSAGE_BYTES: usize = 256 << 10;
 
 const READS: u64 = 400;
@@ -71,7 +71,7 @@ struct Meter {
     reads: u64,
 }
 
-/// Does this run, if the seed has it, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
     if options.seed % 6 != 5 || !is_wanted {
@@ -251,7 +251,7 @@ impl Scenario {
         Meter { to, since: self.world.cx.now(), bytes_before, reads: 0 }
     }
 
-    /// Waits until the meter's member has a key, for which it needs `needed_bytes`.
+    /// Waits until the member that `meter` measures has `key`. The member needs `needed_bytes` for that.
     fn await_key(&mut self, meter: &Meter, key: &str, needed_bytes: usize) -> Verdict {
         let what = format!("{key} on m{}", meter.to);
         let waited = self.wait(PATIENCE, &what, |scenario| scenario.has(meter.to, key));

@@ -66,7 +66,7 @@ const RELEASE: Release = Release(3, 7, 1);
 const FOUNDERS: usize = 3;
 const PLACES: usize = crate::config::TAKEOVER_PLACES;
 
-/// Does this run, if the seed has it, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let has_run = options.seed % VARIATION % ONE_IN == 5;
     if report.violation.is_some() || !options.only.map_or(has_run, |law| LAWS.contains(&law)) {
@@ -96,7 +96,7 @@ struct TakeOver {
     operator: Operator,
     /// The content of each future [`Event::Scripted`].
     planned: BTreeMap<u64, Planned>,
-    /// The last number of an event, a request or a transfer.
+    /// The last number that was assigned to an event, a request or a transfer.
     numbers: u64,
     counts: BTreeMap<&'static str, u64>,
 }
@@ -106,7 +106,7 @@ enum Planned {
     /// The heartbeat timer of an etcd fires.
     Tick(usize),
     Arrive(Delivery),
-    /// A member repeats the offer of an imported snapshot.
+    /// The imported snapshot of an etcd is offered to the member's driver again.
     Offer {
         member: usize,
         number: u64,
@@ -189,8 +189,8 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Whether an etcd voter has not applied a committed removal. That voter counts the removed
-    /// member as failed, so a lost log would be the second failure among four voters.
+    /// Whether an etcd voter has not applied a committed removal yet. That voter counts the removed
+    /// member as failed, so losing a log now would be a second failure among four voters.
     fn counts_removed_member(&self) -> bool {
         let model = self.world.cx.model();
         let is_voter = |id| model.members().get(&MemberId(id)).is_some_and(|it| !it.is_learner);
@@ -231,7 +231,7 @@ impl TakeOver {
 
 fn configuration(seed: u64) -> SeedConfig {
     let mut drawn = SeedConfig::draw(seed);
-    // A simulated member publishes its name only once, and this check would wait for a lost name.
+    // This check could wait for ever for a member's name: a simulated member publishes it only once.
     drawn.limits.strict_reconfig_check = false;
     let clients = drawn.work.clients.min(5);
     SeedConfig {
@@ -260,8 +260,8 @@ fn faults(config: &SeedConfig) -> Vec<Fault> {
         FaultKind::BadDisk { what: BadDisk::Damage { files, .. }, .. } => {
             matches!(files, Files::Log | Files::EndOfLog)
         }
-        // A cluster on etcd's log repairs no state. So such damage ends the take-over, and only
-        // answers are checked.
+        // A cluster that uses etcd's log cannot repair a state. So this damage ends the take-over,
+        // and only answers are checked afterwards.
         FaultKind::BadDisk { what: BadDisk::Ruin, .. } => {
             fault.at = Moment(fault.at.0 / 2);
             true

@@ -60,7 +60,7 @@ const BALLAST_BYTES: usize = 8 << 10;
 /// A script gets the options of the run and a generator. It returns the run that it has played.
 type Script = fn(&RunOptions, Rng) -> Run;
 
-/// Does the run of a seed, if it has one, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let seed = options.seed % VARIATION;
     let (laws, script): (&[&str], Script) = match seed % 12 {
@@ -161,7 +161,7 @@ impl Run {
         self.scenario.world.cx.config.limits.election_timeout
     }
 
-    /// The time in which a member must notice its trouble, hand over if it leads, and tell the leader.
+    /// The time that a troubled member gets to notice that, give up any leadership, and tell the leader.
     fn grace(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout() * 4
     }
@@ -224,7 +224,7 @@ impl Run {
         self.wait(time, |_| false);
     }
 
-    /// Makes one call of a client that has no other, and waits for its end.
+    /// Makes a call from an idle client, and waits for the result.
     fn call(&mut self, client: usize, query: Query, patience: Duration) -> Result<i64, String> {
         let now = self.now();
         self.clients[client].call(query, now, patience);
@@ -249,8 +249,8 @@ impl Run {
         });
     }
 
-    /// Sends a put of a new key, whose value cannot be compressed. Returns whether the member has applied it
-    /// soon.
+    /// Puts a new key with an incompressible value. Returns whether the member applies the put
+    /// within a short wait.
     fn try_put(&mut self, member: usize, bytes: usize) -> bool {
         self.written += 1;
         let key = format!("key/{:05}", self.written);

@@ -168,7 +168,7 @@ impl Surroundings for SimTurn<'_> {
     fn publish(&mut self, state: Publication, route: impl FnOnce(Publication, &mut Edge)) {
         let (view, restored, member) = (state.snapshot.clone(), state.restored, self.member);
         self.edges.has_checkpoint |= restored;
-        // The edge comes first, because the checkers read values, and so change the member's cache.
+        // The edge gets the state before the checkers, whose reads would change the member's cache.
         self.with_first_edge(|edge| route(state, edge));
         self.world.cluster[member].shown.published(&view);
         self.world.cx.see(&Seen::Published { member, view: &view, restored });

@@ -76,8 +76,8 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
 }
 
 impl Scenario {
-    /// Returns an old copy of m0's disk, which must stop (R20). Before the copy is made, m0 has
-    /// founded its cluster, added a learner, been forced, or removed another voter.
+    /// Restarts m0 from an old copy of its disk, and requires that it stops (R20). `past` selects what m0
+    /// did before the copy: founded its cluster, added a learner, was forced, or removed a voter.
     fn old_copy_returns(&mut self, past: u64) -> Verdict {
         self.write(0, "first")?;
         match past {
@@ -124,8 +124,8 @@ impl Scenario {
         self.lack(1..3, "alone")
     }
 
-    /// Lets members return with old data, which must stop them (R21). Before that, the majority is
-    /// restored, restored twice from the same snapshot, or founded anew.
+    /// Restarts members with old data, and requires that they stop (R21). `how` selects what happened to
+    /// the majority before: it was restored, restored twice from one snapshot, or founded anew.
     fn stale_members_return(&mut self, how: u64) -> Verdict {
         let all = self.world.cluster.len();
         let (fresh, stale) = (0..all / 2 + 1, all / 2 + 1..all);
@@ -140,8 +140,8 @@ impl Scenario {
         self.must_continue(0..all, "broken")?;
         (0..all).for_each(|member| self.world.faults().crash(member, true, DOWN));
         fresh.clone().for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
-        // Members that begin without data cannot rule out that they have lost data, until a
-        // majority knows their births (random ids of their data directories).
+        // A member that starts empty cannot rule out that it has lost data, until a majority knows
+        // its birth (the random id of its data directory).
         if how == 2 || self.world.cx.chance.chance(50) {
             self.know_births(fresh.clone())?;
         }
@@ -158,7 +158,7 @@ impl Scenario {
         self.lack(fresh, "broken")?;
         for member in stale.clone() {
             let halt = &self.world.cluster[member].halt;
-            // A stale member may be advised to restore only if the majority was restored.
+            // If the majority was founded anew, a stale member must not be advised to restore.
             let is_right = |fault: &Fault| {
                 let restore = FaultKind::Finding(Finding::OtherHistory, Case::OthersWereRestored);
                 fault.finding() == Some(Finding::OtherHistory)
@@ -176,7 +176,7 @@ impl Scenario {
     }
 
     /// Forces m0 to go on alone, and later lets it meet the old cluster (R22). Meanwhile the old
-    /// cluster adds m3. Then it keeps its members, removes m0, or removes all others that m0 knows.
+    /// cluster adds m3. Depending on `how`, it then removes nobody, m0, or m1 and m2.
     fn forced_member_meets_its_past(&mut self, how: u64) -> Verdict {
         self.know_births(0..3)?;
         self.write(0, "first")?;
@@ -209,7 +209,7 @@ impl Scenario {
             self.must_continue(member..member + 1, "last")?;
             self.lack(member..member + 1, "old")?;
         }
-        // A single peer that calls the others removed must not stop their majority.
+        // The old cluster's majority must keep running, although m0 alone reports it as removed.
         if how == 2 { Ok(()) } else { self.must_continue(1..4, "old") }
     }
 
@@ -249,7 +249,7 @@ impl Scenario {
         self.repeat_until(at, &remove, |scenario| scenario.votes(at, old).is_none())
     }
 
-    /// Whether a member has a vote in the list of the member `at`, if it is listed there.
+    /// Whether `member` is a voter in the member list of `at`. `None` if it is not listed there.
     fn votes(&self, at: usize, member: usize) -> Option<bool> {
         let listed = self.world.cluster[at].admission.membership().members.get(&member_id(member));
         listed.map(|listed| !listed.is_learner)

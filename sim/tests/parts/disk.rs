@@ -82,7 +82,7 @@ fn a_sync_covers_what_had_completed_when_it_was_issued_and_its_own_write() {
     }
 }
 
-/// With io_uring, each synced write of the log makes only itself durable.
+/// With io_uring, a synced log write makes only its own bytes durable.
 #[test]
 fn a_sync_of_the_log_covers_its_own_write_alone() {
     let mut lost = 0;

@@ -173,7 +173,7 @@ fn a_full_disk_that_overwrites_elsewhere_refuses_puts_and_nothing_else() {
     refuses_puts_and_nothing_else(Overwrites::Elsewhere);
 }
 
-/// The disk does not report that it needs space to overwrite.
+/// The disk needs free space to overwrite a block, but does not report that.
 #[test]
 fn a_full_thin_volume_refuses_puts_and_nothing_else() {
     refuses_puts_and_nothing_else(Overwrites::ElsewhereUnseen);
@@ -222,8 +222,8 @@ fn restarted_with_a_long_log() -> Alone {
     let compact = Op::Compact { revision };
     alone.ask(Ask::Propose(compact)).expect("it is a revision");
     alone.pass(Duration::from_secs(2));
-    // There is no space for the superblock, and the log has no next segment. So the disk still
-    // counts as full after the restart.
+    // Removes the log's spare segments. With no next segment and no space for the superblock, the
+    // disk still counts as full after the restart.
     for (file, _) in alone.disk.list("wal").expect("it is there") {
         let mut header = [0; 8];
         alone.disk.read(&file, 0, &mut header).expect("it is there");
@@ -237,7 +237,7 @@ fn restarted_with_a_long_log() -> Alone {
     alone
 }
 
-/// This much room suffices for a checkpoint. Only the checkpoint can free enough for a segment.
+/// This much space is enough for a checkpoint. Only that checkpoint frees enough for a log segment.
 const ROOM_FOR_A_CHECKPOINT: u64 = 200 << 10;
 
 #[test]

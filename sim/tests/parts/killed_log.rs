@@ -25,7 +25,7 @@ fn identity(run: u64) -> WalIdentity {
     WalIdentity { cluster, member, incarnation: Incarnation(run), boot: 1 }
 }
 
-/// A log, with the disk operations that it has ordered.
+/// A log, with the disk operations that it has submitted.
 struct Log<'d> {
     disk: &'d SimDisk,
     wal: Wal,

@@ -9,13 +9,12 @@ use holdfast_core::api::response::{Alarm, AlarmKind};
 use holdfast_member::edge::HashChecks;
 use holdfast_sim::world::rot::{compared, compared_at_start};
 
-/// The data of each member are corrupted in two seeds. In the second one, the member then becomes
-/// the leader.
+/// Each member is corrupted in two seeds. In the second of these, it then becomes the leader.
 const SEEDS: std::ops::Range<u64> = 0..6;
 
 const EVERY: Duration = Duration::from_secs(2);
 
-/// Time for several checks. A check can fail because of an election or a starting member.
+/// Time for several hash checks, because one may fail during an election or a member's start.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn names_the_rotten(checks: HashChecks) {

@@ -63,19 +63,18 @@ use log_objects::OpenLogObject;
 pub use timelines::Fork;
 use timelines::Timelines;
 
-/// The archive's state, as the member that writes it knows it.
+/// What the member that writes the archive knows about the archive.
 #[derive(Debug, Default)]
 struct Charge {
-    /// The newest snapshot, if the archive's log and this member's log lead from there to the last
-    /// entry.
+    /// The newest snapshot, if the archived log and this member's log have all entries after it.
     base: Option<Base>,
-    /// `base` is still missing, but log objects are already written to follow the snapshot in progress.
+    /// Whether log objects are already written after a snapshot in progress, while `base` is `None`.
     follows_saving: bool,
     /// Bytes of the log after the snapshot `base`.
     log_bytes: u64,
-    /// The last log object, while it can still grow.
+    /// The last log object, while longer versions may still replace it.
     log_object: Option<OpenLogObject>,
-    /// The archive's objects, if some of them follow a range of missing entries.
+    /// The archive's objects, if some of them lie beyond a gap in the archived entries.
     ahead: Option<Inventory>,
 }
 
@@ -86,17 +85,17 @@ struct Base {
     bytes: u64,
 }
 
-/// A request to the object store or to the log that has not ended.
+/// A request to the object store or to the log that is in progress.
 #[derive(Clone, Debug)]
 enum UnderWay {
     /// Lists all timelines, to find the timeline of this cluster.
     Search {
-        /// Whether the member was allowed to begin a timeline when it gave the order. Otherwise it
-        /// may have known too few of its cluster's births (ids of data directories), even if it has
-        /// become the leader since.
+        /// Whether the member was allowed to begin a timeline when it requested the listing. If
+        /// not, it may have known too few births (data directory ids) of its cluster. Becoming the
+        /// leader since then does not change that.
         may_begin: bool,
     },
-    /// Lists this timeline, to begin writing it.
+    /// Lists this timeline, so that the member can continue writing it.
     Resume(Timeline),
     /// Lists the end of this timeline, from this entry on.
     Look(Timeline, Index),
@@ -124,19 +123,19 @@ pub struct Archiver {
     retention: Retention,
     pace: Pace,
     backlog: Backlog,
-    /// Whether the log's older entries have yet to be added to the backlog.
+    /// Whether the entries that were in the log at the start have yet to be added to the backlog.
     is_backlog_new: bool,
     /// In-memory copies of the backlog's entries, until the caller reports where its log begins.
     copies: Option<Copies>,
-    /// The archive needs none of this member's entries up to this moment.
+    /// Up to this moment, the archive needs no more entries from this member.
     archived: Moment,
     /// Bytes of the entries applied since the last read of the log, or the last check of the
     /// archive's end.
     fresh_bytes: u64,
-    /// The last entry that this follower had when it found entries overdue for the archive.
+    /// The end of this follower's backlog when it last found that the archive lacks overdue entries.
     late_upto: Index,
     timelines: Timelines,
-    /// The next order lists this timeline after this entry, to begin writing it.
+    /// If set, the next order lists this timeline after this entry, so that writing can continue.
     resume: Option<(Timeline, Index)>,
     charge: Option<Charge>,
     under_way: Option<UnderWay>,
@@ -149,19 +148,19 @@ pub struct Archiver {
     next_look: Instant,
     next_save: Instant,
     next_search: Instant,
-    /// Consecutive failures to write a snapshot. `failures` counts those of `under_way`.
+    /// Consecutive failures to write a snapshot. `failures` counts those of the `under_way` orders.
     save_failures: u32,
     failures: u32,
     /// Consecutive failures to read the log.
     read_failures: u32,
-    /// When this member took over an archive that it has not listed yet, or that needs a snapshot.
+    /// When this member took charge of the archive, while it has not listed it or it lacks a snapshot.
     incomplete_since: Option<Instant>,
-    /// The oldest snapshot of this cluster's timeline, when this member last saw a snapshot in the
-    /// archive.
+    /// The oldest snapshot of this cluster's timeline, according to the last listing that showed a
+    /// snapshot.
     oldest_base: Option<Name>,
-    /// Whether the present gap is counted. A snapshot ends the gap.
+    /// Whether the present gap has been counted. The next snapshot ends the gap.
     is_gap_counted: bool,
-    /// The gaps that begin before this entry are counted.
+    /// The gaps that begin before this entry have been counted already.
     gaps_counted: Index,
     unreported_gap: Option<Gap>,
     /// The member's wall clock.
@@ -220,8 +219,8 @@ impl Archiver {
         self.timelines.own()
     }
 
-    /// The log must keep the entries after this one for the archive. They include the last archived
-    /// entry with commands, which the next start compares with the archive.
+    /// The log must keep the entries after this index for the archive. They include the last
+    /// archived entry with commands, which the member compares with the archive at its next start.
     pub fn kept_after(&self) -> Index {
         let stored = self.stored_upto();
         let anchor = self.backlog.anchor(stored).ok().flatten();
@@ -229,7 +228,7 @@ impl Archiver {
         Index(first.0.saturating_sub(1))
     }
 
-    /// The last entry that the archive is known not to need from this member.
+    /// The index up to which the archive certainly needs no more entries from this member.
     fn stored_upto(&self) -> Index {
         let is_unsure = self.saving.is_some() && !self.has_base();
         if is_unsure { self.backlog.before().index } else { self.archived() }
@@ -248,14 +247,14 @@ impl Archiver {
         self.unreported_gap.take()
     }
 
-    /// Takes the reason why this member has begun a new timeline since the last call. `None` if the
-    /// operator has asked for a new history.
+    /// If this member has begun a new timeline since the last call, returns the reason. `None` also
+    /// if the operator has asked for the new history.
     #[doc(hidden)]
     pub fn take_fork(&mut self) -> Option<Fork> {
         self.timelines.take_fork()
     }
 
-    /// The number of entries that a stopping member has not seen in the archive.
+    /// The number of a stopping member's entries that it does not know to be archived.
     #[doc(hidden)]
     pub fn entries_left(&self) -> u64 {
         self.stop.map_or(0, |stop| stop.last.0.saturating_sub(self.stored_upto().0))
@@ -276,7 +275,7 @@ impl Archiver {
         }
     }
 
-    /// Whether a member that stops still has work that it can finish.
+    /// Whether a stopping member should wait, because it can still archive more entries.
     pub fn delays_stop(&self) -> bool {
         let lacks_record = self.leads && !(self.has_base() && self.completion.is_renewed());
         self.stop
@@ -301,8 +300,8 @@ impl Archiver {
         let (index, time) = (at.index, Some(time));
         self.backlog.push(at, Note { index, revision, time, has_own_time, anchor, since: now });
         self.keep_copy(now, entry);
-        // A member that does not write checks the archive early, so that its log need not keep a
-        // whole burst.
+        // After a burst of writes, a follower checks the archive early, so that its log can drop
+        // the entries that are archived.
         let enough = if self.leads { self.pace.piece_bytes } else { self.pace.base_bytes };
         let is_full = before < enough && self.fresh_bytes >= enough && self.failures == 0;
         if is_full || self.timelines.is_proven_by(at.index) {
@@ -408,7 +407,8 @@ impl Archiver {
                     }
                     (UnderWay::Complete(name), _) => self.completed(now, name),
                     (UnderWay::Sign(owners), _) => self.timelines.signed(owners),
-                    // Listings may work while writes fail, so they do not reset `failures`.
+                    // A successful listing does not reset `failures`, because writes may still be
+                    // failing.
                     (survey, Done::Surveyed(Ok(listing))) => {
                         return self.surveyed(now, survey, Catalog::new(listing));
                     }
@@ -444,8 +444,9 @@ impl Archiver {
         self.charge.as_ref().is_some_and(|charge| charge.base.is_some())
     }
 
-    /// Whether this member writes the archive now. A follower that has begun writing also writes its newer
-    /// entries: the leader may lack them, and the follower may be removed before they become overdue.
+    /// Whether this member writes the archive now. A follower that has begun writing continues
+    /// beyond the overdue entries: the leader may lack the newer ones, and the follower may be
+    /// removed before they are overdue.
     fn is_in_charge(&self, now: Instant) -> bool {
         let is_catching_up = self.has_base() && self.archived() < self.late_upto;
         self.may_begin(now) || self.delays_stop() || is_catching_up
@@ -494,7 +495,7 @@ impl Archiver {
 
     fn wants_base(&self, seen: &Seen) -> bool {
         let is_possible = self.saving.is_none() && seen.applied.index <= seen.durable;
-        // A follower may be far behind, so its own clock must not date its state.
+        // A follower may be far behind, so it dates a snapshot by its entries' times, not by its clock.
         let is_dated = || match self.leads {
             true => !self.awaits_anchor(seen),
             false => self.backlog.is_dated(seen.applied.index),
@@ -535,15 +536,15 @@ impl Archiver {
     fn saved(&mut self, now: Instant, saved: Result<u64, ()>) {
         let saving = self.saving.take().expect("it was ordered");
         if !self.has_base() {
-            // A new listing must show where the log continues. A failed request may have stored the
-            // snapshot, and another member may have stored an earlier one.
+            // The archive is listed again to find where the log continues. The failed request may have
+            // stored the snapshot after all, and another member may have stored an earlier one.
             self.forget_archive();
             self.next = self.next.min(now);
         }
         let Ok(bytes) = saved else {
             self.counts.failures += 1;
             self.save_failures += 1;
-            // This pause may become longer than others, because each attempt may read all data.
+            // Snapshots back off longer, because each attempt may read all data.
             self.next_save = now + self.pause_after(self.save_failures).min(self.pace.clean);
             return self.give_up_stop();
         };
@@ -569,7 +570,7 @@ impl Archiver {
         self.counts.bytes += bytes;
     }
 
-    /// Restarts the backlog after another member's snapshot has replaced the state and the log.
+    /// Restarts the backlog after a peer's snapshot has replaced the member's state and log.
     fn replace_backlog(&mut self, at: Position, revision: Revision) {
         self.backlog = Backlog::new(at, revision);
         self.clear_copies();

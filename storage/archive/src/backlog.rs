@@ -22,13 +22,13 @@ use crate::log_object::Anchor;
 use crate::name::Moment;
 use crate::time::Time;
 
-/// With more notes, every second one is dropped. They take 5 MiB.
+/// The most notes that are kept (5 MiB). At this limit, every second note is dropped.
 const NOTES_MAX: usize = 1 << 16;
 
 /// The most empty entries that the search for an anchor (the last entry with commands) skips.
 const EMPTY_MAX: u64 = 64;
 
-/// The most results of reads that are kept.
+/// The most entries whose read results are remembered.
 const READ_MAX: usize = 1 << 14;
 
 /// What reading an entry from the log has shown.
@@ -39,7 +39,7 @@ enum Read {
     Anchor(Option<Anchor>),
 }
 
-/// What the member has learnt by applying an entry.
+/// The facts that the member records about an entry when it applies the entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Note {
     pub(crate) index: Index,
@@ -57,7 +57,7 @@ pub(crate) struct Note {
 
 #[derive(Debug)]
 pub(crate) struct Backlog {
-    /// The entry before the first one, then the first entry of each later term.
+    /// The position before the backlog's first entry, then the first position of each later term.
     terms: VecDeque<Position>,
     notes: VecDeque<Note>,
     read: BTreeMap<Index, Read>,
@@ -66,7 +66,7 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// An empty backlog after the state with the last entry `before` and this revision.
+    /// An empty backlog that follows a state. `before` is that state's last entry.
     pub(crate) fn new(before: Position, revision: Revision) -> Backlog {
         let (index, since) = (before.index, Instant::default());
         let note = Note { index, revision, time: None, has_own_time: false, anchor: None, since };
@@ -78,8 +78,8 @@ impl Backlog {
         }
     }
 
-    /// Adds older entries, which wait from `now` on. `terms` has the entry before the first one of
-    /// the log, then the first entry of each later term.
+    /// Prepends older entries, which count as waiting since `now`. `terms` has the position before
+    /// the log's first entry, then the first position of each later term.
     pub(crate) fn extend_back(&mut self, terms: &[Position], now: Instant) {
         let before = self.before();
         for run in terms.iter().rev().filter(|run| run.index < before.index) {
@@ -99,7 +99,7 @@ impl Backlog {
         self.notes.push_back(note);
     }
 
-    /// The entry before the first one.
+    /// The position before the backlog's first entry.
     pub(crate) fn before(&self) -> Position {
         self.terms[0]
     }
@@ -115,12 +115,12 @@ impl Backlog {
         (index <= self.last().index).then(|| Position { term: self.terms[run].term, index })
     }
 
-    /// The note of an entry, or else the next note.
+    /// The first note at or after `index`.
     pub(crate) fn note_from(&self, index: Index) -> Option<&Note> {
         self.notes.get(self.notes.partition_point(|note| note.index < index))
     }
 
-    /// The note of an entry, or else the previous note.
+    /// The last note at or before `index`.
     pub(crate) fn note_upto(&self, index: Index) -> Option<&Note> {
         self.notes.get(self.notes.partition_point(|note| note.index <= index).checked_sub(1)?)
     }
@@ -156,7 +156,7 @@ impl Backlog {
         Ok(None)
     }
 
-    /// Takes consecutive entries from the log, to find the last entry with commands up to their end.
+    /// Remembers the anchor (last entry with commands) of consecutive entries read from the log.
     pub(crate) fn advance_anchor(&mut self, entries: &[Entry]) {
         match (entries.iter().rev().find_map(Anchor::of), entries.last()) {
             (Some(anchor), Some(last)) => self.remember(last.at.index, Read::Anchor(Some(anchor))),
@@ -181,8 +181,8 @@ impl Backlog {
         self.at(moment.at.index).is_some() && !self.follows(moment)
     }
 
-    /// Whether a timeline, from its newest snapshot on, has another history than this member. Objects
-    /// before the last one are compared only if the backlog has a note for their last entry.
+    /// Whether a timeline, from its newest snapshot on, differs from this member's history. Except for
+    /// the last object, an object is compared only if the backlog has a note for its last entry.
     pub(crate) fn contradicts(&self, inventory: &Inventory) -> bool {
         let newest = inventory.bases().last().map(|base| base.name.end().at);
         let is_other = |end: Moment| {
@@ -193,7 +193,7 @@ impl Backlog {
             || inventory.objects().any(|one| is_other(one.name.end()))
     }
 
-    /// Whether this member's log has the entry that leads to `moment`, and all entries after it.
+    /// Whether this member's log has the last entry of `moment`, and all entries after it.
     pub(crate) fn follows(&self, moment: &Moment) -> bool {
         let agrees = |note: &Note| {
             // A writer that did not know the entry's revision has put an earlier one into the log
@@ -203,20 +203,20 @@ impl Backlog {
         };
         let note = self.note_at(moment.at.index);
         let fits = |anchor: Anchor| {
-            // A writer that lacked the last entry with commands has dated an empty entry by its
-            // own, later clock. Such a time neither confirms nor contradicts this history.
+            // A writer that lacked the last entry with commands may have dated an empty entry by
+            // its own clock. Such a later time neither confirms nor contradicts this history.
             let is_guess = |time| anchor.index < moment.at.index && time < moment.time;
             anchor.time.is_none_or(|time| time == moment.time || is_guess(time))
         };
-        // Before it had read the last entry with commands, this member may have dated a snapshot by
-        // its own clock.
+        // This member may have dated a snapshot by its own clock, before it read the last entry
+        // with commands.
         let has_anchor = self.anchor(moment.at.index).ok().flatten().is_none_or(fits)
             || note.is_some_and(|note| note.time == Some(moment.time));
         self.at(moment.at.index) == Some(moment.at) && note.is_none_or(agrees) && has_anchor
     }
 
-    /// Whether the log's content proves that it continues `moment`. The moment must have the time
-    /// of the last entry with commands up to it, or a time that this member has chosen.
+    /// Whether the log's content proves that the log continues `moment`. The time of `moment` must
+    /// equal that of its last entry with commands, or be a time that this member has chosen.
     pub(crate) fn proves(&self, moment: &Moment) -> bool {
         let time = self.note_at(moment.at.index).and_then(|note| note.time);
         let is_own = time == Some(moment.time) || self.own_snapshot == Some(*moment);

@@ -21,7 +21,8 @@ use crate::inventory::{Inventory, Object, Plan, Retention, Target};
 use crate::name::{Content, Moment, Owner, Timeline};
 use crate::time::Time;
 
-/// A timeline that begins at least this many revisions after another's end counts as restored from it.
+/// A timeline counts as restored from another if it begins this many revisions or more after that
+/// one ends.
 const RAISED_MIN: i64 = 100_000_000;
 
 /// The archive's objects in an object store.
@@ -34,10 +35,9 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// The part of a whole listing that a member needs to continue the archive: all objects except
-    /// the older log objects. `None` selects all timelines, each with the log objects that end
-    /// after its newest snapshot. Otherwise one timeline is selected, with the log objects that end after
-    /// the given entry.
+    /// Keeps only what a member needs to continue the archive, and drops the older log objects.
+    /// `None` keeps all timelines, each with the log objects that end after its newest snapshot.
+    /// Otherwise it keeps one timeline, with the log objects that end after the given index.
     pub fn surveyed(mut self, scope: Option<(Timeline, Index)>) -> Listing {
         let is_selected = |timeline| scope.is_none_or(|(selected, _)| selected == timeline);
         let mut newest: BTreeMap<Timeline, Index> = BTreeMap::new();
@@ -92,8 +92,8 @@ impl Catalog {
         &self.owners
     }
 
-    /// The births (ids of the data directories) of the members that own a timeline. An archive from
-    /// before timelines has no owners.
+    /// The births (ids of the data directories) of the members that own a timeline. Archives older
+    /// than the timeline feature have no owners.
     pub fn owners_of(&self, timeline: Timeline) -> impl Iterator<Item = u64> {
         let of_it = self.owners.iter().filter(move |owner| owner.timeline == timeline);
         of_it.map(|owner| owner.birth)
@@ -117,8 +117,8 @@ impl Catalog {
         let found = match target {
             Target::Newest => None,
             Target::Revision(_) => find(&|inventory| inventory.spans(target)),
-            // The timeline that ended last before that time supplies the error, which says how far
-            // it is complete.
+            // If no timeline spans the time, use the last written one that has begun by then. Its
+            // error says up to when it is complete.
             Target::Time(_) => find(&|inventory| inventory.spans(target)).or_else(|| {
                 last_written(self.timelines().filter(|(_, one)| one.has_begun(target)))
                     .map(|(_, one)| one)
@@ -127,10 +127,11 @@ impl Catalog {
         found.unwrap_or(newest).plan(target)
     }
 
-    /// Whether the cluster of `timeline` was not restored, and has no member of the cluster of an
-    /// `earlier` timeline. It has probably started empty.
+    /// Whether the cluster that writes `timeline` has probably started empty: it was not restored,
+    /// and it shares no member with the cluster that wrote `earlier`.
     fn is_stranger(&self, timeline: Timeline, earlier: Timeline) -> bool {
-        // The owner object of a forced start proves no descent: an empty cluster can be forced, too.
+        // A forced start does not show that a cluster has the earlier data: an empty cluster can be
+        // forced, too.
         let is_heir = |birth: u64| {
             matches!(Marker::decode(birth), Some(Marker::Restored(_)))
                 || self.owners.contains(&Owner { timeline: earlier, birth })
@@ -139,13 +140,13 @@ impl Catalog {
         earlier < timeline && owners.peek().is_some() && !owners.any(is_heir)
     }
 
-    /// An earlier timeline that also has the moment, if `timeline` has begun without that timeline's data.
+    /// Finds an earlier timeline that also contains `target`, and whose data `timeline` began without.
     #[doc(hidden)]
     pub fn hidden_by(&self, timeline: Timeline, target: Target) -> Option<Timeline> {
         let first = self.inventory(timeline)?.bases().first()?.name.end();
         let is_lost = |end: Moment| {
-            // An unknown owner is no proof of a loss: members may have been replaced one by one,
-            // and earlier releases write no owner for a restore.
+            // New owners alone do not prove that data was lost: members may have been replaced one
+            // by one, and earlier releases write no owner object for a restore.
             let rise = first.revision.0.saturating_sub(end.revision.0);
             let goes_on = rise >= RAISED_MIN || (rise >= 0 && first.at.term > end.at.term);
             end.revision > Revision(1) && !goes_on
@@ -163,8 +164,8 @@ impl Catalog {
         last_written(self.timelines())
     }
 
-    /// The timeline with the newest state. `now` is the clock of the machine that restores. A
-    /// timeline that has ended while its clock was far ahead must not hide the later ones.
+    /// The timeline with the newest state. `now` is the time on the machine that restores. If the
+    /// latest time in the archive is far ahead of `now`, the highest non-empty timeline is chosen.
     pub fn newest_at(&self, now: Time) -> Option<Timeline> {
         let (newest, inventory) = self.newest()?;
         if inventory.last()?.time.since(now) <= FAR_MS {
@@ -184,8 +185,8 @@ impl Catalog {
         let Some(inventory) = self.inventories.get(&own) else { return Vec::new() };
         let last_write =
             |inventory: &Inventory| inventory.objects().map(|object| object.written).max();
-        // The object store's clock has dated the objects, so the newest date serves as the current
-        // time. The member's clock limits it, because one wrong date must not remove everything.
+        // The objects are dated by the object store's clock, so their newest date serves as the current
+        // time. It is capped at the member's time, so that one wrong date cannot expire everything.
         let now =
             self.inventories.values().filter_map(last_write).max().unwrap_or_default().min(time);
         let covered = inventory.bases().first().map_or(0, |first| now.since(first.written));

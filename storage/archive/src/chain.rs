@@ -35,7 +35,7 @@ pub struct Chain {
     anchor: Option<Anchor>,
     /// The number of log objects that were joined without a link that proves their continuity (law 3).
     doubts: u64,
-    /// For each member, its known processes, and the value of `doubts` at its last command.
+    /// For each member: its known processes, and the value of `doubts` at the member's last command.
     processes: BTreeMap<MemberId, (BTreeSet<Process>, u64)>,
 }
 
@@ -45,8 +45,8 @@ impl Chain {
         Chain { base, anchor: None, doubts: 0, processes: BTreeMap::new() }
     }
 
-    /// Takes a log object whose entries after `last` come next. Returns whether it may continue the
-    /// chain.
+    /// Continues the chain, which ends at index `last`, with `log_object`. Returns false if the log
+    /// object belongs to another history.
     pub fn joins(&mut self, log_object: &LogObject, last: Index) -> bool {
         let known = log_object.entries.iter().rev().filter(|dated| dated.entry.at.index <= last);
         let linked = if let Link::To(anchor) = log_object.link { Some(anchor) } else { None };
@@ -55,7 +55,7 @@ impl Chain {
         self.anchor = theirs.or(ours);
         match (ours, theirs) {
             (Some(ours), Some(theirs)) => ours == theirs,
-            // Some writers of format 1 have named a snapshot by their own clock.
+            // Skip the time check: some writers of format 1 dated a snapshot by their own clock.
             _ if log_object.link == Link::Absent => {
                 self.doubts += 1;
                 true

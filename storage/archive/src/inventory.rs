@@ -54,13 +54,13 @@ pub enum Target {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub base: Object,
-    /// Log objects. A log object may begin with entries that the log object before it also has.
+    /// The log objects. Each may overlap the one before it.
     pub logs: Vec<Object>,
 }
 
 impl Plan {
-    /// Says what the names of the objects show about the last revision that they restore. The text
-    /// is the end of a sentence that asks for `--to-revision`.
+    /// Describes the last revision that this plan restores, as far as the object names show it. The
+    /// text ends a sentence that asks the operator for `--to-revision`.
     #[doc(hidden)]
     pub fn revision_advice(&self) -> String {
         let objects = || std::iter::once(&self.base).chain(&self.logs);
@@ -80,8 +80,7 @@ impl Plan {
 pub struct Retention {
     /// Every moment of the last `age` milliseconds can be restored. `None`: every moment.
     pub age: Option<u64>,
-    /// The oldest moments are given up while the timeline has more bytes than this. `None`: no
-    /// limit.
+    /// The size limit of a timeline. Beyond it, the oldest objects expire. `None`: no limit.
     pub bytes: Option<u64>,
 }
 
@@ -90,14 +89,14 @@ pub struct Retention {
 pub struct Stretch {
     /// Its first snapshot.
     pub first: Moment,
-    /// Its end. The time is the one up to which the stretch is complete.
+    /// Its end. The stretch is complete up to this moment's time.
     pub last: Moment,
 }
 
 /// The objects of one timeline.
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
-    /// The snapshots, in the order of their last entries (term, then index), then of their times.
+    /// The snapshots, sorted by their last entry (term, then index), then by time.
     bases: Vec<Object>,
     /// The log objects, in the order of their first entries.
     logs: Vec<Object>,
@@ -136,7 +135,7 @@ impl Inventory {
         &self.completions
     }
 
-    /// The last entry that any object has.
+    /// The latest moment at which any object ends.
     pub fn last(&self) -> Option<Moment> {
         let ends = self.objects().map(|object| object.name.end());
         ends.max_by_key(|end| end.at)
@@ -162,13 +161,12 @@ impl Inventory {
         self.has_begun(target) && self.last().is_some_and(is_behind)
     }
 
-    /// The first log object that ends after `end`, the end of the gapless log. Entries between them
-    /// are missing.
+    /// The first log object that ends after `end`. The log has a gap between `end` and that object.
     fn first_after_gap(&self, end: &Moment) -> Option<&Object> {
         self.logs.iter().find(|log| log.name.end().at > end.at)
     }
 
-    /// The ends of the objects that no log object continues: the last one, and those before gaps.
+    /// The moments at which the log breaks off: at the end of the timeline, and before each gap.
     pub(crate) fn loose_ends(&self) -> Vec<Moment> {
         let mut reach = vec![Index(0)];
         for log in &self.logs {
@@ -235,7 +233,7 @@ impl Inventory {
         Some(self.end_after(base, &self.log_objects_after(base.name.end().at)))
     }
 
-    /// The moment at which `logs` end, which follow `base` without a gap (law 3).
+    /// The moment at which `logs` end (law 3). They must follow `base` without a gap.
     fn end_after(&self, base: &Object, logs: &[Object]) -> Moment {
         let end = logs.last().unwrap_or(base).name.end();
         let way = base.name.end().at..=end.at;
@@ -244,8 +242,8 @@ impl Inventory {
         Moment { revision: passed.fold(end.revision, |most, one| most.max(one.revision)), ..end }
     }
 
-    /// Whether the log up to `end` may have later revisions than the names say. The name of a
-    /// snapshot is exact.
+    /// Whether the log up to `end` may contain later revisions than its object names show. A
+    /// snapshot at `end` rules that out, because a snapshot's name has the exact revision.
     fn may_hide_revisions(&self, end: &Moment) -> bool {
         repeats_revision(end, self.objects())
             && self.bases.iter().all(|base| base.name.end().at != end.at)
@@ -257,7 +255,7 @@ impl Inventory {
         format!("--to-revision {}{doubt}", end.revision.0)
     }
 
-    /// The stretches that can be restored, the oldest first. There is a gap between two of them.
+    /// The stretches that can be restored, the oldest first. Gaps separate them.
     pub fn stretches(&self) -> Vec<Stretch> {
         let mut stretches: Vec<Stretch> = Vec::new();
         for base in &self.bases {
@@ -297,8 +295,8 @@ impl Inventory {
             Target::Newest => None,
         };
         let is_early_enough = |base: &&Object| is_before(&base.name.end(), target);
-        // Leases may have changed between the wanted revision and a snapshot that ends with it, so
-        // an earlier snapshot is better.
+        // Prefer an earlier snapshot. A snapshot at the wanted revision may include lease changes
+        // that were made after that revision.
         let is_earlier = |base: &&Object| Some(base.name.end().revision) < wanted;
         let earlier = self.bases.iter().rev().find(is_earlier);
         let earlier = earlier.filter(|base| self.leads_to(base, target));
@@ -344,8 +342,8 @@ impl Inventory {
         let mut kept = 0;
         if let Some(age) = retention.age {
             let is_old = |base: &Object| now.since(base.written) >= age;
-            // A snapshot that follows a young one only looks old, because its clock was behind. A
-            // snapshot that is dated far ahead must not keep all later ones from expiring.
+            // A snapshot after a young one only looks old, because the clock was behind. A snapshot
+            // dated far in the future does not count as young, or no later one would expire.
             let is_young = |base: &Object| !is_old(base) && base.written.since(now) < age;
             let young = self.bases.iter().position(is_young).unwrap_or(self.bases.len());
             kept = self.bases[..young].iter().rposition(is_old).unwrap_or(0);
@@ -371,8 +369,8 @@ impl Inventory {
     }
 }
 
-/// Whether an object that ends before `end` already names its revision, or a later one. A writer
-/// that does not know the revision repeats an earlier one (law 3).
+/// Whether an object that ends before `end` names the revision of `end`, or a later one. The revision of
+/// `end` may then be too low: a writer that does not know it repeats an earlier one (law 3).
 fn repeats_revision<'a>(end: &Moment, objects: impl Iterator<Item = &'a Object>) -> bool {
     let mut ends = objects.map(|object| object.name.end());
     ends.any(|other| other.at < end.at && other.revision >= end.revision)

@@ -30,8 +30,8 @@ pub struct Dated {
 }
 
 impl Dated {
-    /// Dates an entry by the time that its leader gave it. An entry without commands has none, and
-    /// takes the time of the entry `before` it, if that is known. All others take `now`.
+    /// Dates an entry with the time that its leader put into it. An entry without commands has no such
+    /// time, and takes `before`, the time of the previous entry. If neither applies, it takes `now`.
     pub fn new(entry: Entry, before: Option<Time>, now: Time) -> Dated {
         let own = codec::time_of(&entry.data).map(Time);
         Dated { time: own.or(before.filter(|_| !has_commands(&entry))).unwrap_or(now), entry }
@@ -115,7 +115,7 @@ pub struct LogObject {
 }
 
 impl LogObject {
-    /// Whether the first and the last entry are those in `name`.
+    /// Whether this object begins and ends with the entries that `name` states.
     pub fn is(&self, name: &Name) -> bool {
         let last = self.entries.last().map(|last| last.entry.at);
         matches!(name.content, Content::Log { first, end } if first == self.before.index.next() && last == Some(end.at))

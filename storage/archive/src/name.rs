@@ -28,7 +28,8 @@ pub struct Moment {
     pub at: Position,
     /// The newest revision in that state.
     pub revision: Revision,
-    /// The time of the entry. A snapshot may have a later time, at which its member had this state.
+    /// The time of the entry. For a snapshot, it may be a later time at which the member still had
+    /// this state.
     pub time: Time,
 }
 
@@ -67,8 +68,7 @@ pub enum Content {
         /// The moment after the last entry.
         end: Moment,
     },
-    /// An empty object, the completion record: at the moment's time, no entry after the moment's
-    /// entry was committed.
+    /// A completion record: an empty object which states that no later entry was committed by this time.
     Complete(Moment),
 }
 
@@ -111,8 +111,8 @@ impl Name {
         }
     }
 
-    /// Whether a listing contains this name. `None` lists everything. Otherwise the listing has
-    /// only the log objects of one timeline that end after the given entry.
+    /// Whether a listing includes this name. A listing of `None` includes everything. Any other
+    /// includes only the log objects of one timeline that end after the given index.
     pub fn is_in(&self, listing: Option<(Timeline, Index)>) -> bool {
         listing.is_none_or(|(timeline, after)| {
             let is_log = matches!(self.content, Content::Log { .. });
@@ -140,7 +140,7 @@ impl Name {
         (name.to_string() == text && timeline >= Timeline::FIRST).then_some(name)
     }
 
-    /// The key after which a sorted listing has the timeline's log objects that end after `index`.
+    /// The start-after key for listing the timeline's log objects that end after `index`.
     pub fn after(timeline: Timeline, index: Index) -> String {
         // A dot sorts after the dash that follows the index, and no object store escapes it.
         format!("{}{LOGS}/{:020}.", timeline.folder(), index.0)

@@ -21,7 +21,6 @@ impl Time {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Parses the time in an object's name.
     pub fn of_name(text: &str) -> Option<Time> {
         let time = NaiveDateTime::parse_from_str(text, FORM).ok()?.and_utc();
         let time = Time::of(time)?;

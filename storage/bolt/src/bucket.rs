@@ -13,13 +13,12 @@ pub struct Bucket<'r, S> {
 }
 
 impl<S: ReadAt> Reader<S> {
-    /// The bucket that holds all others.
+    /// The root bucket, which contains all others.
     pub fn root(&self) -> Bucket<'_, S> {
         let root = Root::Page { id: self.meta.root, named_by: self.chosen };
         Bucket { reader: self, root, sequence: self.meta.sequence }
     }
 
-    /// The bucket of that name, if there is one.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket<'_, S>>, Error> {
         self.root().bucket(name)
     }

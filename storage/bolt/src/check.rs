@@ -15,7 +15,7 @@ const LIST_BYTES: usize = 64 << 10;
 /// The content of a database without faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Buckets, without the one that contains all others.
+    /// The number of buckets, without the root bucket.
     pub buckets: u64,
     pub pairs: u64,
     /// Bytes of all keys and values.
@@ -99,7 +99,7 @@ impl<'r, S: ReadAt> Check<'r, S> {
         if id < 2 || id >= self.reader.meta.pages {
             return Err(list.damaged(format!("it lists page {id} as free, which does not exist")));
         }
-        // A file may lack free pages at its end. They need no place in the set.
+        // The file may be truncated before its last free pages. The set does not track those.
         if id < self.free.len && !self.free.insert(id) {
             return Err(list.damaged(format!("it lists page {id} twice")));
         }
@@ -187,7 +187,7 @@ impl Pages {
         self.bits[(id / 64) as usize] >> (id % 64) & 1 == 1
     }
 
-    /// False if the page was in the set.
+    /// Adds a page. Returns false if it was already in the set.
     fn insert(&mut self, id: u64) -> bool {
         let (word, bit) = (&mut self.bits[(id / 64) as usize], 1 << (id % 64));
         let is_new = *word & bit == 0;

@@ -10,7 +10,7 @@ use crate::page::Page;
 use crate::reader::{Reader, Root, Visit, unnoticed};
 use crate::source::ReadAt;
 
-/// The most levels of a tree. 2 to the power of 32 pages are more than any file has.
+/// The most levels of a tree. No file has the 2^32 pages that a deeper tree needs.
 const DEPTH_MAX: usize = 32;
 
 /// A position in a bucket.
@@ -22,7 +22,7 @@ pub struct Cursor<'r, S> {
 
 struct Step {
     page: Page,
-    /// The element to read, or to descend into, next.
+    /// The next element to read or to descend into.
     next: usize,
 }
 
@@ -120,7 +120,7 @@ impl<'r, S: ReadAt> Cursor<'r, S> {
         Ok(self.advance(&mut unnoticed)?.filter(|(page, element)| page.key(*element) == key))
     }
 
-    /// The next element, which lies in a leaf page.
+    /// Moves to the next leaf element, and returns it.
     pub(crate) fn advance(
         &mut self,
         visit: &mut Visit<'_>,
@@ -162,7 +162,7 @@ impl<'r, S: ReadAt> Cursor<'r, S> {
         Ok(())
     }
 
-    /// Compares the keys of a child with the keys around it in the pages above.
+    /// Checks that a child page's keys lie between the neighbouring keys of its ancestors.
     fn check_range(&self, page: &Page) -> Result<(), Error> {
         let Some(last) = page.count.checked_sub(1) else {
             return Err(page.place.damaged("it is empty, and not the only page of its tree"));

@@ -47,7 +47,7 @@ impl From<Error> for io::Error {
     }
 }
 
-/// Where a page begins, for errors.
+/// The position of a page, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub page: u64,

@@ -11,7 +11,7 @@ pub(crate) const LEAF: u16 = 0x02;
 pub(crate) const META: u16 = 0x04;
 pub(crate) const FREELIST: u16 = 0x10;
 
-/// Stands in a meta page for "the list of free pages is not stored".
+/// The value in a meta page which means that the list of free pages is not stored.
 pub(crate) const NO_FREELIST: u64 = u64::MAX;
 
 pub(crate) const PAGE_SIZE_MIN: u32 = 1 << 10;
@@ -29,7 +29,7 @@ pub(crate) struct Header {
     pub id: u64,
     pub kind: u16,
     pub count: u16,
-    /// Further pages that belong to this one.
+    /// The number of overflow pages that follow this page.
     pub overflow: u32,
 }
 

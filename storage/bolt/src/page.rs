@@ -23,7 +23,7 @@ pub(crate) struct Page {
 
 /// The header of a bucket, in the value of its element.
 pub(crate) struct BucketHeader {
-    /// 0 if the bucket lies in the value itself.
+    /// The bucket's root page; 0 if the bucket is stored inline in the value.
     pub root: u64,
     pub sequence: u64,
 }
@@ -36,7 +36,7 @@ struct Extent {
 }
 
 impl Page {
-    /// Takes a page with its header. Its kind has been checked.
+    /// Verifies a page, including its header. The caller has checked the page's kind.
     pub fn verify(place: Place, bytes: Vec<u8>) -> Result<Self, Error> {
         let header = Header::decode(&bytes);
         let (is_leaf, count) = (header.kind == LEAF, usize::from(header.count));
@@ -76,7 +76,7 @@ impl Page {
         Ok(page)
     }
 
-    /// The page of a bucket that lies in the value of `element`.
+    /// The page of the inline bucket that is stored in the value of `element`.
     pub fn inline(&self, element: usize) -> Result<Self, Error> {
         let Extent { key_end, .. } = self.extent(element);
         let offset = self.place.offset + (key_end + BUCKET) as u64;

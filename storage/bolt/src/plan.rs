@@ -16,7 +16,7 @@ use crate::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 /// Bytes of a page in files that we write.
 pub(crate) const PAGE: u64 = 4096;
 
-/// The largest leaf page that has several pairs. bbolt splits such a page when it changes it.
+/// The largest size of a leaf page with several pairs. bbolt splits such a page when it changes it.
 const LEAF_BYTES: u64 = 64 << 10;
 
 /// Page 2 is the list of free pages. Data begins after it.
@@ -63,11 +63,11 @@ pub(crate) struct Tree {
 }
 
 pub(crate) struct Node {
-    /// The first page.
+    /// The id of the node's first page.
     pub page: u64,
     /// Bytes in use, from the header on.
     pub bytes: u64,
-    /// Pairs or children.
+    /// The number of pairs or children.
     pub count: u32,
     key_bytes: u32,
     key_start: usize,
@@ -192,7 +192,7 @@ impl Tree {
     }
 
     /// Makes a branch page for the first nodes of `level`: as many as fit, but at least two, as
-    /// bbolt demands. It never leaves a single node for the next branch.
+    /// bbolt demands. Never leaves just one node over for the next branch.
     fn branch(&self, level: Range<usize>) -> Node {
         let mut bytes = HEADER as u64;
         let fitting = self.nodes[level.clone()].iter().take_while(|child| {

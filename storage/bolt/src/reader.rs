@@ -16,8 +16,7 @@ const BRANCH_BYTES_MAX: u64 = 1 << 20;
 /// The default limit for the size of a leaf page.
 const LEAF_BYTES_MAX: u64 = 256 << 20;
 
-/// Is called for each page before its body is read, with its place and the number of pages that it
-/// takes.
+/// A callback that gets each page's position and length in pages, before the page's body is read.
 pub(crate) type Visit<'v> = dyn FnMut(Place, u64) -> Result<(), Error> + 'v;
 
 /// A [`Visit`] that does nothing.
@@ -62,14 +61,14 @@ impl<S: ReadAt> Reader<S> {
         Ok(Self { source, size, meta, chosen, unusable_meta, leaf_bytes_max })
     }
 
-    /// Sets the largest size of a leaf page in bytes, which limits the memory. The default is 256
-    /// MiB. bbolt puts up to four large values into one page.
+    /// Sets the largest accepted leaf page in bytes, to limit memory use. The default is 256 MiB.
+    /// bbolt puts up to four large values into one page.
     #[must_use]
     pub fn with_leaf_bytes_max(self, leaf_bytes_max: u64) -> Self {
         Self { leaf_bytes_max, ..self }
     }
 
-    /// The error in the meta page that was not chosen, if it is not valid.
+    /// Why the other meta page is invalid, if it is.
     ///
     /// That meta page may have been the newer one. Then the last transaction is missing, as it
     /// would be in bbolt.
@@ -164,8 +163,8 @@ impl<S: ReadAt> Reader<S> {
 
 type FoundMeta = Result<(Place, Meta), Error>;
 
-/// Reads both meta pages. The first one states the page size, which is the offset of the second. If
-/// the first is not valid, the second is searched at all valid page sizes.
+/// Reads both meta pages. The first states the page size, which is the offset of the second. If the
+/// first is invalid, every valid page size is tried as that offset.
 fn find_metas(source: &impl ReadAt, size: u64) -> Result<(FoundMeta, FoundMeta), Error> {
     let first = read_meta(source, size, Place { page: 0, offset: 0 })?;
     if let Ok((_, meta)) = &first {
@@ -210,7 +209,7 @@ pub(crate) enum Root {
 }
 
 impl Root {
-    /// The root of the bucket that an element describes.
+    /// Finds the root page of the bucket that is stored in `element`.
     pub fn of(page: &Page, element: usize) -> Result<Self, Error> {
         match page.bucket(element).root {
             0 => Ok(Self::Inline(page.inline(element)?)),

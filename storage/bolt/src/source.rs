@@ -12,7 +12,6 @@ pub trait ReadAt {
     /// The source cannot be read, or ends too early.
     fn fill(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Length of the source in bytes.
     fn size(&self) -> io::Result<u64>;
 }
 

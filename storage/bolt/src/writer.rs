@@ -10,7 +10,7 @@ use crate::error::WriteError;
 use crate::format::{BRANCH, BUCKET, ELEMENT, FREELIST, HEADER, Header, LEAF, META, Meta, fnv};
 use crate::plan::{Layout, Node, PAGE, PlannedBucket, Tree, element_bytes, pair_sum};
 
-/// The second pass over the content of a file. It must equal the first.
+/// The second pass, which writes the file. It must get the same content as the first pass.
 ///
 /// The sink may be a `Vec` that the caller sends and clears from time to time
 /// ([`Writer::sink_mut`]).
@@ -18,7 +18,7 @@ pub struct Writer<W> {
     sink: W,
     waiting: vec::IntoIter<PlannedBucket>,
     open: Option<OpenBucket>,
-    /// Names and headers of the buckets that are written.
+    /// The names and headers of the buckets written so far.
     written: Vec<(Vec<u8>, [u8; BUCKET])>,
     root: Tree,
 }
@@ -31,7 +31,7 @@ struct OpenBucket {
 /// A tree whose leaves are being written.
 struct OpenTree {
     tree: Tree,
-    /// 1 if the values are buckets.
+    /// The flags of each leaf element: 1 if the values are buckets.
     flags: u32,
     /// The leaf that is being filled, its elements, and its keys and values.
     leaf: usize,
@@ -162,7 +162,7 @@ impl OpenTree {
         self.leaf += 1;
         self.elements.clear();
         self.data.clear();
-        // One large value must not keep its memory until the end.
+        // Do not keep the memory of one large value until the file ends.
         self.data.shrink_to(PAGE as usize * 16);
         Ok(())
     }
@@ -220,7 +220,7 @@ fn differs(key: &[u8], why: &str) -> WriteError {
     WriteError::Differs(format!("key {} {why}", key.escape_ascii()))
 }
 
-/// Adds to an error the name of the bucket in which the two passes differ.
+/// Adds the bucket's name to an error which says that the two passes differ.
 fn within(bucket: &[u8], error: WriteError) -> WriteError {
     match error {
         WriteError::Differs(why) => {

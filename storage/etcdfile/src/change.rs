@@ -19,7 +19,7 @@ pub enum MemberChange {
     Promote(u64),
     /// The member gets new peer URLs.
     Update(u64, Vec<String>),
-    /// The member is removed for ever.
+    /// The member is removed permanently.
     Remove(u64),
 }
 

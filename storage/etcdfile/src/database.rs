@@ -6,7 +6,6 @@ use crate::error::Error;
 use crate::record::{BUCKET, Record, RecordKey};
 use crate::state::State;
 
-/// A database of etcd, opened for reading.
 pub struct Database<S> {
     reader: Reader<S>,
 }
@@ -25,7 +24,7 @@ impl<S: ReadAt> Database<S> {
         Self::new(Reader::open(source)?)
     }
 
-    /// Opens a file with a reader, which may have other limits than the default.
+    /// Opens a file through `reader`, so that the caller can set other limits.
     ///
     /// # Errors
     /// As [`Database::open`].
@@ -42,7 +41,6 @@ impl<S: ReadAt> Database<S> {
         &self.reader
     }
 
-    /// Reads everything in the database except the keys.
     pub fn state(&self) -> Result<State, Error> {
         State::read(&self.reader)
     }
@@ -77,7 +75,6 @@ impl<S: ReadAt> Database<S> {
 }
 
 impl<S: ReadAt> Records<'_, S> {
-    /// The next record, or `None` after the last one.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, Error> {
         let Some((key, value)) = self.cursor.next_pair()? else { return Ok(None) };
         Ok(Some(Record { key: RecordKey::decode(key)?, value }))

@@ -18,7 +18,7 @@ pub enum Error {
     /// The log is damaged or incomplete.
     Log {
         file: String,
-        /// Where in the file, in bytes.
+        /// The offset in the file, in bytes.
         offset: u64,
         why: String,
     },

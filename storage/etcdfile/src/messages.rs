@@ -35,7 +35,7 @@ pub struct Lease {
     /// Seconds that were left at the last checkpoint, or 0 if there was none.
     #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
-    /// The remaining seconds as a leader of Holdfast has noted them, or 0. etcd ignores this field.
+    /// The remaining seconds as last recorded by a Holdfast leader, or 0. etcd ignores this field.
     /// `remaining_ttl` cannot be used instead: etcd with default flags never resets it, so each
     /// renewal would grant only that time.
     #[prost(int64, tag = "2000")]
@@ -68,7 +68,7 @@ pub struct User {
     pub password: Vec<u8>,
     #[prost(string, repeated, tag = "3")]
     pub roles: Vec<String>,
-    /// Missing for users that old versions have added.
+    /// Missing for users that an old etcd has added.
     #[prost(message, optional, tag = "4")]
     pub options: Option<UserOptions>,
 }
@@ -96,8 +96,7 @@ pub struct Permission {
     /// The first key.
     #[prost(bytes = "vec", tag = "2")]
     pub key: Vec<u8>,
-    /// The end of the range, which does not belong to it. Empty if only `key` is meant. A zero byte
-    /// if the range has no end.
+    /// The exclusive end of the range. Empty if only `key` is meant. A zero byte if the range has no end.
     #[prost(bytes = "vec", tag = "3")]
     pub range_end: Vec<u8>,
 }

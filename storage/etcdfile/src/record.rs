@@ -20,7 +20,7 @@ pub(crate) const BUCKET: &str = "key";
 /// The length of a record's key, without the byte that marks a deletion.
 const KEY_BYTES: usize = 17;
 
-/// Which change a record describes. Ordered as in the file.
+/// The key of a record: it identifies one change. Keys sort in the order of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey {
     pub main: i64,
@@ -77,7 +77,7 @@ impl fmt::Display for RecordKey {
 }
 
 impl Record<'_> {
-    /// The key with its value. It is empty if the record only raises the revision.
+    /// Decodes the key-value pair. The pair is empty if the record only raises the revision.
     pub fn key_value(&self) -> Result<KeyValue, Error> {
         KeyValue::decode(self.value).map_err(|cause| {
             let (key, length) = self.key.encode();

@@ -25,7 +25,7 @@ pub enum Sum {
     Missing,
 }
 
-/// Bytes of the database in a file of that length: all but the checksum, if it has one.
+/// The size of the database in a file of `file_bytes`: everything but the checksum, if there is one.
 #[must_use]
 pub fn database_bytes(file_bytes: u64) -> u64 {
     if file_bytes % 512 == SUM_BYTES { file_bytes - SUM_BYTES } else { file_bytes }
@@ -72,7 +72,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Passes bytes on, and adds their checksum at the end.
+/// A writer that forwards all bytes, and appends their checksum at the end.
 pub struct Summed<W> {
     sink: W,
     sum: Context,
@@ -87,7 +87,6 @@ impl<W: Write> Summed<W> {
         &mut self.sink
     }
 
-    /// Appends the checksum, and returns the sink.
     pub fn finish(mut self) -> io::Result<W> {
         self.sink.write_all(self.sum.finish().as_ref())?;
         Ok(self.sink)

@@ -39,7 +39,7 @@ pub struct State {
     pub conf_state: Option<ConfState>,
     /// The version of these buckets, such as `3.6.0`. Since 3.6.
     pub storage_version: Option<String>,
-    /// The revision of the last compaction that was ordered.
+    /// The revision of the last compaction that was requested.
     pub scheduled_compaction: Option<i64>,
     pub finished_compaction: Option<i64>,
     /// The lowest version that members may have, such as `3.6.0`.

@@ -22,7 +22,7 @@ struct StoredUser {
 pub(crate) fn read(row: &[u8]) -> Result<User, String> {
     let StoredUser { name, password, roles, options } =
         StoredUser::decode(row).map_err(|cause| cause.to_string())?;
-    // Go writes the known field first, and leaves it out if it is false.
+    // `no_password` is field 1. Go encodes it before unknown fields, and omits it if it is false.
     let options = options.map(|bytes| UserOptions { no_password: bytes.starts_with(&[0x08, 1]) });
     Ok(User { name, password, roles, options })
 }

@@ -59,7 +59,7 @@ struct Snapshot {
 /// The fields of an entry that can change the v2 store.
 #[derive(Clone, PartialEq, Message)]
 struct Logged {
-    /// A request of the v2 API. If the whole entry is such a request, this is its method.
+    /// An encoded v2 request. If the whole entry is a bare v2 request, this field is its method instead.
     #[prost(bytes = "vec", optional, tag = "2")]
     v2: Option<Vec<u8>>,
     #[prost(bytes = "vec", optional, tag = "1300")]
@@ -117,8 +117,8 @@ impl V2Store {
         }
     }
 
-    /// Applies the log after the snapshot. `state` gets the members as of its last entry. Returns
-    /// the number of keys of the v2 API at the end of the log.
+    /// Applies the log after the snapshot. Sets the members of `state` to those at its consistent
+    /// index. Returns the number of v2 keys at the end of the log.
     ///
     /// # Errors
     /// An entry is damaged. `state` is then unchanged.
@@ -202,8 +202,8 @@ impl V2Store {
     fn may_add(&self, new: &Member, state: &State) -> bool {
         let id = new.id;
         let is_used = self.members.contains_key(&id) || self.removed.contains(&id);
-        // A flag of etcd limits the number of learners. The database shows whether etcd accepted
-        // this learner.
+        // etcd's limit on learners depends on a flag, which is unknown here. The database shows
+        // whether etcd accepted this learner.
         let is_further_learner = new.is_learner && self.members.values().any(|old| old.is_learner);
         let is_in_database = state.members.iter().any(|member| member.id == id)
             || state.members_removed.contains(&id);

@@ -37,7 +37,7 @@ use prost::encoding::decode_varint;
 
 use crate::error::Error;
 
-/// The part of a log that a database does not have.
+/// The entries of etcd's log that its database has not applied.
 pub struct Log<S> {
     files: Vec<(String, S)>,
     content: Content,
@@ -49,7 +49,7 @@ struct Content {
     metadata: Metadata,
     hard_state: HardState,
     last: u64,
-    /// The first index of each term, and the term. The terms of earlier entries are unknown.
+    /// The first index of each term, with that term. The terms before the first of these are unknown.
     terms: Vec<(u64, u64)>,
     /// The indexes of all snapshots, the member's own and those from a leader.
     snapshots: Vec<u64>,
@@ -163,7 +163,7 @@ impl Log<File> {
     }
 }
 
-/// Whether a file is one of etcd's log, by its name.
+/// Whether `path` has the name of one of etcd's log files.
 pub fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "wal")
 }
@@ -178,7 +178,7 @@ impl<S: ReadAt> Log<S> {
             files.iter().map(|(name, _)| numbers(name)).collect();
         let names = names?;
         let file_with = |entry: u64| names.iter().rposition(|(_, index)| *index <= entry);
-        // The file with the entry `after` may have the record of a snapshot that ends there.
+        // Begin with the file that has the entry `after`: it may record a snapshot that ends there.
         let Some(first) = file_with(after).or_else(|| file_with(after.saturating_add(1))) else {
             let why = format!(
                 "the log begins with this file, but the database ends with entry {after}. Entries between them \
@@ -301,7 +301,8 @@ impl Content {
             return Err("an entry has no index".into());
         };
         self.accept_snapshot_if(|index| index == previous)?;
-        // Any other entry shows that the member was killed before it had accepted the snapshot.
+        // If the entry does not follow the received snapshot, the member was killed before it
+        // accepted the snapshot.
         self.received = None;
         if previous > self.last {
             return Err(format!("entry {index} cannot follow entry {}", self.last));
@@ -324,7 +325,8 @@ impl Content {
     /// Remembers the place of the entry after `previous`, if the database lacks it.
     fn keep(&mut self, previous: u64, place: Place) -> Result<(), String> {
         let Some(at) = previous.checked_sub(self.after) else {
-            // This entry also removes all later ones, so none is left that the database lacks.
+            // The database has this index. The entry truncates the log, so all remembered entries
+            // are gone.
             self.entries.clear();
             return Ok(());
         };
@@ -451,7 +453,7 @@ impl<S: ReadAt> Frames<'_, S> {
         Ok(spans_sectors && self.says_length(offset, length)? && self.is_empty_from(last_sector)?)
     }
 
-    /// Whether the fields of a record add up to its length, as far as they were written.
+    /// Whether the record's fields agree with `length`, as far as they were written.
     fn says_length(&mut self, offset: u64, length: u64) -> Result<bool, Error> {
         let size = length.min(self.window.size - offset).min(HEAD_BYTES);
         let head = self.bytes(offset, size)?;

@@ -11,19 +11,18 @@ use holdfast_bolt::WriteError;
 use crate::record::{BUCKET, RecordKey};
 use crate::state::{Rows, State};
 
-/// The first pass over the records.
+/// The first pass over the records, which computes the layout of the file.
 pub struct Plan {
     plan: holdfast_bolt::Plan,
     rows: Rows,
 }
 
-/// A planned file.
 pub struct Layout {
     layout: holdfast_bolt::Layout,
     rows: Rows,
 }
 
-/// The second pass over the records.
+/// The second pass, which writes the records.
 pub struct Writer<W> {
     writer: holdfast_bolt::Writer<W>,
     rows: Rows,
@@ -106,7 +105,7 @@ impl<W: Write> Writer<W> {
         self.writer.sink_mut()
     }
 
-    /// Writes everything that comes after the records. Only then the file is valid.
+    /// Writes everything that comes after the records. The file is valid only after this call.
     ///
     /// # Errors
     /// More records were planned, or writing to the sink fails.

@@ -17,7 +17,6 @@ pub(super) struct PageFile {
 }
 
 impl PageFile {
-    /// Begins to write all pages of `root`, in pieces of this size.
     pub(super) fn new(root: &Root, piece_bytes: usize) -> PageFile {
         let last = PageRef { page: 0, crc: 0 };
         let (writer, crc) = (root.page_writer(), crc32fast::Hasher::new());

@@ -45,11 +45,11 @@ pub(crate) mod rewrite;
 
 use rewrite::Rewriting;
 
-/// The most readable bytes of a single value file that is rewritten. A peer with a larger volume, or an
-/// older release, may have written a file that exceeds this member's own limit.
+/// A value file with more readable bytes than this is not rewritten, unless the member's own limit
+/// is higher. A peer with a larger volume, or an older release, may have written such large files.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// Computes in steps which value files stay.
+/// Decides, in short steps, which value files are kept, rewritten or dropped.
 pub(crate) struct ReclaimSearch {
     values: Values,
     root: Root,
@@ -65,7 +65,7 @@ pub(crate) struct ReclaimSearch {
     usages: Vec<Usage>,
     /// Records that are readable as the previous change of a record above the compacted revision (rule 3).
     predecessors: Vec<RevSub>,
-    /// The value files that are rewritten, and their readable records before the bound.
+    /// The value files to rewrite. `kept` has their readable records before the bound.
     group: Range<usize>,
     kept: Vec<RevSub>,
     /// The readable records before the bound that are in no file yet.
@@ -81,8 +81,8 @@ pub(crate) struct ReclaimPlan {
     pub(crate) run: Readable,
 }
 
-/// Tells which records of a sequence are still readable. A readable record that is missing from the
-/// sequence is reported as damage, and is not mistaken for a reclaimed one.
+/// Tells which records of a sequence are still readable. If a readable record is missing from the
+/// sequence, that is reported as damage, and not mistaken for reclaiming.
 #[derive(Debug)]
 pub(crate) struct Readable {
     /// All records from here on can be read.
@@ -100,7 +100,7 @@ impl Readable {
         Readable { bound, kept: kept.into_iter().peekable() }
     }
 
-    /// Whether a sequence that ends with the record `last` can have a readable one.
+    /// Whether any record may be readable in a sequence that ends with `last`.
     pub(crate) fn may_have(&self, last: RevSub) -> bool {
         last >= self.bound || self.kept.len() > 0
     }
@@ -125,7 +125,7 @@ impl Readable {
     }
 }
 
-/// The place where the next step continues.
+/// The stage of the search, with the position at which the next step continues.
 enum Stage {
     /// Reading the records from the bound on.
     Records(RevSub),
@@ -136,8 +136,8 @@ enum Stage {
     Over,
 }
 
-/// The size of a value file, and of its readable part. The number of records is exact, their size
-/// is an estimate.
+/// The size of a value file, and of its readable part. The count of readable records is exact, but
+/// their size is an estimate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Usage {
     bytes: u64,
@@ -146,8 +146,8 @@ struct Usage {
 }
 
 impl ReclaimSearch {
-    /// Begins the search in `state`. At most `bytes_max` bytes of old records will be rewritten, or
-    /// one larger file. With 0, nothing is rewritten.
+    /// Begins the search in `state`. At most `bytes_max` bytes of old records will be rewritten,
+    /// unless they are all in one file. With 0, nothing is rewritten.
     pub(crate) fn new(state: &Snapshot, bytes_max: u64, sizes: Sizes) -> ReclaimSearch {
         let usage = |value_file: &Arc<Sealed>| Usage {
             bytes: value_file.footer.kv_bytes,
@@ -204,8 +204,8 @@ impl ReclaimSearch {
         Ok(matches!(self.stage, Stage::Over))
     }
 
-    /// Tells the cache which older records were replaced by the compacted records in memory. The cache
-    /// normally learns this when blocks are written, but compacted records may never be written.
+    /// Tells the cache which older records were replaced by in-memory records below the bound. The cache
+    /// normally learns this when a record is written to a file, but these may never be written.
     fn note_replaced(&self) {
         let Values { source, .. } = &self.values;
         self.values.scan_active(RevSub::default(), &mut |record| {
@@ -264,8 +264,8 @@ impl ReclaimSearch {
             }
             ControlFlow::Continue(())
         })?;
-        // Members reclaim the record of a deletion at different times. So a block repaired from a peer may
-        // refer to a deletion that this member lacks, or the reverse. No read needs the deletion's record.
+        // Members reclaim tombstones at different times, so after a repair from a peer a record may
+        // refer to a tombstone that is missing here. No read needs that tombstone, so skip it.
         predecessors.extend(deletions.into_iter().filter(|at| !is_absent(values, *at)));
         Ok(next)
     }
@@ -354,9 +354,9 @@ impl Usage {
 }
 
 /// Chooses the value files to merge: the emptiest wasteful file, and its neighbours that are
-/// wasteful or smaller than the group so far. Without the latter, small files would stay for ever.
-/// The readable records of the group have at most `bytes_max` bytes. A single file with more is
-/// chosen only if no other is wasteful, because the disk may have no room to rewrite it.
+/// wasteful or smaller than the group so far. Otherwise small files would stay for ever. The group
+/// has at most `bytes_max` readable bytes. A single larger file is chosen only if no other file is
+/// wasteful, because the disk may have no room to rewrite it.
 fn choose(usages: &[Usage], bytes_max: u64) -> Range<usize> {
     let file_bytes_max = if bytes_max == 0 { 0 } else { bytes_max.max(FILE_BYTES_MAX) };
     let fits = |usage: &Usage| usage.readable > 0 && usage.readable_bytes <= file_bytes_max;

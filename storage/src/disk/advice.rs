@@ -19,19 +19,19 @@ use rustix::io::{ReadWriteFlags, preadv2};
 const SAMPLE_DISTANCE: u64 = 16;
 const ADVISED_AFTER_MISS: u64 = 1024;
 
-/// Longer parts always get advice, because a sample says little about them.
+/// Longer reads always get read-ahead advice: one cached byte says little about the rest.
 const SAMPLED_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Adviser {
     parts: AtomicU64,
-    /// The number of the first part that needs no advice.
+    /// Reads are numbered. Those before this number get read-ahead advice.
     advised_until: AtomicU64,
 }
 
 impl Adviser {
     pub fn expect_read(&self, fd: &OwnedFd, offset: u64, len: usize) {
-        // A system that cannot read without waiting returns an error, too.
+        // On a system without non-blocking reads this fails too, so the part counts as not cached.
         let is_cached = || {
             let (mut byte, last) = ([0], offset + (len as u64).saturating_sub(1));
             preadv2(fd, &mut [IoSliceMut::new(&mut byte)], last, ReadWriteFlags::NOWAIT).is_ok()

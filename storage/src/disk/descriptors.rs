@@ -25,11 +25,11 @@ use super::{FileName, lacks_descriptors};
 /// The default number of files that stay open. Opening one again takes microseconds.
 const OPEN_FILES: usize = 400;
 
-/// The size of the reserve. A write to the log needs two descriptors, the creation of a file two,
-/// and a read one.
+/// The number of reserved descriptors: two for a write to the log, two for the creation of a file,
+/// and one for a read.
 const RESERVE: usize = 5;
 
-/// The pause before the next attempt, when the disk has nothing to close.
+/// The pause before `open` is retried, if no descriptor is free and none can be closed.
 const PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct Handle {
@@ -66,7 +66,7 @@ impl Descriptors {
         Ok(Descriptors { root, kept: Mutex::new(kept) })
     }
 
-    /// Calls `open` until it does not fail for lack of descriptors (law 1).
+    /// Calls `open`, and retries as long as it fails for lack of descriptors (law 1).
     pub fn obtain<T>(&self, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match open() {
@@ -139,8 +139,8 @@ impl Descriptors {
 }
 
 impl Kept {
-    /// Closes a file that no operation uses: a neighbour of `beside` in its folder, or else the first
-    /// one. `data` comes before `wal`. Returns whether there was such a file.
+    /// Closes one idle file: the next after `beside` in its folder, or else the first by name, so
+    /// that files in `data` go before those in `wal`. Returns whether there was one.
     fn close_one(&mut self, beside: Option<&FileName>) -> bool {
         let is_idle = |(_, handle): &(&FileName, &Arc<Handle>)| Arc::strong_count(handle) == 1;
         // Data files have random names, so closing the neighbour by name amounts to random eviction.

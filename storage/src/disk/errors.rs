@@ -34,7 +34,7 @@ impl error::Error for Explained {
     }
 }
 
-/// What an operator can do about an error of the files below `place`.
+/// Advice for the operator about an error on the files below `place`.
 pub fn advice(error: SystemError, place: &dyn fmt::Display) -> String {
     let error = error.number.map_or(error.kind.into(), io::Error::from_raw_os_error);
     match error.kind() {

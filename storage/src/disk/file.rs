@@ -45,9 +45,9 @@ use super::open_folder::{OpenFolder, OpenTree};
 use super::pace::Pace;
 use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
 
-/// Bytes of zeros that `Create` writes at a time, and the number of such writes between syncs if
-/// they go through the cache. Without these syncs, a file of 64 MiB would cause one long flush
-/// beside the flushes of the log.
+/// `Create` writes this many zeros at a time. If they go through the page cache, it syncs after
+/// `ZERO_CHUNKS_PER_SYNC` writes. Otherwise a file of 64 MiB would end in one long flush that
+/// competes with the log's flushes.
 const ZERO_CHUNK: usize = 256 << 10;
 const ZERO_CHUNKS_PER_SYNC: u64 = 32;
 
@@ -89,7 +89,7 @@ impl FileDisk {
         folders.sync_inherited(dir).map_err(|error| named("sync the directory", dir, &error))?;
         let log_apart = take_log(&tree)?;
         tree.root.keep_cleaners_out();
-        // The folder may be a link. An error here is ignored, because the folder's first use reports it.
+        // `data` may be a symlink, so lock it too. Its first use reports any error that is ignored here.
         drop(tree.folder("data").inspect(|data| data.keep_cleaners_out()));
         let descriptors = Descriptors::new(tree.root.clone()).map_err(unopened)?;
         let notes = match options.no_fsync {
@@ -150,7 +150,7 @@ impl FileDisk {
         }
         let buffered = self.open_file(file, OFlags::RDWR)?;
         if file.folder() == "wal" {
-            // Reads through the cache must not return pages of an earlier, failed flush.
+            // Drop the cached pages: they may hold data that an earlier, failed flush did not write.
             let _ = rustix::fs::fadvise(&buffered, 0, None, Advice::DontNeed);
         }
         Ok(self.descriptors.keep(file, buffered))
@@ -172,7 +172,7 @@ impl FileDisk {
         }
         let direct = self.open_direct(file)?;
         if let Some(direct) = direct.as_ref().filter(|_| file.folder() == "wal") {
-            // Each write holds this lock until it ends, even after its process has ended (see
+            // A write in flight keeps this lock held, even after its process has ended (see
             // `wait_for_writes`).
             let _ = rustix::fs::flock(direct, FlockOperation::NonBlockingLockExclusive);
         }
@@ -207,7 +207,7 @@ impl FileDisk {
             folder => folder?,
         };
         let fd = self.open_file(file, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
-        // Somebody may have removed an open file of this name.
+        // An earlier file of this name may have been deleted while it was open here.
         self.descriptors.close(file);
         let made = self.fits(&folder, file, len).and_then(|()| self.zero(file, &fd, len));
         let made = made.and_then(|()| self.folders.sync_open(&folder));
@@ -229,17 +229,17 @@ impl FileDisk {
     /// room for the log's overwrites on file systems where overwriting needs room.
     fn fits(&self, folder: &OpenFolder, file: &FileName, len: u64) -> io::Result<()> {
         let Ok(DiskSpace { free, total: total @ 1.. }) = folder.space() else {
-            // The file system reports no size. The writes show whether the file fits.
+            // The file system reports no size, so only the writes can show whether the file fits.
             return Ok(());
         };
         let log = if self.overwrites_need_room() { LOG_ROOM.min(total / 64) } else { 0 };
         let rest = match self.log_apart.is_some() {
-            // The log and the other files are on different file systems.
+            // No room is kept free, because the log and the other files are on different file systems.
             true => 0,
             false => room_beside(file, len, CHECKPOINT_ROOM.min(total / 8), log),
         };
-        // A checkpoint needs little more room than the member's files take. These are listed only
-        // if room is short.
+        // A checkpoint needs little more room than the member's files take now. List them to lower
+        // the demand, but only if room is short.
         let rest = match len + rest > free && rest > CHECKPOINT_ROOM_MIN {
             true => rest.min(CHECKPOINT_ROOM_MIN + len + self.used_bytes().unwrap_or(rest)),
             false => rest,
@@ -282,7 +282,8 @@ impl FileDisk {
         rustix::io::retry_on_intr(|| rustix::fs::fsync(fd)).map_err(io::Error::from)
     }
 
-    /// Writes parts: those of the log at once, others in pieces with pauses for the log's flushes.
+    /// Writes the parts. Log files are written at once. Other files are written in pieces, with
+    /// pauses for the log's flushes.
     fn write(&self, file: &FileName, parts: &[(u64, Buffer)], sync: bool) -> Result<(), Failed> {
         if file.folder() == "wal" {
             self.pace.log_writes(length_of(parts));
@@ -400,7 +401,7 @@ impl Disk for FileDisk {
         };
         let skipped = offset as usize % BLOCK;
         let len = (skipped + into.len()).next_multiple_of(BLOCK);
-        // The allocator reuses its memory. A new `Buffer` would cost a page fault for each page.
+        // Use a `Vec`, whose memory the allocator reuses. A new `Buffer` would fault in every page.
         let mut memory = vec![0_u8; len + BLOCK];
         let aligned = memory.as_ptr().addr().wrapping_neg() % BLOCK;
         let blocks = &mut memory[aligned..][..len];
@@ -421,7 +422,7 @@ impl Disk for FileDisk {
     }
 
     fn expect_no_read(&self, file: &FileName, part: std::ops::Range<u64>) {
-        // The kernel drops only whole folios, and these have up to 2 MiB.
+        // Round down, because the kernel drops only whole folios, which have up to 2 MiB.
         let start = part.start & !((2 << 20) - 1);
         if let (Ok(handle), len @ Some(_)) = (self.handle(file), NonZeroU64::new(part.end - start))
         {
@@ -510,20 +511,20 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// Bytes that the log leaves free for a checkpoint: records that are in no file yet, and an index
-/// of a million keys. At most an eighth of the file system stays free.
+/// The bytes that the log leaves free for a checkpoint: enough for the unsaved records and an index
+/// of a million keys. Capped at an eighth of the file system.
 const CHECKPOINT_ROOM: u64 = 192 << 20;
 
 /// The bytes that the log leaves free for a checkpoint even if the member's files are empty.
 const CHECKPOINT_ROOM_MIN: u64 = 16 << 20;
 
-/// Bytes that files other than log segments leave free, if overwriting a block needs room. This is
-/// half of the log's reserve, which is smaller on a small file system.
+/// The bytes that files other than log segments leave free, if overwriting a block needs room. This
+/// is half the size of the log's reserve file. Both are smaller on a small file system.
 const LOG_ROOM: u64 = 4 << 20;
 
-/// Bytes that must stay free beside a new file of `len` bytes: `checkpoint` for a segment of the
-/// log, `log` for other files. The log's reserve counts as one of these other files, because it is
-/// created empty and a full disk needs it most.
+/// The bytes that must stay free beside a new file of `len` bytes: `checkpoint` for a log segment,
+/// and `log` for other files. The log's reserve file is created empty, and gets `log` too, because
+/// a full disk needs that file most.
 pub fn room_beside(file: &FileName, len: u64, checkpoint: u64, log: u64) -> u64 {
     if file.folder() == "wal" && len > 0 { checkpoint } else { log }
 }
@@ -555,7 +556,7 @@ fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
         let place = path.canonicalize().unwrap_or(path);
         lock_for(&*log, &place, &place)?;
     } else {
-        // If the folder is a mount point, systemd-tmpfiles may reach it by another path.
+        // Lock this folder too: if it is a mount point, systemd-tmpfiles may reach it by another path.
         log.keep_cleaners_out();
     }
     wait_for_writes(&log, WRITES_LAST)?;
@@ -563,7 +564,7 @@ fn take_log(tree: &OpenTree) -> io::Result<Option<Arc<OpenFolder>>> {
     Ok((is_linked && device(&log)? != device(&tree.root)?).then_some(log))
 }
 
-/// Locks the file at `path`, which stands for the directory `dir`, until it is closed.
+/// Locks `file` until it is closed. `path` and the directory `dir` that it guards are for error messages.
 fn lock_for(file: impl AsFd, path: &Path, dir: &Path) -> io::Result<()> {
     match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(()),
@@ -617,10 +618,10 @@ fn named(what: &str, path: &Path, error: &io::Error) -> io::Error {
     super::explained(SystemError::of(error), format!("cannot {what} {}: {error}", path.display()))
 }
 
-/// Writes one block through the page cache and starts its writeback at once, in parallel to the
-/// direct write that follows. A log batch and its descriptor then take 150 us instead of 180. The
-/// `DontNeed` advice also drops the page from the cache once it is clean, as at the opening of a
-/// log file. So no later run reads a stale page after a failed flush.
+/// Writes one block through the page cache, and starts its writeback in parallel to the direct
+/// write that follows. A log batch and its descriptor then take 150 us instead of 180. The
+/// `DontNeed` advice also drops the page from the cache once it is clean. So no later process reads
+/// a stale page after a failed flush.
 fn write_beside(handle: &Handle, bytes: &[u8], offset: u64) -> io::Result<()> {
     write_fully(bytes, offset, |bytes, at| pwrite(&handle.buffered, bytes, at))?;
     let len = NonZeroU64::new(bytes.len() as u64);

@@ -80,8 +80,7 @@ impl Folders {
     fn sync_name(&self, path: &Path) -> io::Result<()> {
         use io::ErrorKind::{PermissionDenied, Unsupported};
         match self.sync(above(path)).map_err(|error| (error.kind(), error)) {
-            // Without permission to read the folder it cannot be opened for a sync. So sync all
-            // file systems.
+            // A folder cannot be opened for a sync without read permission. So sync all file systems.
             Err((PermissionDenied, _)) => rustix::fs::sync(),
             // The file system cannot sync folders.
             Err((Unsupported, _)) => {}
@@ -110,8 +109,9 @@ impl Folders {
         }
     }
 
-    /// Makes unsynced changes of an earlier process durable: the names in `folder`, the names in
-    /// its `data` and `wal`, and its own name. Other folders may belong to another user.
+    /// Syncs the names that an earlier process may have left unsynced: those in `folder`, `data`
+    /// and `wal`, and that of `folder` itself. Other subfolders are skipped, because they may
+    /// belong to another user.
     pub fn sync_inherited(&self, folder: &Path) -> io::Result<()> {
         for path in ["data", "wal"].map(|name| folder.join(name)) {
             if path.is_dir() {
@@ -133,7 +133,7 @@ impl Folders {
     }
 }
 
-/// Turns the error of a file system that cannot sync folders into one warning (law 4).
+/// Ignores the error if the file system cannot sync folders, and warns once (law 4).
 fn unless_unsupported(synced: io::Result<()>, folder: &Path) -> io::Result<()> {
     static WARNING: Once = Once::new();
     match synced {
@@ -276,7 +276,8 @@ mod tests {
         drop(disk);
     }
 
-    /// Root can open every folder, so a dangling link simulates the unreadable folder in `wal`.
+    /// A test that runs as root can open every folder, so a dangling link simulates the unreadable
+    /// one in `wal`.
     #[test]
     fn a_disk_opens_beside_folders_that_only_root_can_read() {
         let scratch = tempfile::tempdir().expect("a folder");

@@ -53,8 +53,8 @@ impl FreeSpace {
         Ok(DiskSpace { free: bytes(free), total: bytes(stat.f_blocks) })
     }
 
-    /// Whether this process may use the reserved blocks. `None` if `/proc` cannot be read. That is
-    /// not cached, because file descriptors may only be lacking for now.
+    /// Whether this process may use the file system's reserved blocks. `None` if `/proc` cannot be
+    /// read. `None` is not cached, because the cause may be a temporary lack of file descriptors.
     fn has_reserve(&self, folder: BorrowedFd<'_>) -> Option<bool> {
         if let Some(known) = self.has_reserve.get() {
             return Some(*known);

@@ -39,7 +39,7 @@ impl MemoryDisk {
         MemoryDisk { files, capacity, overwrites_elsewhere: false }
     }
 
-    /// The same disk, but overwriting a block needs free space.
+    /// Makes this disk need free space to overwrite a block, like a copy-on-write file system.
     pub fn overwriting_elsewhere(self) -> MemoryDisk {
         MemoryDisk { overwrites_elsewhere: true, ..self }
     }

@@ -19,7 +19,7 @@ use std::{error, fmt, io};
 
 use super::{Buffer, DiskOp, FileName};
 
-/// A write that did not fit on the disk, inside the error that reports it.
+/// An error payload with a write that did not fit on the disk, so that the caller can repeat it.
 #[derive(Debug)]
 pub struct NoRoom {
     file: FileName,

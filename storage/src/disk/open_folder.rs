@@ -30,7 +30,7 @@ use super::free_space::FreeSpace;
 /// may come from a network file system, or from a lack of memory.
 const FAILED_LOOKS: u32 = 8;
 
-/// A folder that stays the same, whatever happens to its path.
+/// An open folder. It remains the same folder even if its path is renamed or replaced.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct OpenFolder {
@@ -86,7 +86,7 @@ impl OpenFolder {
             Ok(true) => return None,
             Ok(false) => "is another folder than the one that this member has opened".to_owned(),
             Err(Errno::NOENT) => "was moved, deleted or unmounted".to_owned(),
-            // The root of a new volume may belong to another user.
+            // For example, a volume that another user owns may have been mounted at the path.
             Err(error) => format!("cannot be reached any more: {error}"),
         };
         Some(format!("{} {seen}", self.path.display()))
@@ -131,7 +131,7 @@ impl OpenFolder {
         for entry in Dir::read_from(self)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().to_str() else { continue };
-            // A foreign folder may be a mount point that fails or hangs at each access.
+            // Skip subfolders: a foreign one may be a mount point that fails or hangs at each access.
             if entry.file_type().is_dir() {
                 continue;
             }
@@ -199,7 +199,7 @@ impl OpenTree {
 
     /// Returns a message about the first folder whose path no longer leads to it.
     pub fn misplacement(&self) -> Option<String> {
-        // A file system may hang, so the lock is released first.
+        // Release the lock before the checks, because a file system may hang.
         let below = Vec::from_iter(self.below().values().cloned());
         [&self.root].into_iter().chain(&below).find_map(|folder| folder.misplacement())
     }

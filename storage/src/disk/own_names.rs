@@ -8,7 +8,7 @@
 use super::FileName;
 
 impl FileName {
-    /// Whether a member makes files with this name.
+    /// Whether this is one of the names that a member gives to its files.
     #[doc(hidden)]
     pub fn is_own(&self) -> bool {
         let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');

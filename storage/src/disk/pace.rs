@@ -33,7 +33,7 @@ pub(super) struct Pace {
     log: AtomicU64,
     /// Bytes written to the log so far.
     log_bytes: AtomicU64,
-    /// Bytes of pieces since the last flush.
+    /// The bytes of checkpoint pieces written since the last flush.
     unflushed: AtomicU64,
     run: Mutex<Run>,
 }
@@ -43,11 +43,11 @@ pub(super) struct Pace {
 struct Run {
     ended: Instant,
     bytes: u64,
-    /// The value of `Pace::log_bytes` at the begin of the run.
+    /// The value of `Pace::log_bytes` when the run began.
     log_bytes: u64,
 }
 
-/// The longest pause. A pause is as long as the piece before it took.
+/// The longest pause after a piece. Up to this limit, a pause lasts as long as the piece took.
 ///
 /// Measured with 64 and 256 clients, as the 99th percentile of the log's flushes, and of puts in
 /// parentheses: 4.1 ms (5.6) with this pause, 6.2 ms (7.7) without one, 3.4 ms (5.2) with twice the
@@ -58,9 +58,9 @@ const REST_MAX: Duration = Duration::from_millis(20);
 /// The log is idle if it has not been written for this many milliseconds.
 const IDLE_MS: u64 = 20;
 
-/// The bytes that checkpoints must write while the log writes `log_bytes`. That is a quarter more,
-/// because a checkpoint also writes an index. In a long run it is more than twice as many, because
-/// the run then has more to write than the log's new records.
+/// The bytes that checkpoints must write while the log writes `log_bytes`: a quarter more, because
+/// a checkpoint also writes an index. In a long run it is over twice as many, because such a run
+/// has more to write than the log's new records.
 ///
 /// Measured with puts of 1 KiB by 256 clients, and a compaction every two seconds: without this
 /// minimum, checkpoints fell behind, and the server's memory grew from 240 MB to 1.5 GB in 45
@@ -74,7 +74,7 @@ fn bytes_due(log_bytes: u64) -> u64 {
 /// Roughly how many bytes the log writes during a checkpoint that stores only the log's new records.
 const SHORT_RUN_BYTES: u64 = 64 << 20;
 
-/// The largest number of bytes that wait for a flush. Flushing them takes some ten milliseconds.
+/// The most bytes that may be unflushed. Flushing them takes some ten milliseconds.
 ///
 /// Measured with the first put 50 ms after 256 clients have stopped, while a checkpoint is written:
 /// the slowest of 14 took 30 to 74 ms without this limit, and 8 to 20 ms with it.
@@ -98,7 +98,7 @@ impl Pace {
         self.log_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Writes a piece of this many bytes. Flushes if too many bytes have no flush yet, and pauses
+    /// Writes a piece of this many bytes. Then flushes if too many bytes are unflushed, and pauses
     /// for the log if necessary.
     pub fn piece<E>(
         &self,
@@ -119,7 +119,7 @@ impl Pace {
         Ok(())
     }
 
-    /// Adds a piece to the run. Returns whether the run is still too short to keep up with the log.
+    /// Adds a piece to the run. Returns whether the run has written too little to keep up with the log.
     fn is_behind(&self, bytes: usize, began: Instant) -> bool {
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
         let mut run = self.run.lock().expect("nothing in here panics");

@@ -32,9 +32,8 @@ use disk_thread::Shared;
 pub(super) use disk_thread::{DiskThread, Wake};
 use thread_queue::Queue;
 
-/// How often the log's thread looks at its empty queue before it sleeps. This takes some tens of
-/// microseconds: less than a wake-up costs, and too short to starve the other threads of a small
-/// machine.
+/// How many times the log's thread polls its empty queue before it sleeps. This takes some tens of
+/// microseconds: less than a wake-up costs, and too short to starve the other threads of a small machine.
 const SPINS: usize = 2_000;
 
 /// Four threads in front of a [`Disk`].
@@ -116,7 +115,7 @@ fn perform_run(disk: &dyn Disk, mut run: Vec<(Token, DiskOp)>, into: &mut Vec<Co
 struct Failure {
     error: SystemError,
     cause: String,
-    /// The disk was full, and the error returns the write.
+    /// Whether the disk was full. The error then contains the write, for a retry.
     is_for_room: bool,
 }
 

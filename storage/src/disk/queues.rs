@@ -43,7 +43,7 @@ const QUEUES: [(&str, Make); 2] = [("pool", pool), ("uring", uring)];
 #[cfg(not(target_os = "linux"))]
 const QUEUES: [(&str, Make); 1] = [("pool", pool)];
 
-/// Runs `test` for each queue, with a directory and a disk of its own.
+/// Runs `test` once for each kind of queue, each time with a new directory and disk.
 fn each(test: impl Fn(&Path, Make)) {
     for (_, make) in QUEUES {
         let scratch = tempfile::tempdir().expect("a folder");
@@ -55,8 +55,7 @@ fn each(test: impl Fn(&Path, Make)) {
     }
 }
 
-/// Opens a directory. The threads of a queue may end, and release its lock, a moment after the queue
-/// was dropped.
+/// Opens a directory. The threads of a dropped queue may hold the directory's lock a moment longer.
 fn open(dir: &Path) -> Arc<FileDisk> {
     let start = Instant::now();
     loop {

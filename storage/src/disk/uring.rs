@@ -46,7 +46,7 @@ use ring::Ring;
 pub struct Uring {
     disk: Arc<FileDisk>,
     state: RefCell<State>,
-    /// Reads old log entries and the values that commands wait for, behind no other work.
+    /// The thread that only reads old log entries, and the values that commands wait for.
     fetches: DiskThread,
     /// Fills the cache and checks files, so that neither waits behind a checkpoint.
     reads: DiskThread,
@@ -119,7 +119,6 @@ impl Uring {
         }
     }
 
-    /// Blocks until an operation has ended.
     fn wait(&self) -> io::Result<()> {
         let State { ring, ended } = &mut *self.state.borrow_mut();
         while ended.is_empty() && ring.is_busy() {

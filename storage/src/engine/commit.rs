@@ -64,9 +64,9 @@ impl Engine {
         true
     }
 
-    /// Skips merging soon after a failed checkpoint. A damaged file would make every merge fail,
-    /// and each failure makes the next checkpoint write all pages. A conversion to the format of an
-    /// older member is not skipped.
+    /// Turns merging off for the checkpoints after a failed one. A damaged file would make every
+    /// merge fail, and each failure makes the next checkpoint write all pages. A conversion to the
+    /// format of an older member is not skipped.
     fn unless_skipped(&mut self, reclaim: Reclaim) -> Reclaim {
         let converts = self.formats == Formats::First && self.durable.formats() == Formats::Newest;
         if reclaim != Reclaim::SmallFiles || converts || self.merges_skipped == 0 {
@@ -76,13 +76,14 @@ impl Engine {
         Reclaim::Nothing
     }
 
-    /// The durable key tree and the changes since, if checkpoint `id` need not write all pages.
+    /// The files of the durable key tree, and the changes since. `None` if checkpoint `id` must
+    /// write all pages.
     fn earlier_index(&mut self, id: u64) -> Option<(IndexFiles, Changes)> {
         let changes = self.state.journal.take(self.durable.superblock.manifest.id, id)?;
         let index = &self.durable.index;
         let bytes = index.changes.iter().map(|file| file.len).sum::<u64>() + changes.file_bytes();
         let fits = bytes <= self.changes_bytes_max() && index.changes.len() < changes::FILES_MAX;
-        // A tree that has become much smaller gives its disk space back.
+        // Write all pages if the tree has become much smaller, to free its disk space.
         let has_shrunk = index.pages.len > 2 * self.state.index_bytes();
         let is_damaged = index.files().any(|file| self.repairs.is_damaged(&file.name));
         (fits && !has_shrunk && !is_damaged && self.formats == Formats::Newest)
@@ -105,7 +106,6 @@ impl Engine {
         }
     }
 
-    /// Handles the completion of an operation on a file of checkpoint `id`.
     pub(super) fn checkpoint_step(&mut self, id: u64, result: io::Result<Done>) {
         let writing = match &self.phase {
             Phase::Writing(writing) if writing.id() == id => writing,
@@ -201,8 +201,8 @@ impl Engine {
         }
     }
 
-    /// Handles a superblock that could not be written. If the disk was full, it is unknown whether
-    /// the superblock reached it. So the files of both states stay until a later superblock is
+    /// Handles a failed write of a superblock. If the disk was full, the superblock may still have
+    /// reached it. So the files of the old and the new state stay until a later superblock is
     /// durable. The next attempt writes the same pair of copies. Any other error stops the engine.
     pub(super) fn commit_failed(&mut self, error: io::Error, written: Written) {
         let cause = Fault::disk(CHECKPOINT, Superblock::file().to_string(), &error);

@@ -22,7 +22,7 @@ use crate::state_files::load::OPENING;
 use crate::state_files::manifest::MANIFEST_BYTES_MAX;
 use crate::state_files::superblock::{Pair, Superblock};
 
-/// Writes the superblock again. Returns the operation if there is no room for it.
+/// Writes the superblock again. If the disk is full, returns the write for a later retry.
 pub(super) fn confirm(
     disk: &dyn Disk,
     superblock: &Superblock,

@@ -36,7 +36,7 @@ pub struct CopiedStates {
 }
 
 impl CopiedStates {
-    /// Whether these files of a data folder have more than one state.
+    /// Whether these files of a data folder include more than one manifest.
     pub fn are_several(files: &[(FileName, u64)]) -> bool {
         files.iter().filter(|(file, _)| is_manifest(file)).count() > 1
     }
@@ -69,13 +69,12 @@ impl CopiedStates {
         self.superblock.birth
     }
 
-    /// The files of all states.
     pub fn sealed_files(&self) -> impl Iterator<Item = FileName> {
         let names = self.files.iter().map(|(file, _)| file.clone());
         names.filter(|file| Kind::parse(file.name()).is_some())
     }
 
-    /// Takes the newest state that has all its files, if there is one. Writes nothing.
+    /// Chooses the newest state that has all its files, if there is one. Writes nothing.
     pub fn choose_complete_state(&mut self, options: &EngineOptions) {
         let complete = complete_manifests(&*self.disk, self.superblock.identity, &self.files);
         let found = superblock_for(complete, &self.superblock, &source(&self.disk, options));

@@ -49,7 +49,8 @@ impl Engine {
         if self.lacks_state() || self.is_receiving() {
             return false;
         }
-        // A refused superblock waits for room, which only the discarding can free. So give it up.
+        // A superblock that the full disk refused waits for room, which only discarding can free.
+        // So abandon it.
         self.abandon_refused_superblock();
         if !matches!(self.phase, Phase::Idle | Phase::Writing(_)) {
             return false;
@@ -90,8 +91,8 @@ impl Engine {
     }
 }
 
-/// Whether the state of `manifest` lacks a file because the member has discarded it. The files of
-/// its key tree may still exist, because an arriving snapshot can have the same files.
+/// Whether the state of `manifest` was discarded: a marker file applies, and a file of the state is
+/// missing. The key tree's files may still exist, because an arriving snapshot can share them.
 pub(super) fn is_discarded(
     manifest: &Manifest,
     superblock: &Superblock,
@@ -101,14 +102,14 @@ pub(super) fn is_discarded(
     Marker::find(files, superblock).is_some() && manifest.files().any(is_missing)
 }
 
-/// The file that says that the states up to a superblock's sequence are discarded (law 3).
+/// A file which states that all states up to this superblock sequence number are discarded (law 3).
 #[derive(Clone, Copy)]
 pub(super) struct Marker {
     pub(super) sequence: u64,
 }
 
 impl Marker {
-    /// The marker among these files that applies to a superblock.
+    /// Finds the marker among `files` that applies to `superblock`.
     pub(super) fn find(files: &[(FileName, u64)], superblock: &Superblock) -> Option<Marker> {
         let sequence_of = |(file, _): &(FileName, u64)| {
             let sequence = u64::from_str_radix(file.name().strip_suffix(SUFFIX)?, 16).ok()?;
@@ -124,7 +125,8 @@ impl Marker {
         if !files.iter().any(|(file, len)| *file == self.file() && *len > 0) {
             return Ok(());
         }
-        // The files of an abandoned checkpoint, or of the state before, would take the snapshot's room, too.
+        // Also remove the files of an abandoned checkpoint or of the previous state: the snapshot
+        // needs the room.
         let is_left = |file: &FileName| Kind::parse(file.name()).is_some() && *file != own;
         for op in self.removals(files.into_iter().map(|(file, _)| file).filter(is_left)) {
             let is_optional = matches!(op, DiskOp::Create { .. });
@@ -133,8 +135,8 @@ impl Marker {
         Ok(())
     }
 
-    /// The operations that remove the files and replace the marker file by an empty one. If that
-    /// creation fails, the next start reports damage, and still waits for a snapshot.
+    /// The operations that remove the files, and replace the marker file by an empty one. If creating the
+    /// empty marker fails, the next start reports damage, and still waits for a snapshot.
     fn removals(self, files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
         // Remove the value files last. Otherwise, after a failed rename of the page file, a start
         // could load a key tree without its values.

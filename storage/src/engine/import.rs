@@ -40,7 +40,7 @@ use crate::state_files::superblock::Superblock;
 use crate::values::active::SealedRun;
 use crate::values::sealed::Sealed;
 
-/// A thread that encodes a piece or waits for a flush leaves the disk idle. A second one fills the gaps.
+/// Two writer threads keep the disk busy: one writes while the other encodes or waits for a flush.
 const THREADS: usize = 2;
 
 /// A [`Store`] that writes a member's first state from the batches that it absorbs.
@@ -57,7 +57,7 @@ pub struct Import {
     writing: VecDeque<(SealedRun, Writer)>,
 }
 
-/// A thread that writes a value file. Dropping it waits, so that no file appears afterwards.
+/// A thread that writes a value file. Dropping this joins the thread, so that no file appears afterwards.
 struct Writer(Option<JoinHandle<Result<Sealed, Fault>>>);
 
 impl Writer {
@@ -141,7 +141,7 @@ impl Import {
         first_superblock(&*self.disk, self.identity, written, birth, log_restart).map(drop)
     }
 
-    /// The files of a finished import with their lengths, in the order of a snapshot's offer.
+    /// The files of a finished import with their lengths, in the order in which a snapshot offers them.
     #[doc(hidden)]
     pub fn offered_files(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, String> {
         let (superblock, _) = Superblock::read(disk).map_err(|fault| fault.to_string())?;
@@ -175,7 +175,7 @@ impl Import {
         Ok(())
     }
 
-    /// Waits until at most this many files are being written.
+    /// Waits until at most `most` files are still being written.
     fn await_files(&mut self, most: usize) -> Result<(), Fault> {
         while self.writing.len() > most
             && let Some((run, mut writer)) = self.writing.pop_front()
@@ -197,7 +197,7 @@ impl Import {
 impl Store for Import {
     fn absorb(&mut self, batch: &mut Batch) {
         self.state.absorb(batch);
-        // The first checkpoint writes all pages, so it needs no changes.
+        // Drop the journal's changes: the first checkpoint writes all pages anyway.
         self.state.journal.publish(0);
         let active = &self.state.values.active;
         let new_bytes = match self.writing.back() {

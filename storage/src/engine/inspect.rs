@@ -46,9 +46,9 @@ const CHECKING: &str = "cannot read a part of the data";
 /// The damaged places in a data folder.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// Damaged places whose content has a second copy in the folder.
+    /// The damaged places whose content has a second copy in the folder.
     pub redundant: Vec<Fault>,
-    /// The superblock, if no copy is valid.
+    /// The damage of the superblock, if no copy of it is valid.
     pub superblock: Vec<Fault>,
     /// Places in the manifest and in the key index.
     pub index: Vec<Fault>,
@@ -60,13 +60,13 @@ pub struct Findings {
 pub struct Inspection {
     /// The revisions whose records may be lost, in order.
     pub lost: Vec<Range<RevSub>>,
-    /// The keys that may have been changed or deleted after the version in their rows.
+    /// The keys whose index rows may be outdated: a later change or deletion may be lost.
     pub doubtful: BTreeSet<Bytes>,
     /// Whether keys may be missing without a trace.
     pub may_lack_keys: bool,
     /// Whether leases, users, roles and members are complete and up to date.
     pub has_tables: bool,
-    /// Whether the last applied entry is known. If not, the mark has the entry 0.
+    /// Whether the last applied entry is known. If not, the state reports entry 0 as applied.
     pub has_mark: bool,
     findings: Findings,
     state: State,
@@ -118,7 +118,7 @@ impl Inspection {
             Some(manifest) => Rows::load(&*disk, &manifest.index, &mut findings.index)?,
             None => Rows::without_manifest(&*disk, &files, superblock.as_ref()),
         };
-        // A compaction may have removed any record below its revision, also that of a deletion.
+        // A compaction may have removed any record below its revision, including tombstones.
         let compacted = mark.map_or(newest.after(), |mark| RevSub { main: mark.compacted, sub: 0 });
         let complete_from = lost.last().map_or(compacted, |lost| lost.end.max(compacted));
         Ok(Inspection {
@@ -223,7 +223,7 @@ fn find_manifest(
     Ok(manifest::rebuilt(disk, files, superblock))
 }
 
-/// Returns the error of a newer file format as the outer error, and any other as the inner one.
+/// Returns a fault about a newer file format as the outer error, and any other fault as the inner one.
 fn unless_newer<T>(read: Result<T, Fault>) -> Result<Result<T, Fault>, Fault> {
     match read {
         Err(fault) if fault.kind == FaultKind::NewerFormat => Err(fault),

@@ -26,7 +26,8 @@ use crate::state_files::superblock::Superblock;
 use crate::transfer::{Context, FilePosition, Staged};
 use crate::values::Values;
 
-/// Stale chunks of records that each call of [`Engine::tick`] frees, even if nothing is written.
+/// The number of memory chunks with already saved records that each [`Engine::tick`] frees, even
+/// when idle.
 const STALE_CHUNKS: usize = 16;
 
 pub(super) const INSTALLING: &str = "cannot install a snapshot";
@@ -85,8 +86,8 @@ impl Engine {
         self.take_events()
     }
 
-    /// Call this while a long message from a peer is arriving. If the peer is sending a snapshot,
-    /// this keeps both sides from timing out.
+    /// Call this while a long message from a peer is arriving. If that peer is sending a snapshot,
+    /// the call keeps both sides from timing out.
     #[doc(hidden)]
     pub fn arriving(&mut self, from: MemberId, out: &mut Vec<(MemberId, Transfer)>) {
         out.extend(self.receiver.arriving(from).map(|have| (from, have)));
@@ -123,7 +124,7 @@ impl Engine {
         self.begin_install(meta, meta.at, ops);
     }
 
-    /// Like [`Engine::install`], for a snapshot whose last entry is durable in the log. The log goes on.
+    /// Like [`Engine::install`], but keeps the log, which must durably contain the snapshot's last entry.
     pub fn replace_state(&mut self, meta: &SnapshotMeta, ops: &mut Vec<(Token, DiskOp)>) {
         self.begin_install(meta, self.log_restart(), ops);
     }
@@ -180,8 +181,8 @@ impl Engine {
     pub(super) fn received(&mut self, serial: u64, result: io::Result<Done>) {
         let (receiver, mut context) = self.receiving();
         receiver.completed(serial, result, &mut context);
-        // A snapshot may name an index file that this member has already. If that file fails the
-        // verification, the damage is this member's, and the next transfer must bring the file.
+        // A snapshot may include an index file that this member already has. If that file fails the
+        // verification, the local copy is damaged, and the next transfer must send the file.
         let Engine { events, durable, repairs, .. } = self;
         events.retain(|event| {
             let EngineEvent::SnapshotRefused { cause, .. } = event else { return true };
@@ -213,7 +214,7 @@ impl Engine {
         (&mut self.receiver, context)
     }
 
-    /// Writes the superblock of the snapshot, if there is one. The engine must be idle.
+    /// Writes the superblock for `install`, if there is one. The engine must be idle.
     pub(super) fn start_install(&mut self, install: Option<Install>) {
         let Some(install) = install else { return };
         let staged = &install.staged;

@@ -19,7 +19,7 @@ use crate::numbers::{Reader, put_u32, put_u64};
 const MAGIC: &[u8; 8] = b"HFPEERS\0";
 const FORMAT: u32 = 1;
 
-/// A longer file is damaged. This is room for a million ids.
+/// The largest valid size of the file. It has room for a million ids.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[doc(hidden)]

@@ -42,8 +42,8 @@ enum Stage {
 }
 
 impl Loads {
-    /// Requests a load of these values, unless the last load included the first one. Returns whether
-    /// a load is under way, so that the command must pause.
+    /// Requests a load of these values, unless the previous load included the first of them.
+    /// Returns whether a load is under way, so that the command must pause.
     pub(super) fn want(&self, values: &[RevSub]) -> bool {
         let mut load = self.load();
         let is_new = values.first().is_some_and(|first| !load.values.contains(first));
@@ -70,9 +70,9 @@ impl Load {
 }
 
 impl Engine {
-    /// Takes the disk operation of the load that a command waits for. Call [`Engine::loaded`] when
-    /// it has completed. The first call makes commands wait for loads. So from then on, call this
-    /// whenever the core has applied entries.
+    /// Takes the disk operation that loads the values for a waiting command. Call
+    /// [`Engine::loaded`] when it has completed. The first call enables loads: from then on
+    /// commands wait for them, so call this whenever the core has applied entries.
     #[doc(hidden)]
     pub fn take_load(&mut self) -> Option<DiskOp> {
         let mut load = self.loads.load();

@@ -65,7 +65,7 @@ impl Engine {
         read.or_else(|fault| of_log().ok_or(fault))
     }
 
-    /// Makes the first state, durably: the result of `genesis` in an empty store. `meta` must
+    /// Creates a member's first durable state by applying `genesis` to an empty store. `meta` must
     /// describe that state. The folder must have no superblock. Other data files in it are removed.
     pub fn create(
         disk: Arc<dyn Disk>,
@@ -116,7 +116,6 @@ impl Engine {
         Engine::with_state(options, superblock, pair, Loaded { manifest, state })
     }
 
-    /// Builds an engine from a loaded state.
     pub(super) fn with_state(
         options: EngineOptions,
         superblock: Superblock,

@@ -45,8 +45,8 @@ pub(super) enum Phase {
     },
     /// The superblock of a peer's snapshot is being written.
     Installing { attempt: Attempt, new: NewSuperblock, install: Install },
-    /// `Confirming` or `Installing` has failed, and no superblock follows. The snapshot may be the
-    /// durable state, so its files stay.
+    /// `Confirming` or `Installing` has failed, and no further superblock is written. The
+    /// snapshot's files stay, because it may have become the durable state.
     Failed { next: Option<Install> },
 }
 
@@ -59,19 +59,18 @@ pub(super) enum Attempt {
 
 pub(super) struct NewSuperblock {
     pub(super) superblock: Superblock,
-    /// The file of the superblock is damaged, so the write replaces all of it.
+    /// Whether the write replaces the whole superblock file, because that file is damaged.
     pub(super) replaces_file: bool,
 }
 
-/// A peer's snapshot that is to be installed.
 pub(super) struct Install {
     pub(super) staged: Box<Staged>,
-    /// The value of [`Engine::log_restart`] afterwards.
+    /// The value that [`Engine::log_restart`] has after the installation.
     pub(super) log_restart: Position,
 }
 
 impl Phase {
-    /// Whether a snapshot is being installed, or waits for that.
+    /// Whether a snapshot is being installed, or waits to be installed.
     pub(super) fn has_install(&self) -> bool {
         match self {
             Phase::Idle | Phase::Writing(_) => false,
@@ -117,7 +116,7 @@ impl Engine {
         NewSuperblock { superblock, replaces_file }
     }
 
-    /// Queues a refused superblock again.
+    /// Retries a superblock write that the full disk has refused.
     pub(super) fn try_again(&mut self) {
         if let Some(attempt @ Attempt::Refused(_)) = self.phase.attempt_mut()
             && let Attempt::Refused(op) = std::mem::replace(attempt, Attempt::Repeated)
@@ -126,8 +125,8 @@ impl Engine {
         }
     }
 
-    /// Gives up a superblock that the full disk has refused, unless a snapshot needs it. The files that
-    /// it names stay, because it may have reached the disk.
+    /// Abandons a superblock write that the full disk has refused, unless a snapshot needs it. The
+    /// files that the superblock names stay, because it may have reached the disk.
     pub(super) fn abandon_refused_superblock(&mut self) {
         match self.phase {
             Phase::Committing { attempt: Attempt::Refused(_), next: None, .. } => {
@@ -175,7 +174,7 @@ impl Engine {
         }
     }
 
-    /// Stops the engine, because it is unknown which state is the durable one.
+    /// Stops the engine, because it is unknown which state is durable.
     fn fail(&mut self, what: &'static str, error: io::Error, next: Option<Install>) {
         self.phase = Phase::Failed { next };
         self.poison(Fault::disk(what, Superblock::file().to_string(), error));

@@ -21,14 +21,13 @@ impl Engine {
         self.repairs.is_due || self.state.values.source.findings.are_new()
     }
 
-    /// Continues all repairs, if anything has happened that concerns them.
+    /// Continues all repairs, if anything relevant has happened since the last call.
     pub fn continue_repairs(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> Option<RepairOutput> {
         if !self.must_mend() {
             return None;
         }
         if self.has_discarded_state() {
-            // Readers of the last published state report its discarded files as missing. That is
-            // not damage.
+            // The state's files were discarded on purpose, so ignore readers that report them as missing.
             drop(self.state.values.source.findings.take());
         }
         let (out, jobs) = self.with_repairs(Repairs::advance);
@@ -48,7 +47,6 @@ impl Engine {
         self.repairs.set_peers(peers);
     }
 
-    /// The damage that is known, and not repaired.
     pub fn damage(&self) -> Damage {
         self.repairs.damage()
     }
@@ -70,8 +68,8 @@ impl Engine {
         files.iter().map(|file| file.file().name.clone()).chain([Superblock::file()]).collect()
     }
 
-    /// Begins to repair the `missing` files that the state needs. They were deleted from the disk,
-    /// but the member has them open, so no read would notice.
+    /// Begins to repair the `missing` files of the state. They were deleted from the disk, but no
+    /// read would notice that, because the member still has them open.
     #[doc(hidden)]
     pub fn files_missing(&mut self, missing: &[FileName]) {
         if missing.is_empty() || self.lacks_state() {
@@ -95,13 +93,11 @@ impl Engine {
         }
     }
 
-    /// Begins a pass of the scrubber over the files of the state.
     pub fn begin_scrub(&mut self) {
         self.with_repairs(Repairs::begin_scrub);
     }
 
-    /// Lets the scrubber read `bytes` bytes. Returns the total that its pass has read, once the
-    /// pass is over.
+    /// Lets the scrubber read `bytes` bytes. Once its pass is over, returns the total bytes of the pass.
     pub fn allow_scrub(&mut self, bytes: u64) -> Option<u64> {
         self.repairs.allow_scrub(bytes)
     }

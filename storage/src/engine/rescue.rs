@@ -42,7 +42,7 @@ use crate::values::damaged::successor;
 use crate::values::sealed::{Sealed, Source};
 use crate::wal::Witness;
 
-/// The values of a state that cannot be loaded.
+/// The value files that remain of a state that cannot be loaded.
 pub(super) struct Remains {
     pub(super) values: Values,
     /// [`Mark::EMPTY`] if it is unknown which value files belong to the state.
@@ -74,8 +74,8 @@ impl Engine {
                 check_identity(known.identity, identity)?;
                 let (mut later, loaded) =
                     later_state(&known, &source, log_reaches)?.ok_or_else(|| fault.clone())?;
-                // The true restart position is unknown: the log may have begun at any checkpoint up
-                // to this one.
+                // The position at which a snapshot last replaced the log is unknown. It may be any
+                // checkpoint up to this one, so assume this one.
                 later.log_restart = later.mark.applied;
                 return Engine::with_new_superblock(options, later, Pair::Low, loaded, fault.cause);
             }
@@ -113,7 +113,7 @@ impl Engine {
         Engine::with_new_superblock(options, later, pair, loaded, cause)
     }
 
-    /// Replaces the superblock, whose damage `cause` describes.
+    /// Replaces the damaged superblock. `cause` describes the damage.
     fn with_new_superblock(
         options: EngineOptions,
         superblock: Superblock,
@@ -142,7 +142,7 @@ impl Engine {
         let own = match &manifest {
             _ if marker.is_some() => BTreeSet::new(),
             Some(manifest) => manifest.files().map(|file| file.name).collect(),
-            // Without the manifest, every file with a final name may belong to the state.
+            // Without the manifest, any file that has no temporary name may belong to the state.
             None => others.iter().map(|(name, _)| name.clone()).filter(is_final).collect(),
         };
         let arrived = Arrived::find(&*disk, &superblock, &others, &own);
@@ -179,7 +179,7 @@ impl Engine {
         engine.receiver = Receiver::continuing(arrived);
         match marker {
             Some(marker) => engine.sequence = marker.sequence,
-            // The damage is noted under the manifest, because only a snapshot replaces that file.
+            // Record the damage for the manifest, so that only a snapshot can clear it.
             None => engine.repairs.note_file(lost, fault),
         }
         Ok(engine)
@@ -207,8 +207,8 @@ fn is_final(name: &FileName) -> bool {
     Kind::parse(name.name()).is_some()
 }
 
-/// A superblock that names no state. It takes the ids of member, cluster and data directory from
-/// the log's witness file.
+/// Builds a superblock that refers to no state. The ids of the member, the cluster and the data
+/// directory come from the log's witness file.
 fn of_witness(disk: &dyn Disk) -> Option<Superblock> {
     let (cluster, member, birth) = Witness::owner(disk)?;
     Some(Superblock {
@@ -230,7 +230,7 @@ fn load(manifest: Manifest, source: &Source) -> Result<Loaded, Fault> {
     Ok(Loaded { state: State::new(tree, values, manifest.mark), manifest })
 }
 
-/// Opens the value files, the newest first, because a damaged file ends where the next one begins.
+/// Opens the value files, newest first: the revisions of a damaged file end where the next file's begin.
 fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>, Fault> {
     let file_of = |reference: &FileRef| Arc::new(reference.file(Kind::Values));
     let open =
@@ -252,7 +252,8 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
                     reference.crc,
                     start..end,
                 );
-                // A file without any known block cannot tell where the previous file ends.
+                // Fail if the range of revisions cannot be bounded: that needs a known block in
+                // this file.
                 if file.footer.blocks.is_empty() || number == 0 && matches!(before, Some(Err(_))) {
                     return Err(fault);
                 }
@@ -268,9 +269,9 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
     Ok(files)
 }
 
-/// The newest loadable state that is at least as late as `known`, and a superblock for it. Such a state is
-/// complete, because a checkpoint writes its manifest last, and a transfer its page file. But the log may
-/// end before a received state that was never installed, so `log_reaches` must hold.
+/// Finds the newest loadable state that is not older than `known`, and builds a superblock for it. A
+/// loadable state is complete, because a checkpoint writes its manifest last, and a transfer its page
+/// file. `log_reaches` must hold, because the log may end before a snapshot that was never installed.
 fn later_state(
     known: &Superblock,
     source: &Source,
@@ -302,7 +303,7 @@ pub(super) fn manifests(
     files.into_iter().filter_map(read).collect()
 }
 
-/// The newest of these states that can be loaded, and a superblock for it that follows `known`.
+/// Loads the newest of these states that can be loaded, and builds the superblock after `known` for it.
 pub(super) fn superblock_for(
     mut manifests: Vec<(Manifest, ManifestRef)>,
     known: &Superblock,

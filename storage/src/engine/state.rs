@@ -31,8 +31,8 @@ pub(super) struct State {
     mark: Mark,
     sealed_bytes: u64,
     scratch: Vec<u8>,
-    /// Chunks of records that are in files. They are freed one at a time: freeing all records of a
-    /// checkpoint at once would block the driver for tens of milliseconds.
+    /// Memory chunks whose records are already saved in files. They are freed one at a time:
+    /// freeing all at once would block the driver for tens of milliseconds.
     stale: VecDeque<Arc<Chunk>>,
     /// Records written since the last stale chunk was freed, and their bytes.
     arrived: (usize, u64),
@@ -71,16 +71,15 @@ impl State {
         self.tree.image_bytes()
     }
 
-    /// Replaces the list of sealed files. They contain the readable records of `run`, which
-    /// leave memory.
+    /// Replaces the list of sealed files. The new files contain the readable records of `run`, so
+    /// `run` is dropped from memory.
     pub(super) fn seal(&mut self, value_files: Arc<Vec<Arc<Sealed>>>, run: SealedRun) {
         self.stale.extend(self.values.seal(value_files, run));
         self.sealed_bytes = self.values.sealed_bytes();
     }
 
-    /// Frees at most this many chunks of records that are in files. If a reader still holds a
-    /// chunk, it goes back into the queue. Otherwise the reader would free all its chunks at once
-    /// when it ends.
+    /// Frees at most this many stale chunks. A chunk that a reader still holds goes back into the queue.
+    /// Otherwise the reader would hold the last reference, and free all its chunks at once when it ends.
     fn free_stale(&mut self, chunks: usize) {
         for _ in 0..chunks {
             let held = |chunk: &Arc<Chunk>| Arc::strong_count(chunk) > 1;
@@ -92,13 +91,13 @@ impl State {
         }
     }
 
-    /// Frees memory while nothing is written: this many stale chunks, and unused pages of the tree.
+    /// Frees memory without waiting for writes: this many stale chunks, and the tree's unused pages.
     pub(super) fn free_idle_memory(&mut self, chunks: usize) {
         self.free_stale(chunks);
         self.tree.free_unused_pages();
     }
 
-    /// Frees all chunks of records that are in files, except those that a reader holds.
+    /// Frees all chunks whose records are saved in files, except those that a reader holds.
     pub(super) fn free_unheld(&mut self) {
         self.free_stale(self.stale.len());
     }
@@ -156,8 +155,8 @@ impl State {
     }
 }
 
-/// One stale chunk is freed for this many new records. A chunk has at most twice as many records. So all
-/// stale chunks are freed before a checkpoint of the same size follows. The same holds for bytes.
+/// One stale chunk is freed per this many new records. A chunk holds at most twice as many. So all
+/// stale chunks are freed before the next checkpoint of the same size. The same holds for bytes.
 const FREED_PER_CHUNK: usize = 512;
 
 impl View for State {
@@ -215,7 +214,7 @@ impl View for State {
     }
 }
 
-/// The methods of [`View`] that cannot fail, for a type that has a [`State`] in its field `state`.
+/// Implements the infallible methods of [`View`] for a type with a [`State`] in its field `state`.
 macro_rules! forward_lookups {
     () => {
         fn mark(&self) -> Mark {

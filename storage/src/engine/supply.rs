@@ -24,8 +24,8 @@ use crate::snapshot::Snapshot;
 use crate::values::gaps::Patch;
 use crate::values::sealed::Sealed;
 
-/// After this many bytes of records, further files wait for the next call. Patches stay in memory until
-/// their file is rewritten.
+/// Once a call has patched this many bytes, further files wait for the next call. This bounds
+/// memory, because patches stay there until their file is rewritten.
 const PATCH_BYTES: usize = 256 << 20;
 
 /// A damaged block that has no replacement yet.
@@ -42,8 +42,8 @@ impl Snapshot {
         wanted(self).next().is_some()
     }
 
-    /// Patches gaps with the records of `copy`. The copy may lack records that a compaction to
-    /// `compacted` has made unreadable. Returns the number of patched blocks.
+    /// Replaces damaged blocks with the records of `copy`. The copy may lack records that a
+    /// compaction to `compacted` has made unreadable. Returns the number of patched blocks.
     ///
     /// # Errors
     /// No gap can be patched. The text says why.
@@ -94,7 +94,8 @@ fn wanted(state: &Snapshot) -> impl Iterator<Item = Wanted<'_>> {
     })
 }
 
-/// Checks the records against the rows that refer to them. Adds the deletions that the copy has compacted.
+/// Checks the records against the index rows that refer to them. Adds the tombstones that the copy
+/// has compacted away.
 fn compare_rows(
     state: &Snapshot,
     is_taken: &dyn Fn(RevSub) -> bool,
@@ -119,8 +120,8 @@ fn compare_rows(
     })
 }
 
-/// Adds deletions for missing records that later records name as their previous change, because a
-/// checkpoint requires them. A snapshot lacks such a record only if it is a compacted deletion.
+/// Adds a tombstone for each missing record that a later record names as its previous change, because a
+/// checkpoint requires that record. A snapshot can lack it only if it was a compacted tombstone.
 fn add_deletions(
     state: &Snapshot,
     is_taken: &dyn Fn(RevSub) -> bool,

@@ -46,7 +46,7 @@ enum Target {
 
 #[derive(Debug, Default)]
 pub(crate) struct Warming {
-    /// Whether the engine has opened value files, and has not considered a pass since.
+    /// Whether the engine has just opened value files, and has not yet decided on a warming pass.
     has_just_started: bool,
     target: Target,
     /// The cache's count of disk reads at the end of the last pass that filled it.
@@ -78,7 +78,7 @@ impl Warming {
         let newest = state.root().stats().live * (each + (ITEM_OVERHEAD as u64).min(each / 8));
         let fits = newest <= cache.limit() as u64;
         let share = if self.reads.is_none() { 64 } else { 4 };
-        // A block of small records would leave the cache before its first reader comes.
+        // Skip the value cache for small records: their blocks would be evicted before the first read.
         let is_worth_caching =
             each >= LARGE_RECORD_BYTES as u64 && bytes / 2 <= cache.limit() as u64;
         let (is_due, target) = match has_just_started {
@@ -101,7 +101,7 @@ impl Warming {
         let piece = if self.target == Target::Values { cache_piece } else { announce_piece };
         DiskOp::Compute(Job::new(move || {
             if let Some(next) = (0..PIECES_PER_STEP).try_fold(from, |from, _| piece(&state, from)) {
-                // Nobody takes the result if the engine is gone.
+                // The send fails only if the engine is gone.
                 let _ = sender.send(next);
             }
             DiskOp::Finished(Ok(()))
@@ -119,8 +119,8 @@ impl Warming {
     }
 }
 
-/// The first revision of the newest blocks that have `bytes` together. A member's budget is at most half of
-/// its memory, so the system's cache has at least as much room as the cache of values.
+/// The revision at which the newest `bytes` of blocks begin. The system's cache has at least as much room
+/// for them as the value cache, because a member's memory budget is at most half of its memory.
 fn start_of_newest(state: &Snapshot, mut bytes: u64) -> Option<RevSub> {
     let blocks = state.values().sealed.iter().flat_map(|value_file| &value_file.footer.blocks);
     let fitting = blocks.rev().map_while(|block| {
@@ -169,7 +169,7 @@ fn cache_piece(state: &Snapshot, from: RevSub) -> Option<RevSub> {
     }
     let next = value_file.footer.blocks.get(first + blocks.len());
     let end = next.map_or(value_file.file.len, |block| block.offset);
-    // A block of small records counts at most once in `newest`, so such blocks stay in the system's cache.
+    // A block of small records adds at most one to `newest`, so such blocks stay in the system's cache.
     if 2 * newest.len() > blocks.iter().map(|block| block.count() as usize).sum() {
         let start = value_file.footer.blocks[first].offset;
         source.disk.expect_no_read(&value_file.file.name, start..end);

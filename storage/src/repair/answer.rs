@@ -17,7 +17,7 @@ use holdfast_core::store::Record;
 
 use crate::values::Values;
 
-/// An answer ends with the record that brings it to this size.
+/// An answer is cut off after the record with which it reaches this size.
 const ANSWER_BYTES: usize = 1 << 20;
 
 /// The bytes that each record adds to an answer's size, besides its key-value pair.

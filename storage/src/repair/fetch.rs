@@ -35,8 +35,8 @@ use crate::values::sealed::Sealed;
 const AT_ONCE: usize = 8;
 const PATCH_BYTES: usize = 256 << 20;
 
-/// The most bytes for one damaged block. A peer that sends more has not reclaimed its compacted
-/// records yet.
+/// The most bytes that are accepted for one damaged block. A peer that sends more has not reclaimed
+/// its compacted records yet.
 const GAP_BYTES_MAX: usize = 1 << 30;
 
 /// The ticks that a peer has to answer in the first round, and the most ticks between two rounds.
@@ -56,7 +56,7 @@ pub(super) struct Fetcher {
     /// The compacted revision at which the last search for unneeded blocks began, and whether that
     /// search is running.
     search: (Option<Revision>, bool),
-    /// The ticks during which values have been missing and none has arrived.
+    /// The ticks for which values have been missing without any being repaired.
     periods: u32,
     must_report: bool,
 }
@@ -73,8 +73,8 @@ struct Fetch {
     /// The peers that owe an answer for the records from `next` on, with the ids of the requests.
     owing: BTreeMap<MemberId, u64>,
     rounds: u32,
-    /// The records received so far, their bytes, their end, and the latest compacted revision of
-    /// their senders.
+    /// The records received so far. The next fields are their size, the revision after them, and
+    /// the highest compacted revision among their senders.
     records: Vec<Record>,
     bytes: usize,
     next: RevSub,
@@ -115,7 +115,7 @@ impl Fetcher {
         self.gaps.is_empty()
     }
 
-    /// A peer that has just connected is asked without a pause.
+    /// Sets the connected peers. A new peer is asked at once.
     pub(super) fn set_peers(&mut self, peers: Vec<MemberId>) {
         self.peers = peers;
         let pausing = self.gaps.iter_mut().filter(|gap| matches!(gap.phase, Phase::Pausing(_)));
@@ -184,7 +184,8 @@ impl Fetcher {
         for gap in self.gaps.iter().filter(|gap| gap.bytes > 0) {
             *held.entry(gap.name.clone()).or_default() += gap.bytes;
         }
-        // A file that cannot be completed must not keep the others from being repaired.
+        // The memory limit for patches is lifted after a while without progress. Otherwise a file
+        // that cannot be completed would block the repair of the others.
         let is_full = held.values().sum::<usize>() > PATCH_BYTES && self.periods < REPORT_PERIODS;
         let is_busy = |gap: &&Fetch| !matches!(gap.phase, Phase::Pausing(_) | Phase::Patched);
         let mut free = AT_ONCE.saturating_sub(self.gaps.iter().filter(is_busy).count());
@@ -291,8 +292,8 @@ impl Fetcher {
         if let Phase::Waiting(..) = gap.phase {
             gap.phase = Phase::Asking;
         }
-        // Move this peer to the end of the list, which is asked first. So a silent peer does not
-        // delay each block.
+        // Move this peer to the end of the list, so that it is asked first. Then a silent peer does
+        // not delay each block.
         self.peers.sort_by_key(|other| *other == peer);
         gap.bytes += records.iter().map(|record| record.kv.len()).sum::<usize>();
         gap.records.extend(records);
@@ -332,7 +333,6 @@ impl Fetcher {
         }
     }
 
-    /// Handles a step of the search that `begin_search` has started.
     pub(super) fn searched(
         &mut self,
         search: Box<Search>,
@@ -422,8 +422,8 @@ impl Fetch {
         self.phase = Phase::Waiting(peer, ANSWER_PERIODS + self.rounds.min(REPORT_PERIODS));
     }
 
-    /// Installs a patch for the damaged block, unless its current patch has at least as many old
-    /// revisions.
+    /// Installs a patch for the damaged block. The current patch stays if it was compacted no
+    /// further than the new one.
     fn patch(&mut self, patch: Patch, how: &str, work: &mut Work) {
         let Some(file) = self.file.upgrade() else { return };
         let before = file.gaps.get(self.number).and_then(|gap| gap.patch);

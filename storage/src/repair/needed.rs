@@ -28,16 +28,16 @@ const STEP_BYTES: usize = 4 << 20;
 /// The most bytes of damaged blocks that one search keeps. Further blocks count as lost as a whole.
 const REMAINS_BYTES_MAX: usize = 256 << 20;
 
-/// A search in one state, whose physical compaction is complete.
+/// A search for unneeded damaged blocks in one state. The state's physical compaction must be complete.
 pub(super) struct Search {
     state: Snapshot,
     candidates: Candidates,
-    /// The next row to examine, and after the last row the next record.
+    /// The next index row to examine. `None` after the last row: the search then continues at `record`.
     row: Option<Vec<u8>>,
     record: RevSub,
 }
 
-/// The damaged blocks whose lost records nothing has referred to so far.
+/// The damaged blocks for which no reference to a lost record has been found so far.
 struct Candidates {
     disk: Arc<dyn Disk>,
     /// Keyed by the first revision of each block.
@@ -49,7 +49,7 @@ struct Candidate {
     file: Arc<Sealed>,
     number: usize,
     revisions: Range<RevSub>,
-    /// The readable records. The block is read when something first refers into it.
+    /// The block's readable records. They are read at the first reference to a record in the block.
     remains: Option<Vec<Record>>,
 }
 
@@ -94,8 +94,8 @@ impl Search {
         Ok(is_complete || candidates.gaps.is_empty())
     }
 
-    /// Returns the compacted revision, and the records that suffice for each damaged block, keyed
-    /// by its range of revisions.
+    /// Returns the compacted revision, and the remaining records of each block that needs no peer,
+    /// keyed by the block's range of revisions.
     pub(super) fn finish(self) -> (Revision, BTreeMap<(RevSub, RevSub), Vec<Record>>) {
         let patch = |Candidate { revisions, remains, .. }| {
             ((revisions.start, revisions.end), remains.unwrap_or_default())

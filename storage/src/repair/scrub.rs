@@ -25,8 +25,8 @@ use crate::state_files::checked::{CheckedReader, StateFile};
 pub(super) struct Scrubber {
     /// The files that the pass has not begun yet.
     queue: VecDeque<FileName>,
-    /// The current file of the regular pass, and of the urgent examination. `None` while a disk
-    /// operation has it.
+    /// The file that the regular pass is reading. `examining` is a damaged file that is read
+    /// urgently. Each is `None` while a disk operation holds it.
     passing: Option<Box<Reading>>,
     examining: Option<Box<Reading>>,
     is_busy: bool,
@@ -66,7 +66,7 @@ impl Scrubber {
         self.examined.contains(file)
     }
 
-    /// Takes a file back from the operation that has read a piece of it.
+    /// Takes the reader back from a disk operation that has read a piece of its file.
     pub(super) fn read(&mut self, reading: Box<Reading>) {
         self.is_busy = false;
         match (reading.offset < reading.len, reading.is_urgent) {
@@ -77,7 +77,7 @@ impl Scrubber {
         }
     }
 
-    /// Reads the next piece, of one of the `damaged` value files or of the pass.
+    /// Reads the next piece, either of a `damaged` value file or of the regular pass.
     pub(super) fn advance(
         &mut self,
         damaged: BTreeSet<&FileName>,

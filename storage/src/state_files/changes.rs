@@ -31,19 +31,19 @@ use crate::tree::{Tree, row};
 pub(crate) const FILES_MAX: usize = 256;
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Changes are kept in chunks of about this size, because a growing vector would be copied.
+/// Changes are kept in chunks of about this size, because one vector would be copied as it grows.
 const CHUNK_BYTES: usize = 64 << 10;
 
 const SET: u8 = 1;
 const REMOVE: u8 = 2;
 
-/// The changes since the last checkpoint has begun.
+/// The changes of the key tree since the last checkpoint began.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     /// The manifest id of the checkpoint that the changes follow. `None` if some changes were dropped.
     since: Option<u64>,
     chunks: VecDeque<Vec<u8>>,
-    /// The bytes of all changes, and of those that are published.
+    /// The size of all changes in bytes, and the size of the published ones.
     bytes: u64,
     published: u64,
 }
@@ -73,8 +73,8 @@ impl Journal {
         self.published = self.bytes;
     }
 
-    /// Takes the published changes out for the checkpoint `next`. Returns them if they follow the
-    /// checkpoint `durable`.
+    /// Removes the published changes, for the checkpoint `next`. Returns them only if they are the
+    /// changes since the checkpoint `durable`.
     pub(crate) fn take(&mut self, durable: u64, next: u64) -> Option<Changes> {
         let (bytes, mut chunks) = (std::mem::take(&mut self.published), VecDeque::new());
         let mut left = bytes as usize;
@@ -111,7 +111,7 @@ impl Journal {
 #[derive(Debug)]
 pub(crate) struct Changes {
     chunks: VecDeque<Vec<u8>>,
-    /// The bytes of the first chunk that are written.
+    /// How many bytes of the first chunk are already written.
     used: usize,
     bytes: u64,
     crc: crc32fast::Hasher,
@@ -145,7 +145,7 @@ impl Changes {
     }
 }
 
-/// Applies the changes in a file to a tree. Accepts any bytes.
+/// Applies the changes in a file to a tree. The bytes need not be valid.
 pub(crate) fn apply(file: &[u8], tree: &mut Tree) -> Result<(), Cause> {
     let damaged = |cause: &str| FaultKind::DamagedState.because(cause);
     let mut reader = Reader::new(file);

@@ -39,8 +39,7 @@ impl StateFile {
     }
 }
 
-/// Whether a block is a valid page: it has the right checksum, and the page number that belongs to
-/// `offset`.
+/// Whether `block` is a valid page: its checksum is right, and its page number matches `offset`.
 pub(crate) fn is_page(block: &[u8], offset: u64) -> bool {
     let number = ((offset / BLOCK as u64) as u32).to_le_bytes();
     block[..4] == crc32fast::hash(&block[4..]).to_le_bytes() && block[4..8] == number

@@ -20,7 +20,7 @@ use crate::state_files::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Mani
 use crate::tree::{Tree, TreeLoader, row};
 use crate::values::sealed::Sealed;
 
-/// The first part of the message when a member cannot use its data.
+/// The beginning of the error message when a member cannot use its data.
 pub(crate) const OPENING: &str = "cannot open the data of this member";
 
 pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifest, u32), Fault> {
@@ -34,7 +34,6 @@ pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifes
     Manifest::decode(&bytes).map_err(|cause| cause.at(OPENING, file.name.to_string()))
 }
 
-/// Loads a whole key tree in one call.
 pub(crate) fn load_tree(
     disk: &dyn Disk,
     files: &IndexFiles,

@@ -96,7 +96,7 @@ impl FileRef {
 }
 
 impl Manifest {
-    /// Its bytes, and the reference to it for the superblock.
+    /// Encodes the manifest. Also returns the reference to it that the superblock stores.
     pub(crate) fn encode(&self) -> (Vec<u8>, ManifestRef) {
         let mut out = Vec::with_capacity(BLOCK);
         out.extend_from_slice(MAGIC);

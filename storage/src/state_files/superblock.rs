@@ -52,7 +52,7 @@ const FORMAT: u32 = 2;
 const CRC_AT: usize = 12;
 const READING: &str = "cannot read the state of this member";
 
-/// The owner of the state in a data folder.
+/// The cluster and the member that own the state in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineIdentity {
     pub cluster: ClusterId,
@@ -106,14 +106,14 @@ impl Superblock {
         FileName::new(FOLDER, "superblock.new")
     }
 
-    /// The operation that writes it, durably, to one pair of copies of `file`.
+    /// The operation that durably writes this superblock to one pair of copies in `file`.
     pub(crate) fn write(&self, file: FileName, pair: Pair) -> DiskOp {
         let bytes = self.encode();
         let parts = pair.offsets().map(|offset| (offset, Buffer::from_slice(&bytes))).into();
         DiskOp::Write { file, parts, sync: true }
     }
 
-    /// Makes a new file with this superblock alone, in place of a damaged one.
+    /// Replaces a damaged superblock file by a new one that has only this superblock.
     pub(crate) fn replace_file(&self, disk: &dyn Disk, pair: Pair) -> io::Result<()> {
         let file = Superblock::file_unfinished();
         disk.perform(DiskOp::Remove { file: file.clone() })?;
@@ -172,7 +172,7 @@ impl Superblock {
         })
     }
 
-    /// The valid copy of a pair with the higher sequence.
+    /// Reads the two copies of a pair, and returns the valid one with the higher sequence.
     pub(crate) fn read_pair(disk: &dyn Disk, pair: Pair) -> Option<Superblock> {
         let copies = pair.offsets().map(|offset| offset / STRIDE);
         let valid = copies
@@ -181,7 +181,8 @@ impl Superblock {
         valid.max_by_key(|superblock| superblock.sequence)
     }
 
-    /// The files of its state, the manifest last. `read` reads a whole file of a given length.
+    /// The files of this superblock's state, the manifest last. `read` reads a whole file of a
+    /// given length.
     pub(crate) fn files(
         &self,
         read: impl FnOnce(&FileName, u64) -> io::Result<Vec<u8>>,

@@ -106,7 +106,7 @@ fn renaming(disk: &dyn Disk) {
     remove(disk, "c");
 }
 
-/// Disks may write the log's folder in another way than other folders. The same rules hold there.
+/// A disk may write the log's folder differently from other folders, but the same rules must hold.
 fn log_folder(disk: &dyn Disk) {
     let file = FileName::new("wal", "conformance.tmp");
     disk.perform(DiskOp::Remove { file: file.clone() }).expect("removes");

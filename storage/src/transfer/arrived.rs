@@ -37,9 +37,9 @@ const MANIFESTS_MAX: usize = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Arrived {
     pub(super) files: Vec<ArrivedFile>,
-    /// The manifests that name them.
+    /// The manifests that list these files.
     pub(super) manifests: Vec<FileName>,
-    /// The last entry of the newest of these snapshots.
+    /// The last entry of the newest snapshot that these files belong to.
     pub(super) last_entry: Index,
 }
 
@@ -82,9 +82,9 @@ impl Arrived {
             };
             let files: Vec<_> =
                 [(name.clone(), crc)].into_iter().chain(named).filter_map(present).collect();
-            // A complete state may also be this member's own checkpoint whose superblock was not
-            // written. It is kept only if resending it would take long. If it is an own checkpoint,
-            // the log soon overtakes it.
+            // A complete state may be this member's own checkpoint whose superblock was not
+            // written. So keep a complete state only if resending it would take long. The log soon
+            // overtakes an own checkpoint, which is then removed.
             let is_complete =
                 manifest.files().all(|file| lengths.get(&file.name) == Some(&file.len));
             let bytes: u64 = files.iter().map(|one| one.file.len).sum();
@@ -125,8 +125,8 @@ fn later_manifests(
     manifests
 }
 
-/// Finds the valid beginning of a file, in steps on the disk's thread. Only one step runs at a time,
-/// so nobody waits for the lock.
+/// Finds out how long the valid prefix of a file is, in steps on the disk's thread. Only one step
+/// runs at a time, so nobody waits for the lock.
 #[derive(Clone)]
 pub(super) struct Check(Arc<Mutex<Checker>>);
 
@@ -136,7 +136,7 @@ struct Checker {
     file: DataFile,
     content: Content,
     step_bytes: u64,
-    /// The bytes that were read, and showed no damage.
+    /// The number of bytes that were read without finding damage.
     read: u64,
     has_ended: bool,
 }
@@ -185,7 +185,7 @@ impl Check {
         }))
     }
 
-    /// The length of the valid beginning, once the last step has ended.
+    /// The length of the file's valid prefix, once the last step has ended.
     pub(super) fn valid_bytes(&self) -> Option<u64> {
         let checker = self.lock();
         checker.has_ended.then(|| match &checker.content {

@@ -43,7 +43,7 @@ pub(crate) struct Receiver {
     incoming: Option<Incoming>,
     /// Files that this receiver created, and how much of each is written.
     created: BTreeMap<FileName, Partial>,
-    /// The complete manifests that name these files. A restart finds the files through them.
+    /// The complete manifests that list the files in `created`. A restart finds the files through them.
     manifests: Vec<FileName>,
     /// The last entry of the snapshot that the files belong to.
     last_entry: Index,
@@ -61,7 +61,6 @@ const QUIET_PERIODS: u32 = 4;
 /// The ticks without a message after which the files of a snapshot are removed: one hour.
 const ABANDONED_PERIODS: u32 = 7_200;
 
-/// The running disk operation.
 enum Order {
     Create(FileName),
     Write(FileName, u64),
@@ -78,9 +77,9 @@ struct Partial {
     /// The file that the bytes are written to. It has a temporary name if a damaged file has the
     /// final one, because the damaged file may have the only good copy of a block.
     target: FileName,
-    /// The file has its final name.
+    /// Whether the file has its final name.
     is_in_place: bool,
-    /// An earlier run has left the file, and `written` is not known yet.
+    /// Set if the file is left from before a restart, and `written` is not known yet.
     unchecked: Option<ArrivedFile>,
 }
 
@@ -103,7 +102,7 @@ struct Incoming {
 struct Room {
     needed_bytes: u64,
     free_bytes: u64,
-    /// The file system reports its free space.
+    /// Whether the file system reports its free space.
     is_known: bool,
 }
 
@@ -114,7 +113,7 @@ enum Phase {
 }
 
 impl Receiver {
-    /// A receiver that continues with the files of an earlier run.
+    /// A receiver that continues with the files left from before a restart.
     pub(crate) fn continuing(Arrived { files, manifests, last_entry }: Arrived) -> Receiver {
         let partial = |arrived: ArrivedFile| {
             let (DataFile { name, len }, target) = (arrived.file.clone(), arrived.target.clone());
@@ -178,13 +177,13 @@ impl Receiver {
         incoming.sign_of_life()
     }
 
-    /// Whether a snapshot is complete, or its sender was heard lately.
+    /// Whether a received snapshot is complete, or its sender has sent a message recently.
     pub(crate) fn is_active(&self) -> bool {
         let is_heard = self.quiet < QUIET_PERIODS || self.busy.is_some();
         self.incoming.as_ref().is_some_and(|one| is_heard || !matches!(one.phase, Phase::Receiving))
     }
 
-    /// Forgets which files of the offer this member has already. The files that have arrived stay.
+    /// Drops the current offer, and releases the existing files that it shares. Received files stay.
     pub(crate) fn forget_offer(&mut self) {
         self.incoming = None;
     }
@@ -199,8 +198,8 @@ impl Receiver {
         self.incoming.take_if(receiving);
     }
 
-    /// Gives up a snapshot that this member's log has overtaken, or that nobody sends any more (law
-    /// 3). Its sender may never end the transfer.
+    /// Abandons a snapshot that this member's log has overtaken, or that nobody sends any more (law
+    /// 3). This is needed because the sender may never end the transfer.
     pub(crate) fn abandon_if_stale(&mut self, applied: Position, operations: &mut OperationQueue) {
         self.quiet = self.quiet.saturating_add(1);
         let is_complete =
@@ -226,8 +225,7 @@ impl Receiver {
         }
         match (order, result) {
             (Order::Create(file), Err(error)) => {
-                // This receiver did not create a file that existed before, so it must not remove
-                // it.
+                // The file existed before, so it is not this receiver's to remove.
                 if error.kind() == io::ErrorKind::AlreadyExists {
                     self.created.remove(&file);
                 }
@@ -297,8 +295,8 @@ impl Receiver {
             return context.stop(from, number);
         }
         let room = self.room_for(&offered, context);
-        // Assume compression if the log is on another file system, because the disk knows only the
-        // type of the log's file system.
+        // A compressing file system may fit more than its free space. Assume compression if the log
+        // is on another file system, because the disk knows only the type of the log's.
         let may_compress = context.disk.overwrites_need_room() || context.disk.is_log_apart();
         let is_certain = room.is_known && (!may_compress || self.overflowed == Some(at));
         if is_certain && room.needed_bytes > room.free_bytes {
@@ -327,8 +325,8 @@ impl Receiver {
     fn room_for(&self, snapshot: &Incoming, context: &Context<'_>) -> Room {
         let lacking = snapshot.files.iter().filter(|file| context.known_file(file).is_none());
         let needed_bytes = lacking.map(|file| file.len).sum();
-        // The received files count as free space, because they join the snapshot or are removed. If
-        // this overestimates, the transfer merely fails later.
+        // The received files count as free space, because they become part of the snapshot or are
+        // removed. If this overestimates, the transfer merely fails later.
         let size = |file: &Partial| if file.unchecked.is_some() { file.len } else { file.written };
         let received: u64 = self.created.values().map(size).sum();
         let space = context.disk.space().ok().filter(|space| space.total > 0);
@@ -500,7 +498,7 @@ impl Receiver {
         self.order(Order::Create(file.name.clone()), op, context);
     }
 
-    /// Records how many bytes are valid in a file that an earlier run has left.
+    /// Records how many bytes are valid in a file that is left from before a restart.
     fn checked(&mut self, file: &FileName, valid_bytes: u64) {
         if let Some(partial) = self.created.get_mut(file) {
             (partial.written, partial.unchecked) = (resume_at(valid_bytes, partial.len), None);
@@ -513,8 +511,8 @@ impl Receiver {
         incoming.phase = Phase::Verifying(Verification::new(files, held, meta, context));
     }
 
-    /// Gives up a snapshot with invalid content. The sender will offer the same one again, so an
-    /// operator has to know.
+    /// Abandons a snapshot with invalid content, and reports that to the operator, because the
+    /// sender will offer the same snapshot again.
     fn refuse(&mut self, cause: Fault, context: &mut Context<'_>) {
         if let Some(Incoming { from, .. }) = self.incoming {
             context.events.push(EngineEvent::SnapshotRefused { from, cause });

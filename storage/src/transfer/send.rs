@@ -36,8 +36,8 @@ use crate::values::sealed::Source;
 /// A transfer ends after this many probes or offers without an answer.
 const TRIES_MAX: u32 = 20;
 
-/// The bytes confirmed between two calls of [`Sender::retry`], divided by these numbers, give the
-/// sizes of the window and of a chunk.
+/// The bytes confirmed between two calls of [`Sender::retry`] are divided by these numbers to size
+/// the window and the chunks, respectively.
 const WINDOWS_PER_PERIOD: usize = 5;
 const CHUNKS_PER_PERIOD: usize = 3;
 
@@ -67,7 +67,7 @@ struct Shipment {
     source: Source,
     reader: Arc<Mutex<ChunkReader>>,
     offer: Transfer,
-    /// The position in the furthest `Have`; `None` before the first one.
+    /// The furthest position that the receiver has confirmed with a `Have`; `None` before the first one.
     wanted: Option<FilePosition>,
     in_flight: VecDeque<Bytes>,
     window_chunks: usize,
@@ -102,7 +102,7 @@ struct Quiet {
 }
 
 impl Sender {
-    /// Transfer numbers are drawn from `numbers`, so that they differ from those of other runs.
+    /// Transfer numbers are drawn from `numbers`, so that they differ from those before a restart.
     pub(crate) fn new(chunk_bytes: usize, numbers: Rng) -> Sender {
         let chunk_bytes = whole_blocks(chunk_bytes).min(PIECE_BYTES_MAX);
         Sender { chunk_bytes, numbers, shipments: BTreeMap::new(), buffering: BTreeSet::new() }
@@ -159,8 +159,8 @@ impl Sender {
         events: &mut Vec<EngineEvent>,
     ) -> Option<Transfer> {
         let shipment = self.shipments.get_mut(&number).filter(|it| it.to == from)?;
-        // Any answer proves that the member is alive. It repeats its `Have` while it verifies the
-        // files.
+        // Any answer proves that the receiver is alive. The receiver repeats its `Have` while it
+        // verifies the files.
         shipment.quiet.tries = 0;
         let Some(file) = shipment.files.get(position.file as usize) else {
             self.shipments.remove(&number);
@@ -268,8 +268,8 @@ impl Sender {
 }
 
 impl Shipment {
-    /// Drops the chunks in flight before `position`. Drops all if no chunk begins there, because
-    /// the window must start at the last `Have` (law 1).
+    /// Drops the chunks in flight that lie before `position`. Drops all of them if none begins at
+    /// `position`, because the window must start at the last `Have` (law 1).
     fn confirm(&mut self, position: FilePosition) {
         let Some(mut start) = self.wanted.replace(position) else { return };
         while start != position
@@ -320,7 +320,7 @@ impl Shipment {
         if self.wanted.is_some() { Transfer::Probe { number } } else { self.offer.clone() }
     }
 
-    /// The receiver has asked for the first chunk in flight again. Returns that chunk if it is lost.
+    /// Handles a repeated request for the first chunk in flight. Returns that chunk if it counts as lost.
     fn take_denial(&mut self) -> Option<Bytes> {
         if !self.loss.denied() {
             return None;

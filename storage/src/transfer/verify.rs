@@ -29,7 +29,7 @@ pub(crate) struct Staged {
     pub(crate) manifest_ref: ManifestRef,
     pub(crate) tree: Tree,
     pub(crate) value_files: Vec<Arc<Sealed>>,
-    /// The files that this disk had before the transfer.
+    /// The snapshot's files that this disk already had before the transfer.
     pub(crate) held: Vec<Arc<DataFile>>,
 }
 
@@ -114,7 +114,7 @@ fn lock(verifier: &Mutex<Verifier>) -> MutexGuard<'_, Verifier> {
 }
 
 impl Verifier {
-    /// Does one piece of the work. Returns the snapshot after the last one.
+    /// Does one step of the verification. Returns the snapshot after the last step.
     fn piece(&mut self) -> Result<Option<Box<Staged>>, Fault> {
         let Some((manifest, manifest_ref)) = &self.manifest else {
             self.manifest = Some(self.read_manifest()?);
@@ -174,8 +174,8 @@ impl Verifier {
         Ok(())
     }
 
-    /// Verifies some blocks of the last value file, from `first` on. Returns how to continue,
-    /// unless the value file ends with them.
+    /// Verifies some blocks of the value file opened last, from block `first` on. Returns where to
+    /// continue, or `None` at the end of the file.
     fn read_blocks(
         &self,
         first: usize,

@@ -17,7 +17,7 @@ use super::page::{HEADER, Image, Kind, SIZE, Tail, field, get_u16, get_u32, put_
 /// The bytes of data in a full overflow page.
 pub(super) const ROOM: usize = SIZE - HEADER;
 
-/// The reference to the next page, in the last page of a chain.
+/// The next-page reference that marks the last page of a chain.
 pub(super) const END: u32 = u32::MAX;
 
 pub(super) fn data(image: &Image) -> &[u8] {

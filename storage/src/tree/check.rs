@@ -86,7 +86,7 @@ impl Walk<'_> {
         Ok(live)
     }
 
-    /// The whole keys of a page, after their order and bounds were checked.
+    /// Checks the order and the bounds of a page's keys, and returns the whole keys.
     fn keys(
         &mut self,
         frame: Frame,
@@ -156,8 +156,8 @@ impl Walk<'_> {
     }
 }
 
-/// Checks the layout of a leaf or branch: everything that reading and changing the page relies on.
-/// Accepts any bytes. Does not follow references, and does not compare whole keys.
+/// Checks everything in the layout of a leaf or branch that reads and changes rely on. The bytes
+/// need not be valid. Does not follow references, and does not compare whole keys.
 pub(super) fn inspect(image: &Image) -> Result<(), String> {
     let (kind, level) = (image[field::KIND], image[field::LEVEL]);
     if !(kind == Kind::Leaf as u8 && level == 0 || kind == Kind::Branch as u8 && level > 0) {
@@ -196,8 +196,8 @@ pub(super) fn inspect(image: &Image) -> Result<(), String> {
     }
 }
 
-/// The lengths of the suffix and of the whole entry at `at`, if the entry is valid and lies between
-/// `heap` and the end.
+/// The length of the key suffix, and that of the whole entry at `at`. `None` unless the entry is
+/// valid and lies between `heap` and the page's end.
 fn entry_bytes(image: &Image, at: usize, heap: usize, prefix: usize) -> Option<(usize, usize)> {
     if at < heap {
         return None;
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn the_parts_of_a_page_fit_and_do_not_overlap() {
-        // Three zeros are an entry without suffix and value.
+        // Three zero bytes encode an entry with an empty suffix and an empty value.
         let cases: [(usize, usize, usize, &[usize], bool); 14] = [
             (252, 4096, 0, &[], true),
             (253, 4096, 0, &[], false),

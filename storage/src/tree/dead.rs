@@ -32,7 +32,6 @@ pub(super) fn scan(
 struct Scan<'a, 'v> {
     view: View<'a>,
     steps: usize,
-    /// The key that was looked at last.
     key: Vec<u8>,
     visit: &'v mut dyn FnMut(&[u8], &[u8]),
 }

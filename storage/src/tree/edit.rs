@@ -79,7 +79,7 @@ impl Tree {
         PageMut(self.frames.image_mut(frame))
     }
 
-    /// Makes every page of the path writable.
+    /// Makes every page of the path writable, by copying those that a published root may see.
     fn own(&mut self, path: &mut Path) {
         for depth in 0..=path.depth() {
             let frame = path[depth].frame;

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use super::page::{HEADER, Image, Item, KEY_LONG, PREFIX_MAX, Page, PageMut, SLOT, TAIL};
 
-/// The bytes of all keys and values are in one buffer, which keeps its memory when the list is cleared.
+/// All keys and values share one buffer, which keeps its memory when the list is cleared.
 #[derive(Default)]
 pub(super) struct EntryList {
     bytes: Vec<u8>,
@@ -106,7 +106,7 @@ impl EntryList {
         });
     }
 
-    /// The layout into the fewest pages of at most `cap` bytes each, filled from the left.
+    /// Splits the list greedily into pages of at most `cap` bytes. Returns the end index of each page.
     pub(super) fn fill(&self, cap: usize) -> Vec<usize> {
         let mut ends = Vec::with_capacity(4);
         let mut start = 0;
@@ -117,7 +117,7 @@ impl EntryList {
         ends
     }
 
-    /// The layout into as many pages as [`EntryList::fill`] needs, evenly filled.
+    /// Like [`EntryList::fill`], with the same number of pages, but fills them evenly.
     pub(super) fn layout(&self, cap: usize) -> Vec<usize> {
         let fewest = self.fill(cap);
         if fewest.len() == 1 {
@@ -147,7 +147,8 @@ impl EntryList {
         }
     }
 
-    /// The end of the page that begins at `start`. It takes at least one item, of any size.
+    /// The end index of the page that begins at item `start`. A page takes at least one item, of
+    /// any size.
     fn fill_page(&self, start: usize, cap: usize) -> usize {
         let mut prefix = PREFIX_MAX;
         let mut bytes = self.page_bytes(start..start + 1);

@@ -39,7 +39,7 @@ use memmap2::{Advice, MmapMut, MmapRaw, UncheckedAdvice};
 use super::Top;
 use super::page::{Image, SIZE};
 
-/// The number of a frame. It comes from `Frames`, or from a page that is reachable.
+/// The number of a frame. It always comes from `Frames`, or from a reachable page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Frame(pub(super) u32);
 
@@ -90,7 +90,7 @@ impl Pinned {
     }
 }
 
-/// Reads the pages of one version: the writer's, as long as it is borrowed, or a pinned one.
+/// Reads the pages of one version: the writer's version while it is borrowed, or a published one.
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
     chunks: &'a Chunks,
@@ -110,7 +110,8 @@ impl<'a> View<'a> {
 
 struct Pin {
     root: Arc<Pinned>,
-    /// Frames that were retired while this pin was the newest, or that a newer pin has passed on.
+    /// The frames that were retired while this pin was the newest, or that it inherited from a
+    /// released newer pin.
     dead: Vec<Frame>,
 }
 
@@ -121,9 +122,9 @@ pub(super) struct Frames {
     free: Vec<Frame>,
     /// The number of frames at the beginning of `free` whose memory was returned to the system.
     returned: usize,
-    /// The minimum length of `free` in the current and in the previous period; `tended` counts the
-    /// calls of `free_unused_pages` in the current one. Frames are taken from the end, so those
-    /// below both minima were unused.
+    /// The minimum length of `free` in the current and in the previous period. Frames are taken
+    /// from the end of `free`, so those below both minima stayed unused. `tended` counts the calls
+    /// of `free_unused_pages` in the current period.
     least_free: [usize; 2],
     tended: usize,
     epoch: u64,
@@ -214,8 +215,8 @@ impl Frames {
         fresh
     }
 
-    /// The bytes of a frame that [`take`](Frames::take) or [`own`](Frames::own) returned since the
-    /// last publication.
+    /// The writable bytes of a frame. [`take`](Frames::take) or [`own`](Frames::own) must have
+    /// returned the frame since the last publication.
     pub(super) fn image_mut(&mut self, frame: Frame) -> &mut Image {
         let birth = self.births[frame.0 as usize];
         assert!(birth > self.sealed, "frame {} is visible to a published root", frame.0);
@@ -237,7 +238,7 @@ impl Frames {
         self.dead += 1;
     }
 
-    /// Pins the current version of the writer.
+    /// Publishes the writer's current version. Its frames stay unchanged while the result is held.
     pub(super) fn publish(&mut self, top: Top) -> Arc<Pinned> {
         self.sweep();
         let surplus = self.free.len().saturating_sub(self.current() + SPARE_FRAMES);
@@ -265,7 +266,7 @@ impl Frames {
     /// millisecond.
     fn return_memory(&mut self, unneeded: usize) {
         let surplus = unneeded.saturating_sub(self.returned);
-        // If the system's pages are larger than a frame, they would include frames that are in use.
+        // If a system page is larger than a frame, freeing it would also free frames that are in use.
         if surplus < RETURNED_FRAMES || rustix::param::page_size() != SIZE {
             return;
         }
@@ -304,8 +305,8 @@ impl Frames {
     fn writable(&mut self, frame: Frame) -> bool {
         let birth = self.births[frame.0 as usize];
         while birth <= self.sealed {
-            // A pin exists here: `sealed` is the epoch of the newest pin, and is above 0 because
-            // every frame's `birth` is.
+            // A pin exists here. `sealed` is the newest pin's epoch, or 0 without pins. It is not
+            // 0, because it is at least `birth`, which is above 0.
             if !self.release(self.pins.len() - 1) {
                 return false;
             }
@@ -313,8 +314,8 @@ impl Frames {
         true
     }
 
-    /// Releases a pin if nobody else holds it. Each frame in its list goes to the pin before it if
-    /// that one can see the frame, and is free otherwise.
+    /// Releases a pin if nobody else holds it. Each of its retired frames passes to the next older
+    /// pin if that pin can see the frame, and is freed otherwise.
     fn release(&mut self, index: usize) -> bool {
         // `get_mut` succeeds only if ours is the last reference. It synchronises with the drop of
         // the others, so the reads of their owners happened before our next step. No new reference
@@ -350,7 +351,7 @@ impl Frames {
         self.touched += TOUCH_FRAMES;
     }
 
-    /// Adds a map. Published roots keep the shorter list, which has all frames that they reach.
+    /// Adds a memory map. Published roots keep the old list of maps, which covers all their frames.
     fn grow(&mut self) {
         let map = MmapMut::map_anon(CHUNK_FRAMES * SIZE).expect("anonymous memory can be mapped");
         // The start of the first map gets no huge pages, so that a small tree takes little memory.
@@ -372,7 +373,7 @@ fn advise(map: &MmapRaw, advice: Advice, offset: usize, len: usize) {
     }
 }
 
-/// Frames in one map: 16 MiB of addresses. They take memory only when they are touched.
+/// The frames in one memory map: 16 MiB of address space. They take memory only when they are touched.
 const CHUNK_FRAMES: usize = 4096;
 
 /// Frames that are made resident at once: 64 KiB, or one huge page where the kernel has them.

@@ -26,7 +26,7 @@ use super::search::{LEVELS_MAX, push_key};
 use super::write::{low_head, places};
 use super::{PageRef, Top, Tree, chain};
 
-/// The source of the pages. It fills the buffer and returns true, or returns false at the end.
+/// Supplies the next page: fills the buffer and returns true, or returns false at the end.
 pub(super) type NextPage<'n> = dyn FnMut(&mut Image) -> Result<bool, Fault> + 'n;
 
 /// Reads the pages `0 ..= root.page`.
@@ -62,7 +62,7 @@ impl TreeLoader {
         u64::from(self.next) > self.root.page
     }
 
-    /// Takes the next page, and changes `image` while it does so.
+    /// Loads the next page. Modifies `image`.
     pub(crate) fn push(&mut self, image: &mut Image) -> Result<(), Fault> {
         let number = u64::from(self.next);
         let page = self.loader.page(image, self.next, number == self.root.page);
@@ -94,7 +94,7 @@ struct Loader {
     stack: Vec<Part>,
 }
 
-/// A page that no page has referred to yet, with all pages below it.
+/// A loaded subtree or overflow chain whose parent page has not been loaded yet.
 struct Part {
     number: u32,
     crc: u32,
@@ -135,7 +135,7 @@ impl Loader {
         }
     }
 
-    /// Handles an overflow page. It becomes the first page of the chain that it refers to.
+    /// Handles an overflow page, and prepends it to the chain that it refers to.
     fn link(&mut self, image: &mut Image) -> Result<What, String> {
         let bytes = get_u16(image, field::COUNT);
         if image[field::LEVEL] != 0 || bytes == 0 || bytes > chain::ROOM {
@@ -158,7 +158,7 @@ impl Loader {
         Ok(What::Chain(bytes as u64 + len))
     }
 
-    /// Handles a leaf or branch. It takes all pages that it refers to from the stack.
+    /// Handles a leaf or branch, and pops all pages that it refers to from the stack.
     fn adopt(&mut self, image: &mut Image, last: bool) -> Result<What, String> {
         inspect(image)?;
         let page = Page(image);
@@ -187,7 +187,7 @@ impl Loader {
         whole(image, What::Subtree { level, keys, live })
     }
 
-    /// Checks the order of the keys in a page. In a branch, also compares them with the keys below.
+    /// Checks the order of the keys in a page. For a branch, also compares them with its subtrees' keys.
     fn order(&self, frame: Frame) -> Result<(), String> {
         let view = self.frames.view();
         let page = Page(view.image(frame));
@@ -232,7 +232,7 @@ impl Loader {
     }
 }
 
-/// Checks that the page's header has the live count that was found.
+/// Checks the live count in the page's header against the computed one.
 fn whole(image: &Image, what: What) -> Result<What, String> {
     let stored = get_u64(image, field::LIVE);
     match what {
@@ -250,7 +250,7 @@ fn references(page: Page<'_>, index: usize) -> usize {
     chains + usize::from(!page.is_leaf())
 }
 
-/// Replaces the references of an entry by frames. Returns its numbers of keys and live entries.
+/// Replaces an entry's page references by frames. Returns how many keys and live entries it covers.
 fn adopt_entry(
     image: &mut Image,
     index: usize,
@@ -296,8 +296,7 @@ fn adopt_chain(
     }
 }
 
-/// Compares the reference at `at` with the page that it must refer to, and replaces it by the
-/// page's frame.
+/// Checks that the reference at `at` names the page of `part`, and replaces it by that page's frame.
 fn claim(image: &mut Image, at: usize, part: &Part) -> Result<(), String> {
     let (number, crc) = (get_u32(image, at), get_u32(image, at + 4));
     if (number, crc) != (part.number, part.crc) {
@@ -317,7 +316,7 @@ enum Edge {
     High,
 }
 
-/// The lowest or highest key below a page.
+/// The lowest or highest key in a page's subtree.
 fn edge_key(view: View<'_>, mut frame: Frame, edge: Edge) -> Vec<u8> {
     loop {
         let page = Page(view.image(frame));

@@ -27,7 +27,6 @@ use crate::disk::BLOCK;
 
 use super::frame::Frame;
 
-/// The size of a page, in bytes.
 pub(super) const SIZE: usize = BLOCK;
 
 pub(super) type Image = [u8; SIZE];
@@ -52,13 +51,12 @@ const WIDE: u8 = 8;
 pub(super) const KEY_INLINE_MAX: usize = 512;
 /// The bytes of a longer key that are in the page.
 pub(super) const KEY_HEAD: usize = 256;
-/// The longest prefix of a page. It leaves at least four bytes of a long key's in-page part for the
-/// head (first suffix bytes) in the slot.
+/// The longest common prefix that a page stores. At least four in-page bytes of a long key then
+/// remain, which the slot needs as the key's head.
 pub(super) const PREFIX_MAX: usize = KEY_HEAD - 4;
 pub(super) const VALUE_INLINE_MAX: usize = 512;
 
 pub(super) const HEADER: usize = 40;
-/// The size of a slot, in bytes.
 pub(super) const SLOT: usize = 6;
 /// The size of a [`Tail`], in bytes.
 pub(super) const TAIL: usize = 12;
@@ -109,7 +107,7 @@ pub(super) fn put_u64(bytes: &mut [u8], at: usize, value: u64) {
     bytes[at..at + 8].copy_from_slice(&value.to_le_bytes());
 }
 
-/// The first four bytes of a suffix, padded with zeros, as a number with the same order.
+/// The first four bytes of a key suffix, zero-padded, as a number that sorts like the bytes.
 pub(super) fn head_of(suffix: &[u8]) -> u32 {
     if let Some(head) = suffix.first_chunk::<4>() {
         return u32::from_be_bytes(*head);
@@ -119,7 +117,7 @@ pub(super) fn head_of(suffix: &[u8]) -> u32 {
     u32::from_be_bytes(head)
 }
 
-/// The place of the rest of a long key, or of a long value: a chain of overflow pages.
+/// A reference to a chain of overflow pages, which holds a long value or the rest of a long key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tail {
     pub(super) first: Frame,
@@ -159,7 +157,8 @@ impl Child {
     }
 }
 
-/// An entry to insert into a page. `key` is the part that the page stores, including the prefix.
+/// An entry to insert into a page. `key` is the whole key, or only the in-page bytes of a long key.
+/// The page's common prefix is not yet stripped from it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Item<'a> {
     pub(super) key: &'a [u8],
@@ -211,7 +210,6 @@ impl Entry<'_> {
     }
 }
 
-/// A leaf or branch, for reading.
 #[derive(Clone, Copy)]
 pub(super) struct Page<'a>(pub(super) &'a Image);
 
@@ -283,8 +281,8 @@ impl<'a> Page<'a> {
         self.flags(index) & LIVE != 0
     }
 
-    /// The parts of an entry that a comparison needs: flags, length of the suffix, and the bytes of
-    /// the suffix behind its head.
+    /// The parts of an entry that a comparison needs: the flags, the suffix length, and the suffix
+    /// without its first four bytes.
     #[inline]
     pub(super) fn key_rest(self, index: usize) -> (u8, usize, &'a [u8]) {
         let at = get_u16(self.0, self.slot_at(index) + 4);
@@ -332,7 +330,6 @@ impl<'a> Page<'a> {
     }
 }
 
-/// A leaf or branch, for changes.
 pub(super) struct PageMut<'a>(pub(super) &'a mut Image);
 
 impl PageMut<'_> {

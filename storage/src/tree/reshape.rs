@@ -36,8 +36,8 @@ struct Group<'a> {
 }
 
 impl Tree {
-    /// Inserts `pending` into the page at `depth`, at the slot of the path, where it does not fit.
-    /// Distributes the page, alone or with a neighbour, over as many pages as are needed (law 1).
+    /// Inserts `pending` into the full page at `depth`, at the slot that `path` names. Distributes
+    /// the entries, perhaps with a neighbour's, over as many pages as needed (law 1).
     pub(super) fn make_room(&mut self, path: &mut Path, depth: usize, pending: &EntryList) {
         let step = path[depth];
         let mut list = std::mem::take(&mut self.scratch);
@@ -72,8 +72,8 @@ impl Tree {
         self.scratch = list;
     }
 
-    /// Appends the entries of the children `first` and `first + 1` of a branch to `list`. `extra`
-    /// is inserted before a slot of the child on the path.
+    /// Appends the entries of a branch's children `first` and `first + 1` to `list`. `extra` is
+    /// inserted among the entries of the child that is on the path.
     fn gather_kids(
         &self,
         list: &mut EntryList,
@@ -110,8 +110,7 @@ impl Tree {
         list.push_page(page, split..page.count());
     }
 
-    /// If `depth` is the root's, puts a new branch above the root. Returns the new depth of the
-    /// page.
+    /// If the page at `depth` is the root, adds a new root above it. Returns the page's new depth.
     fn ensure_parent(&mut self, path: &mut Path, depth: usize) -> usize {
         if depth > 0 {
             return depth;
@@ -142,8 +141,8 @@ impl Tree {
         left.into_iter().chain(right).min_by_key(used)
     }
 
-    /// Writes a group to its children of the branch at `depth`, and replaces their entries in that
-    /// branch. Takes more frames, or gives some back.
+    /// Writes a group's entries to children of the branch at `depth`, and updates the branch's
+    /// entries for them. Allocates or frees frames as needed.
     fn lay_out(&mut self, path: &mut Path, depth: usize, group: Group<'_>) {
         let Group { kids, list, ends } = group;
         self.drop_separators(path[depth].frame, kids.clone());
@@ -190,8 +189,8 @@ impl Tree {
         }
     }
 
-    /// The separator before item `at`. For leaves, the shortest key that is above the item before
-    /// and not above this one. For branches, the separator that the item already has.
+    /// The separator before item `at`. For leaves, it is the shortest key that is greater than the
+    /// previous item's and at most this item's. For branches, it is the item's own key.
     fn separator(&self, list: &EntryList, at: usize, level: u8) -> Vec<u8> {
         let (before, after) = (list.item(at - 1), list.item(at));
         let shared = common(before.key, after.key);
@@ -215,8 +214,8 @@ impl Tree {
         key
     }
 
-    /// Replaces the children `kids` by `sprouts`. The first one keeps the separator of the first
-    /// child.
+    /// Replaces the children `kids` by `sprouts`. The first new child keeps the separator of the
+    /// first old one.
     fn replace_children(
         &mut self,
         path: &mut Path,
@@ -345,8 +344,8 @@ impl Tree {
     }
 }
 
-/// A page is rewritten in place if its entries have at most this many bytes. This is less than a
-/// full page, so that the next insertion does not repeat the work.
+/// A full page is only repacked, not split, if its entries fit into this many bytes. This is less
+/// than a page, so that the next insertion does not repeat the work.
 const CAP_ALONE: usize = SIZE - SIZE / 16;
 
 /// The most bytes per page when entries are redistributed among neighbours. Beyond that, a page is added.

@@ -19,7 +19,7 @@ use holdfast_core::store::{Row, Table};
 
 use crate::numbers::{Reader, put_varint};
 
-/// The table byte of the key index.
+/// The first byte of the tree keys that belong to the key index. It identifies that table.
 pub(crate) const KEYS: u8 = 1;
 
 const ROW_FORMAT: u8 = 1;

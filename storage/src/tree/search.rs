@@ -18,7 +18,7 @@ use super::frame::{Frame, View};
 use super::page::{Entry, KEY_LONG, Page, SLOT, Tail, head_of};
 use super::{Top, Value, Visit, chain};
 
-/// The slot of `key`; otherwise, as an error, the slot where it would be inserted.
+/// `Ok` with the slot of `key`, or `Err` with the slot where it would be inserted.
 pub(super) fn find(view: View<'_>, page: Page<'_>, key: &[u8]) -> Result<usize, usize> {
     let prefix = page.prefix();
     let common = prefix.len().min(key.len());
@@ -48,7 +48,7 @@ pub(super) fn find(view: View<'_>, page: Page<'_>, key: &[u8]) -> Result<usize, 
     Err(low)
 }
 
-/// Compares an entry with a suffix that has the same padded head.
+/// Compares an entry's key suffix with `suffix`. Their first four bytes, zero-padded, must be equal.
 fn compare(view: View<'_>, page: Page<'_>, index: usize, suffix: &[u8]) -> Ordering {
     let (flags, suffix_len, inside) = page.key_rest(index);
     let rest = suffix.get(4..).unwrap_or(&[]);
@@ -73,7 +73,7 @@ pub(super) fn child_slot(view: View<'_>, page: Page<'_>, key: &[u8]) -> usize {
     }
 }
 
-/// The child of a branch in the slot `at`. Checks that the level falls, because a cycle of pages
+/// The child in slot `at` of a branch. Checks that its level is lower, because a cycle of pages
 /// would make the member hang instead of restarting.
 fn descend<'a>(view: View<'a>, branch: Page<'_>, at: usize) -> Page<'a> {
     let child = Page(view.image(branch.child(at).frame));
@@ -142,13 +142,12 @@ pub(super) fn value_of<'a>(view: View<'a>, entry: &Entry<'a>) -> Cow<'a, [u8]> {
     }
 }
 
-/// The number of live entries in `from .. below`.
 pub(super) fn count_live(view: View<'_>, top: Top, from: &[u8], below: Option<&[u8]>) -> u64 {
     let end = below.map_or(top.live, |below| rank(view, top, below));
     if end == 0 { 0 } else { end.saturating_sub(rank(view, top, from)) }
 }
 
-/// The key at `place`, counted from 0, among the live entries in `from .. below` (law 2).
+/// The key of the live entry number `place` (from 0) in `from .. below` (law 2).
 pub(super) fn nth_live(
     view: View<'_>,
     top: Top,
@@ -176,7 +175,7 @@ pub(super) fn nth_live(
     Some(key)
 }
 
-/// The number of live entries below `key` (law 2).
+/// The number of live entries whose keys are less than `key` (law 2).
 fn rank(view: View<'_>, top: Top, key: &[u8]) -> u64 {
     if key.is_empty() {
         return 0;
@@ -203,14 +202,12 @@ fn sum(page: Page<'_>, at: usize, live: impl Fn(usize) -> u64) -> u64 {
     }
 }
 
-/// The range of keys that a scan visits.
 #[derive(Clone, Copy)]
 struct Bounds<'k> {
     from: Option<&'k [u8]>,
     below: Option<&'k [u8]>,
 }
 
-/// Visits the entries in `from .. below` in order, until `visit` breaks.
 pub(super) fn scan(
     view: View<'_>,
     top: Top,
@@ -269,7 +266,6 @@ fn walk_leaf(
     ControlFlow::Continue(())
 }
 
-/// Appends the whole key of an entry.
 pub(super) fn push_key(view: View<'_>, page: Page<'_>, index: usize, key: &mut Vec<u8>) {
     let entry = page.entry(index);
     key.extend_from_slice(page.prefix());
@@ -279,7 +275,7 @@ pub(super) fn push_key(view: View<'_>, page: Page<'_>, index: usize, key: &mut V
     }
 }
 
-/// The chains that belong to an entry.
+/// The overflow chains of an entry.
 pub(super) fn tails(entry: &Entry<'_>) -> impl Iterator<Item = Tail> {
     entry.key_tail().into_iter().chain(entry.value_tail())
 }
@@ -354,6 +350,6 @@ pub(super) fn locate(view: View<'_>, top: Top, key: &[u8]) -> Path {
     }
 }
 
-/// More levels than a tree can have. A split leaves at least two children to a branch, so a root of
-/// level 31 would have 2^31 pages, or 8 TiB, below it.
+/// An upper bound for a tree's levels. A split leaves each branch at least two children, so a root
+/// of level 31 would have 2^31 pages, or 8 TiB, below it.
 pub(super) const LEVELS_MAX: usize = 32;

@@ -22,7 +22,7 @@ use super::page::{
 use super::search::tails;
 use super::{Root, chain};
 
-/// The number of a page in its sequence, and its checksum.
+/// A page's number in the page file, and its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageRef {
     pub page: u64,
@@ -37,7 +37,7 @@ pub struct PageWriter {
     emitted: u32,
 }
 
-/// A page that still lacks the addresses of some pages that it refers to.
+/// A page that cannot be emitted yet, because some pages that it refers to have no address yet.
 struct Open {
     image: Box<Image>,
     /// The references that are not resolved yet, in reverse order.

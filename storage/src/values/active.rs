@@ -37,7 +37,7 @@ pub(crate) struct ActiveRun {
     chunks: Arc<Vec<ChunkEntry>>,
     start: u64,
     end: u64,
-    /// The logical bytes of all records before `end`, and of those before `start`.
+    /// The logical size of all records before `end`. `dropped` is that of the records before `start`.
     counted: u64,
     dropped: u64,
     /// The value of `counted` when the last chunk began.
@@ -61,8 +61,8 @@ struct ChunkEntry {
     first: RevSub,
     /// The number of its slots that may be filled.
     len: u64,
-    /// The number of records per revision, if it is the same for all. Until the chunk is full, this
-    /// is the estimate from the previous chunk.
+    /// The assumed number of records per revision, for guessing slots. Until the chunk is full,
+    /// this is the estimate from the previous chunk.
     each: i64,
     chunk: Arc<Chunk>,
 }
@@ -73,8 +73,8 @@ pub(crate) struct Chunk {
     slots: Box<[OnceLock<Record>]>,
 }
 
-/// The smallest and the largest number of records in a chunk. Within these limits, a new chunk is
-/// as large as the run.
+/// The smallest and the largest number of records in a chunk. Within these limits, a new chunk has
+/// as many slots as the run has records.
 const CHUNK_RECORDS: (u64, u64) = (16, 1024);
 
 /// A chunk takes no further record once its records have this many bytes.
@@ -96,8 +96,8 @@ impl ActiveRun {
         self.end - self.start
     }
 
-    /// Adds a record at the end. Only the engine may add to its own run, because a slot takes one
-    /// record, once.
+    /// Appends a record. Only the engine's own run may grow, not a clone: clones share the
+    /// write-once slots.
     pub(crate) fn push(&mut self, record: Record) {
         if let Some(last) = self.last() {
             assert!(record.at > last, "records ascend: {} after {last}", record.at);
@@ -189,8 +189,7 @@ impl ActiveRun {
         Ok(())
     }
 
-    /// The records at up to [`TOGETHER`] revisions, as far as the run has them. Loads their pairs
-    /// into the CPU cache.
+    /// Looks up at most [`TOGETHER`] revisions in the run, and prefetches their pairs into the CPU cache.
     pub(super) fn find_each(&self, group: &[RevSub]) -> [Option<&Record>; TOGETHER] {
         let (mut found, mut records) = ([None; TOGETHER], [None; TOGETHER]);
         let Some(first) = self.first() else { return records };
@@ -246,7 +245,7 @@ impl ActiveRun {
 /// flight.
 pub(super) const TOGETHER: usize = 32;
 
-/// How often a wrong guess is corrected before the binary search begins.
+/// How many times a wrong guess of a slot is corrected before a binary search takes over.
 const GUESSES: usize = 4;
 
 /// Loads the beginning of a pair into the CPU cache. No instruction waits for these loads, so they
@@ -261,8 +260,8 @@ impl ChunkEntry {
         self.base + self.len
     }
 
-    /// Updates `each` when the chunk is full, and returns it. `next` is the revision of the first
-    /// record behind the chunk.
+    /// Computes `each` for a full chunk, and returns it. `next` is the revision of the first record
+    /// after the chunk.
     fn update_estimate(&mut self, next: RevSub) -> i64 {
         let mains = next.main.0 - self.first.main.0;
         let records = self.len as i64;
@@ -304,7 +303,7 @@ impl ChunkEntry {
         (seen.at == at).then_some(seen)
     }
 
-    /// The first of some ordinals whose record is at or after a revision.
+    /// The first ordinal in `ordinals` whose record is at or after the revision `at`.
     fn lower_bound(&self, at: RevSub, ordinals: Range<u64>) -> u64 {
         let Range { start: mut low, end: mut high } = ordinals;
         while low < high {

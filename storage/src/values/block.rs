@@ -33,7 +33,6 @@ use crate::numbers::{Reader, put_i64, put_u32, put_u64, put_varint};
 /// The largest size of a block with several records, in bytes.
 pub(crate) const BLOCK_BYTES_MAX: usize = 16 << 10;
 
-/// The size of a block's header, in bytes.
 pub(crate) const BLOCK_HEADER: usize = 40;
 
 /// Values of at least this size are returned as a slice of their block. Shorter ones are copied, so
@@ -43,8 +42,8 @@ const SHARE_BYTES: usize = 4 << 10;
 /// From this average size on, the records of a block are cached one by one.
 pub(crate) const LARGE_RECORD_BYTES: usize = 768;
 
-/// A block of large records ends when it reaches both this many records and `LARGE_BLOCK_BYTES`. A reader
-/// must read and decompress the whole block for one record, but fewer records would compress much worse.
+/// A block of large records ends when it reaches both this many records and `LARGE_BLOCK_BYTES`. More
+/// records would slow down reads, which decompress the whole block. Fewer would compress much worse.
 const LARGE_RECORDS_MAX: usize = 3;
 const LARGE_BLOCK_BYTES: usize = 4 << 10;
 
@@ -62,7 +61,6 @@ pub(crate) struct BlockAddress {
 
 #[derive(Debug)]
 pub(crate) struct BlockBuilder {
-    /// The largest size of a block with several records.
     bytes_max: usize,
     bytes: Vec<u8>,
     first: RevSub,
@@ -156,8 +154,8 @@ impl Block {
         Ok(Block(Arc::new(Inner { bytes, starts, first, last: last.unwrap_or(first) })))
     }
 
-    /// Verifies the checksum and the address of a block. Returns the bytes of its records before
-    /// their compression, or 0 if they are not compressed.
+    /// Verifies the checksum and the address of a block. Returns the uncompressed size of its
+    /// records, or 0 if they are not compressed.
     pub(crate) fn check(bytes: &[u8], address: BlockAddress) -> Result<usize, &'static str> {
         let (crc, rest) =
             bytes.split_first_chunk().ok_or("the block is shorter than its header")?;
@@ -174,8 +172,8 @@ impl Block {
     }
 
     /// The records of a damaged block that pass their own checksums, in order. `None` stands for
-    /// one or more that do not. An intact block is here only if it is misplaced, so none of its
-    /// records is returned.
+    /// one or more that do not. If the block's own checksum is valid, the block is misplaced, and
+    /// no record is returned.
     pub(crate) fn remains(bytes: &[u8]) -> Vec<Option<Record>> {
         let is_whole = || bytes[..4] == crc32fast::hash(&bytes[4..]).to_le_bytes();
         let Some((.., expanded)) = read_header(bytes).filter(|_| !is_whole()) else {
@@ -199,7 +197,7 @@ impl Block {
         found
     }
 
-    /// The length and the first revision in a header that is not verified yet.
+    /// Reads the block's length and first revision from a header, without verifying them.
     pub(crate) fn announced(header: &[u8]) -> Option<(u32, RevSub)> {
         read_header(header).map(|(len, address, _)| (len, address.first))
     }
@@ -222,7 +220,7 @@ impl Block {
         header
     }
 
-    /// Whether its records are so large that each deserves an entry in the cache.
+    /// Whether the records are large enough to be cached one by one.
     pub(crate) fn has_large_records(&self) -> bool {
         self.0.bytes.len() >= self.0.starts.len() * LARGE_RECORD_BYTES
     }
@@ -260,8 +258,7 @@ impl Block {
         starts[nth] as usize..starts.get(nth + 1).map_or(bytes.len(), |end| *end as usize)
     }
 
-    /// The position of a revision's record, if all revisions of the block have the same number of
-    /// records.
+    /// Guesses the index of a revision's record, assuming that all revisions have equally many records.
     fn guess(&self, at: RevSub) -> Option<usize> {
         let Inner { starts, first, last, .. } = &*self.0;
         let (count, subs) =
@@ -301,7 +298,7 @@ impl Block {
         Records { reader: Reader::new(&self.0.bytes[BLOCK_HEADER..]) }
     }
 
-    /// A copy of a record, after its checksum was verified.
+    /// Verifies a record's checksum, and returns a copy of the record.
     pub(crate) fn record(&self, raw: &RawRecord<'_>) -> Result<Record, &'static str> {
         raw.verify()?;
         if raw.kv.len() < SHARE_BYTES {
@@ -345,7 +342,6 @@ pub(crate) struct RawRecord<'a> {
 }
 
 impl RawRecord<'_> {
-    /// Copies the record out of its block.
     pub(crate) fn copy(&self) -> Record {
         let RawRecord { at, prev, tombstone, kv, .. } = *self;
         Record { at, prev, tombstone, kv: Bytes::copy_from_slice(kv) }

@@ -58,8 +58,8 @@ pub(crate) struct BlockId {
     pub(crate) number: u32,
 }
 
-/// Identifies a series of states that result from each other by applying entries. Items of
-/// different generations are kept apart (law 3).
+/// Identifies a series of states, each of which results from the previous one by applying entries.
+/// Cache items of different generations are kept apart (law 3).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Generation(u32);
 
@@ -82,10 +82,12 @@ pub struct ValueCache {
     limit: AtomicUsize,
     /// The memory of the engine's key index. It shares a budget with the cache.
     index_bytes: AtomicUsize,
-    /// The bytes of written items that may still be cached before the next read of a value (law 2).
+    /// How many more bytes of newly written items may evict others. Each read of a value resets
+    /// this (law 2).
     wanted: AtomicUsize,
     generations: AtomicU32,
-    /// Whether a single record was ever cached. A store of small values never looks for one.
+    /// Whether any record was ever cached apart from its block. If not, lookups of such records are
+    /// skipped.
     has_records: AtomicBool,
     disk_reads: AtomicU64,
     shards: Box<[Mutex<Shard>]>,
@@ -100,7 +102,7 @@ pub struct CacheCounts {
     pub hits: u64,
     /// Blocks that were read because a value was not cached.
     pub disk_reads: u64,
-    /// An estimate of the reads among these that a cache of twice the size would have avoided.
+    /// An estimate of how many of `disk_reads` a cache of twice the size would have avoided.
     pub avoidable_reads: u64,
 }
 
@@ -156,7 +158,6 @@ impl ValueCache {
         self.limit.load(Relaxed)
     }
 
-    /// The blocks that were read because a value was not cached.
     pub(crate) fn disk_reads(&self) -> u64 {
         self.disk_reads.load(Relaxed)
     }
@@ -171,7 +172,7 @@ impl ValueCache {
         self.wanted.store(self.limit.load(Relaxed) / 4, Relaxed);
     }
 
-    /// The record at a revision, if the cache has an entry for this record apart from its block.
+    /// The record at a revision, if it is cached on its own, apart from its block.
     pub(crate) fn record(&self, generation: Generation, at: RevSub) -> Option<Item> {
         self.has_records.load(Relaxed).then(|| self.get(generation.record(at)))?
     }
@@ -193,7 +194,7 @@ impl ValueCache {
         let wanted = group.iter().enumerate().filter(|(_, at)| **at < end);
         let mut order: Vec<_> =
             wanted.map(|(nth, at)| (self.shard_of(generation.record(*at)), nth)).collect();
-        // All threads lock shards in ascending order.
+        // Lock the shards in ascending order, as all threads do, to avoid a deadlock.
         order.sort_unstable();
         let mut shards = Vec::with_capacity(order.len());
         for same in order.chunk_by_mut(|a, b| a.0 == b.0) {
@@ -218,7 +219,6 @@ impl ValueCache {
         items
     }
 
-    /// A block, if it is cached as a whole.
     pub(crate) fn block(&self, generation: Generation, id: BlockId) -> Option<Block> {
         match self.get(generation.block(id))? {
             Item::Block(block) => Some(block),
@@ -249,7 +249,7 @@ impl ValueCache {
         }
     }
 
-    /// Caches and returns one more large record of a block that was just read, because it is wanted, too.
+    /// Caches and returns another large record that the reader needs from a block that was just read.
     pub(crate) fn insert_neighbour(
         &self,
         generation: Generation,
@@ -317,7 +317,7 @@ impl ValueCache {
             return;
         }
         self.admit_written(generation, id, block);
-        // Blocks of small records count, too: a tombstone is small, and may delete a large cached value.
+        // Check blocks of small records too: a tombstone is small, but may delete a large cached value.
         if is_new && self.has_records.load(Relaxed) {
             block
                 .raw_records()
@@ -378,7 +378,7 @@ impl ValueCache {
     }
 
     fn shard_of(&self, key: Key) -> usize {
-        // The shard's table uses the highest and the lowest bits of the hash.
+        // Use middle bits, because the shard's hash table uses the highest and the lowest bits.
         let part = (key.mixed() >> 32) as u16;
         (usize::from(part) * self.shards.len()) >> 16
     }
@@ -397,7 +397,8 @@ mod tests {
     use super::*;
     use crate::values::block::BlockBuilder;
 
-    /// A block with a record of `len` bytes for each revision and its previous one.
+    /// A block with one record of `len` bytes per change. A change is a revision, and the key's
+    /// previous one.
     pub(super) fn block(changes: &[(i64, Option<i64>)], len: usize) -> Block {
         let mut builder = BlockBuilder::new(16 << 10);
         for (main, prev) in changes {

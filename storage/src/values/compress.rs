@@ -12,19 +12,20 @@
 /// The most bytes of records in a compressed block.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// The most blocks that are stored without an attempt.
+/// The most blocks that are stored without trying to compress them, after a block that compressed badly.
 const SKIPPED_MAX: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Compressor {
-    /// The blocks that are still to be skipped, and how many there were after the last failure.
+    /// How many more blocks are stored without trying to compress them. `skipped` is the length of
+    /// this backoff.
     left: u32,
     skipped: u32,
     compressed: Vec<u8>,
 }
 
 impl Compressor {
-    /// The compressed form of a block's records, if it is to be stored.
+    /// Compresses a block's records. `None` if they are to be stored uncompressed.
     pub(super) fn compress(&mut self, records: &[u8]) -> Option<&[u8]> {
         if self.left > 0 || records.len() > RECORD_BYTES_MAX {
             self.left = self.left.saturating_sub(1);

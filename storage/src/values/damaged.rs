@@ -38,7 +38,7 @@ impl Sealed {
         gap
     }
 
-    /// The revisions that a block can have.
+    /// The range of revisions that block `number` can contain.
     pub(crate) fn revisions(&self, number: usize) -> Range<RevSub> {
         let first = |number: usize| self.footer.blocks.get(number).map(|block| block.first);
         let end = successor(self.last());
@@ -50,7 +50,7 @@ impl Sealed {
         self.footer.blocks.last().is_some_and(|block| block.len == 0)
     }
 
-    /// Whether all blocks of the file are damaged, and their replacements are empty.
+    /// Whether all blocks of the file are damaged, and were patched with no records.
     pub(crate) fn has_no_record(&self) -> bool {
         let is_empty = |gap: Gap| gap.patch.is_some_and(|patch| patch.records.is_empty());
         (0..self.footer.blocks.len()).all(|number| self.gaps.get(number).is_some_and(is_empty))
@@ -63,8 +63,8 @@ impl Sealed {
         gap.patch.as_ref().is_some_and(|patch| patch.is_complete(first, floor))
     }
 
-    /// The records of a damaged block that pass their own checksums and belong there, in order. `None`
-    /// stands for lost ones.
+    /// The records of a damaged block that pass their own checksums and lie in its range of
+    /// revisions, in order. `None` stands for lost ones.
     pub(crate) fn remains(&self, disk: &dyn Disk, number: usize) -> Vec<Option<Record>> {
         let Some(place) = self.footer.blocks.get(number) else { return Vec::new() };
         let (mut bytes, mut wanted) = (vec![0; place.len as usize], self.revisions(number));
@@ -79,7 +79,7 @@ impl Sealed {
         found
     }
 
-    /// Visits the records of a gap from `from` on.
+    /// Visits the replacement records of a damaged block, from `from` on.
     pub(crate) fn scan_gap(
         &self,
         number: usize,
@@ -154,7 +154,7 @@ impl Sealed {
         is_same.then_some(()).ok_or("the footer has changed")
     }
 
-    /// Opens a file whose footer cannot be read, from the blocks at its beginning. The file can
+    /// Opens a file with an unreadable footer by scanning its blocks from the start. The file can
     /// only have revisions in `possible`, and `crc` identifies its footer. Also returns the number
     /// of the first unreadable block.
     pub(crate) fn without_footer(

@@ -30,7 +30,6 @@ use super::block::BLOCK_HEADER;
 use crate::disk::BLOCK;
 use crate::numbers::{Reader, put_i64, put_u32, put_u64};
 
-/// The size of a trailer, in bytes.
 pub(crate) const TRAILER: usize = 72;
 
 const MAGIC: &[u8; 8] = b"HFVALUES";
@@ -38,7 +37,7 @@ const FORMAT_PLAIN: u32 = 1;
 const FORMAT_COMPRESSED: u32 = 2;
 const INDEX_ENTRY: usize = 24;
 
-/// An entry of the index.
+/// An entry in the footer's index of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockRef {
     pub(crate) offset: u64,

@@ -21,8 +21,8 @@ use holdfast_core::store::{Fault, Record};
 
 use crate::disk::FileName;
 
-/// The gaps of one file, by the numbers of their blocks. The number after the last block stands for
-/// the footer.
+/// The damaged blocks of one file, by block number. The number after the last block stands for the
+/// footer.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps(Mutex<BTreeMap<usize, Gap>>);
 
@@ -33,7 +33,7 @@ pub(crate) struct Gap {
     pub(crate) patch: Option<Patch>,
 }
 
-/// The records of a damaged block.
+/// The records that replace a damaged block.
 #[derive(Clone, Debug)]
 pub(crate) struct Patch {
     pub(crate) records: Arc<[Record]>,
@@ -113,7 +113,7 @@ pub(crate) enum Finding<F> {
 /// Damage that readers have found and the engine has not collected yet. `F` refers to a value file.
 #[derive(Debug)]
 pub(crate) struct Findings<F> {
-    /// Lets the driver check for new damage in each turn without taking the lock.
+    /// Lets the driver check for new damage in each iteration of its loop without taking the lock.
     are_new: AtomicBool,
     list: Mutex<Vec<Finding<F>>>,
 }

@@ -57,7 +57,6 @@ pub(crate) struct Sealed {
 }
 
 impl Sealed {
-    /// Reads and checks the footer of `file`.
     pub(crate) fn open(disk: &dyn Disk, file: Arc<DataFile>) -> Result<Sealed, Fault> {
         let damaged = |cause: &dyn std::fmt::Display| damaged(&file.name, cause);
         let placed = |cause: Cause| cause.at(READING, file.name.to_string());
@@ -88,7 +87,7 @@ impl Sealed {
         kept_bytes(self.footer.kv_bytes, self.footer.records)
     }
 
-    /// The block that has a revision, if any block has it.
+    /// The block whose range of revisions includes `at`, if any.
     pub(crate) fn block_of(&self, at: RevSub) -> Option<BlockId> {
         Some(self.block_id(self.footer.block_of(at)?))
     }
@@ -125,8 +124,8 @@ impl Sealed {
         BlockId { file_id: self.footer.file_id, number: number as u32 }
     }
 
-    /// Visits the records of some blocks, from `from` on. Returns whether `visit` broke. Reads larger
-    /// and larger parts of the file at a time, up to one piece.
+    /// Visits the records of some blocks, from `from` on. Returns whether `visit` broke. Each disk
+    /// read is larger than the one before, up to `piece_bytes`.
     pub(crate) fn scan_blocks(
         self: &Arc<Self>,
         source: &Source,
@@ -165,9 +164,9 @@ impl Sealed {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Returns the block `first`. If it has to be read, also returns the following blocks that end
-    /// within `bytes`. Stops before a damaged one, which is only reported if the scan gets there.
-    /// These blocks are not cached, because a long scan would evict the blocks that are used often.
+    /// Returns the block `first`. If it has to be read from the disk, also returns the following blocks
+    /// that end within `bytes`. Stops before a damaged one, which is reported only if the scan gets
+    /// there. The blocks are not cached, because a long scan would evict frequently used ones.
     pub(crate) fn blocks(
         &self,
         source: &Source,
@@ -188,8 +187,8 @@ impl Sealed {
             Err(_) if count > 1 => return self.blocks(source, first, 0),
             result => result.map_err(|error| self.unread_block(first, &error))?,
         }
-        // Each block gets memory of its own, because a reader that keeps a large value keeps the
-        // memory of the whole block.
+        // Copy each block into its own allocation. Otherwise a reader that keeps one large value
+        // would keep the memory of all these blocks.
         let own = |block: &BlockRef| {
             Bytes::copy_from_slice(&read[end(block) - block.len as usize..end(block)])
         };

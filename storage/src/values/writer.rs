@@ -26,7 +26,7 @@ pub(crate) struct ValueFileWriter {
     /// `None` if no block may be compressed.
     compressor: Option<Compressor>,
     footer: Footer,
-    /// Bytes that did not fill a block of the disk. The next piece begins with them.
+    /// The bytes after the last whole disk block of a piece. The next piece begins with them.
     rest: Vec<u8>,
     written: u64,
     crc: Option<u32>,

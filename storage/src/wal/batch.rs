@@ -42,23 +42,23 @@ pub const VOID: u16 = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     pub body_crc: u32,
-    /// Checksum of the header of the batch before.
+    /// The checksum of the previous batch's header.
     pub chain: u32,
-    /// [`RESTART`], [`VOID`].
+    /// A combination of [`RESTART`] and [`VOID`].
     pub flags: u16,
     pub count: u32,
-    /// Bytes of records.
+    /// The size of the records, in bytes.
     pub body_len: u32,
     pub offset: u64,
     /// The id of its segment. It changes whenever the file is reused.
     pub uuid: u64,
     /// The number of the batch, consecutive over the whole log.
     pub number: u64,
-    /// The core's number of the last `Append` in this batch or before it.
+    /// The sequence number of the last `Append` in this batch or an earlier one.
     pub seq: WalSeq,
     /// Index of the first record; without records, the index that comes next.
     pub first: Index,
-    /// Term of the entry before the first.
+    /// The term of the entry before the first record.
     pub prev_term: Term,
     /// Term of the last record; without records the same as `prev_term`.
     pub last_term: Term,
@@ -66,7 +66,7 @@ pub struct Header {
     /// Every batch up to this number was durable when this one was issued.
     pub watermark: u64,
     pub incarnation: Incarnation,
-    /// The kernel's boot id at that time, folded to 64 bits.
+    /// The kernel's boot id when the batch was issued, folded to 64 bits.
     pub boot: u64,
 }
 
@@ -148,7 +148,7 @@ impl Header {
         Position::new(self.first.0 - 1 + u64::from(self.count), self.last_term.0)
     }
 
-    /// Bytes from the header to the end of the padding.
+    /// The size of the batch on disk, including header and padding, in bytes.
     pub fn extent(&self) -> u64 {
         extent(HEADER + self.body_len as usize)
     }
@@ -164,7 +164,6 @@ pub fn header_crc(bytes: &[u8]) -> u32 {
     u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes"))
 }
 
-/// Bytes that an entry takes in a batch.
 pub fn record_len(entry: &Entry) -> usize {
     (RECORD + entry.data.len()).next_multiple_of(RECORD_ALIGN)
 }
@@ -185,7 +184,6 @@ pub fn push_record(into: &mut Buffer, entry: &Entry) {
     into.pad_to(RECORD_ALIGN);
 }
 
-/// Whether `body` has the checksum that the header states.
 pub fn body_is_whole(header: &Header, body: &[u8]) -> bool {
     crc32fast::hash(body) == header.body_crc
 }

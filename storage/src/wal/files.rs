@@ -110,12 +110,11 @@ impl Wal {
             self.lost.remove(&spare.sequence);
             self.spares.add(spare);
         }
-        // If the file was not kept, another spare file became ready in the meantime, and this call
-        // removes the file.
+        // If another spare became ready meanwhile, the file was not kept, and this call removes it.
         self.retire(ops);
     }
 
-    /// Handles the removal of an unneeded segment. If it has failed, the segment stays first in the
+    /// Handles the end of a segment's removal. After a failure, the segment stays first in the
     /// queue until the next purge.
     pub(super) fn removed(&mut self, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {
         self.retiring = false;

@@ -46,7 +46,7 @@ pub struct LogInspection {
     pub unverified: BTreeMap<Index, Bytes>,
     /// The last entry that the log is known to have had.
     pub last: Index,
-    /// Whether the log has certainly had no later entry.
+    /// Whether it is certain that the log had no entry after `last`.
     pub has_end: bool,
 }
 
@@ -55,7 +55,7 @@ struct Batch {
     header: Header,
     file: FileName,
     is_whole: bool,
-    /// Its file is shorter than it should be.
+    /// Whether its file is truncated.
     is_cut: bool,
     entries: Vec<Entry>,
     unverified: Vec<(Index, Bytes)>,
@@ -156,7 +156,7 @@ impl LogInspection {
         }
     }
 
-    /// Takes the batches in their order. `first` is the first wanted entry.
+    /// Processes the batches in order. `first` is the index of the first wanted entry.
     fn replay(&mut self, batches: BTreeMap<u64, Batch>, first: Index) {
         let (mut batches, mut before) = (batches.into_values().peekable(), None::<Batch>);
         while let Some(mut batch) = batches.next() {
@@ -279,7 +279,7 @@ impl Batch {
     }
 }
 
-/// The data of the records in a batch, by their unverified lengths.
+/// The data of the records in a batch, split by their length fields, which are not verified.
 fn record_data(mut body: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let end = RECORD + Reader::new(body.get(4..)?).u32()? as usize;

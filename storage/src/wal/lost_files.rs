@@ -17,7 +17,6 @@ use super::witness::{Origin, Witness};
 use super::{Purpose, Segment, Wal};
 use crate::disk::{BLOCK, Disk, DiskOp, FileId, FileName, Token, shows_damage};
 
-/// What is wrong with a lost segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     /// The file is truncated or gone, and is not used again.
@@ -26,7 +25,6 @@ pub(super) enum Loss {
     Header,
 }
 
-/// One check of the files of a running log.
 #[derive(Debug)]
 pub struct FileCheck {
     needed: Vec<Spare>,
@@ -35,7 +33,8 @@ pub struct FileCheck {
     files: Option<Vec<(FileName, u64)>>,
     /// The offset of a damaged copy in the witness file (`wal/end`).
     damaged_copy: Option<u64>,
-    /// The segments whose headers are durable. The check leaves only those that have lost both copies.
+    /// At first, all segments whose headers are durable. After the check, only those that have lost
+    /// both copies.
     headless: Vec<Segment>,
     ids: Option<[FileId; 2]>,
 }
@@ -59,7 +58,7 @@ fn has_lost_header(disk: &dyn Disk, segment: &Segment) -> bool {
 }
 
 impl Wal {
-    /// A check for another thread to perform.
+    /// Prepares a check of the log's files, which another thread performs.
     #[doc(hidden)]
     pub fn file_check(&self) -> FileCheck {
         let (needed, witness_writes) = (self.needed_files(), self.witness.writes_at_rest());
@@ -68,15 +67,15 @@ impl Wal {
         FileCheck { needed, witness_writes, files: None, damaged_copy: None, headless, ids: None }
     }
 
-    /// Whether a start would find the newest durable batch.
+    /// Whether recovery would find the newest durable batch.
     #[doc(hidden)]
     pub fn has_whole_end(&self) -> bool {
         let newest = self.segments.iter().rfind(|segment| segment.first_number <= self.durable);
         newest.is_some_and(|segment| !self.lost.contains_key(&segment.sequence))
     }
 
-    /// Replaces the files that a check has found damaged. Returns the faults, and for each whether
-    /// the file had entries.
+    /// Replaces the files that a check has found damaged. Returns each fault, with whether its file
+    /// had entries.
     #[doc(hidden)]
     pub fn files_checked(
         &mut self,

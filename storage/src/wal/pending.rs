@@ -19,7 +19,6 @@ use holdfast_core::id::{Index, Position, Term, WalSeq};
 use super::batch::{HEADER, push_record, record_len};
 use crate::disk::Buffer;
 
-/// A batch that waits to be issued.
 #[derive(Debug)]
 pub struct Pending {
     /// The encoded batch, with zeros for the header.
@@ -54,8 +53,8 @@ impl Pending {
         }
     }
 
-    /// Whether the append can join this batch: its entries must be consecutive, and the batch may
-    /// have at most `bytes_max` bytes (laws 1 and 2).
+    /// Whether the append can join this batch: its entries must follow the batch's without a gap,
+    /// and the batch must stay within `bytes_max` bytes (laws 1 and 2).
     pub fn takes(&self, append: &Append, bytes_max: usize) -> bool {
         let next = Index(self.first.0 + u64::from(self.count));
         let follows = append.entries.first().is_none_or(|entry| entry.at.index == next);
@@ -75,7 +74,6 @@ impl Pending {
     }
 }
 
-/// Bytes that the entries of an append take in a batch.
 pub fn bytes_of(append: &Append) -> usize {
     append.entries.iter().map(record_len).sum()
 }

@@ -42,8 +42,7 @@ const BUFFER_BYTES_MAX: usize = 2 << 20;
 /// moves the batch.
 const BUFFER_BYTES_MIN: usize = 64 << 10;
 
-/// The cause of a fault if the disk is full at a sync. It is then unknown which data is on the
-/// disk.
+/// The error text if the disk is full at a sync. It is then unknown which data is on the disk.
 const FULL_AT_SYNC: &str =
     "the disk was full when this was to be synced. Nothing that was acknowledged is lost";
 
@@ -135,8 +134,9 @@ impl Wal {
             parts.extend([(0, self.block(&head)), (BLOCK as u64, self.block(&head))]);
         }
         let described = tail.place(header.extent(), &bytes);
-        // An idle log must end with a batch that has no descriptor yet. Otherwise, if the witness
-        // file is lost, recovery could conclude that a further segment existed.
+        // An idle log must end with a batch whose descriptor is not written yet. Otherwise, if the
+        // witness file is lost, recovery would take the segment for full, and suspect that a later
+        // one is missing.
         let is_seal = header.count == 0 && header.flags == 0 && header.seq == self.issued_seq();
         self.sealed = is_seal && described.is_none();
         parts.extend(described.map(|(slot, descriptors)| (slot, self.block(descriptors))));
@@ -232,7 +232,7 @@ impl Wal {
         }
     }
 
-    /// Whether the directory of a full segment is being completed.
+    /// Whether the missing directory blocks of a full segment are being written.
     pub(super) fn is_describing(&self) -> bool {
         self.orders.values().any(|order| matches!(order, Purpose::Describe))
     }
@@ -256,7 +256,6 @@ impl Wal {
         }
     }
 
-    /// Queues a batch without entries.
     pub(super) fn push_empty(&mut self, flags: u16) {
         let seq = WalSeq(self.next_seq.0 - 1);
         let (last, hard_state) = (self.terms.last(), self.hard_state);
@@ -267,8 +266,8 @@ impl Wal {
         self.queue.push_back(pending);
     }
 
-    /// Performs recovery's writes that erase cut batches, writes a batch without entries, and makes the
-    /// reserve file if it is missing. Writes that the disk has no room for are left to the running log.
+    /// Performs recovery's writes that erase torn batches, writes an empty batch, and creates the reserve
+    /// file if it is missing. Writes that do not fit on the disk are retried once the log runs.
     pub(super) fn write_empty(&mut self, disk: &dyn Disk, flags: u16) -> Result<(), Fault> {
         let mut ops = Vec::new();
         self.resubmit_refused(&mut ops);

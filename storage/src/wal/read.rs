@@ -17,8 +17,8 @@ use super::segment::file_name;
 use super::spans::Span;
 use crate::disk::{Disk, unreadable};
 
-/// A read of entries that any thread can perform. If the log drops their files meanwhile, the read
-/// fails. It never returns wrong entries.
+/// A prepared read of log entries, which any thread can perform. If the log drops their files
+/// meanwhile, the read fails. It never returns wrong entries.
 #[derive(Debug)]
 pub struct LogRead {
     /// The batches, each with the `uuid` of its segment.
@@ -31,9 +31,9 @@ pub struct LogRead {
 }
 
 impl Wal {
-    /// Finds the durable entries from `from` on, up to but without `below`. The read returns at
-    /// least one entry, and further ones while the total is at most `bytes_max` bytes. It returns
-    /// none if the log does not have `from`.
+    /// Prepares a read of the durable entries in `from..below`. The read returns at least one
+    /// entry, and further ones while the total is at most `bytes_max` bytes. It returns none if the
+    /// log does not have `from`.
     pub fn locate(&self, from: Index, below: Index, bytes_max: u64) -> LogRead {
         let mut read = LogRead { spans: Vec::new(), from, below, bytes_max, is_check: false };
         if self.restart.is_some_and(|restart| from <= restart) {
@@ -46,7 +46,7 @@ impl Wal {
             }
             let segment = self.segments.iter().find(|segment| segment.sequence == span.sequence);
             read.spans.push((*span, segment.expect("spans lie in segments that the log has").uuid));
-            // The first batch may consist mostly of entries before `from`.
+            // Do not count the first batch: it may consist mostly of entries before `from`.
             bytes += if next == from { 0 } else { u64::from(span.body_len) };
             next = span.last.next();
         }
@@ -99,14 +99,14 @@ impl Wal {
         self.spares.freed_by(self.purgeable(upto).into_iter().map(|(_, bytes)| bytes))
     }
 
-    /// Whether the log has a durable entry.
+    /// Whether the log has the entry `index` durably.
     pub fn has(&self, index: Index) -> bool {
         !self.locate(index, index.next(), 0).spans.is_empty()
     }
 }
 
-/// The extra bytes of batches that a read covers beyond the requested bytes of entries, because
-/// batches also contain headers and replaced entries.
+/// A read may cover this many bytes more than requested, because batches also contain headers and
+/// replaced entries.
 const SLACK_BYTES: u64 = 1 << 20;
 
 fn extent_of(span: &Span) -> u64 {

@@ -35,7 +35,7 @@ const REBUILDING: &str = "cannot replace the damaged log";
 const APPEND_BYTES: usize = 1 << 20;
 
 impl Salvage {
-    /// The file of a rebuild that is under way.
+    /// The file that exists while a rebuild is under way.
     pub fn unfinished_file() -> FileName {
         FileName::new("data", "new-log")
     }
@@ -45,7 +45,7 @@ impl Salvage {
         FileName::new("data", "lost-entries")
     }
 
-    /// The file with a virtual tail (the last entry that may be lost) that a leader has named.
+    /// The file that stores the last entry that the log may have lost, as a leader has named it.
     #[doc(hidden)]
     pub fn named_tail_file() -> FileName {
         FileName::new("data", "lost-tail")
@@ -83,7 +83,7 @@ impl Salvage {
         wal.push_restart(after, self.hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
         let mut rest = &self.entries[..];
-        // There is an append even without entries, because only a later batch confirms the restart.
+        // Append at least once, even without entries, because only a later batch confirms the restart.
         loop {
             let sums = rest
                 .iter()
@@ -114,8 +114,8 @@ impl Salvage {
         }
     }
 
-    /// Reads `new-log`, `lost-entries` or `lost-tail`, which has `len` bytes. Entries that are
-    /// damaged in the file are lost, too. `None` if both copies of its header are damaged.
+    /// Reads one of the files `new-log`, `lost-entries` and `lost-tail`, of `len` bytes. Damaged
+    /// entries in it count as lost, too. `None` if both copies of its header are damaged.
     ///
     /// # Errors
     /// The file is of a newer release.
@@ -205,7 +205,8 @@ fn push_checked(out: &mut Buffer, fields: &[u8], data: &[u8]) {
     [&head[..], fields, data].into_iter().for_each(|part| out.extend(part));
 }
 
-/// Reads what `push_checked` has appended. The inner `None` is a damaged record, the outer one the end.
+/// Reads what `push_checked` has appended. Returns `Some(None)` for a damaged record, and `None` at
+/// the end.
 fn take_checked<'a>(reader: &mut Reader<'a>) -> Option<Option<&'a [u8]>> {
     let (len, crc) = (reader.u32().filter(|len| *len > 0)?, reader.u32()?);
     Some(Some(reader.take(len as usize)?).filter(|bytes| crc32fast::hash(bytes) == crc))
@@ -250,7 +251,7 @@ mod tests {
         }
     }
 
-    /// The log has the entries 5 and 6, the entry 7 is lost, and 8 is a fragment.
+    /// A salvage with the entries 5 and 6. Entry 7 is lost, and entry 8 is readable after that gap.
     fn example() -> Salvage {
         let mut fragments = Fragments::default();
         fragments.add(Fragment { prev_term: Term(2), entry: entry(8) });

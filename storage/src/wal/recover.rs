@@ -49,7 +49,7 @@ pub struct RecoveredLog {
     pub hard_state: HardState,
     /// The entries after the checkpoint, without gaps.
     pub entries: Vec<Entry>,
-    /// The core's number of the newest append in the log; 0 if there was none yet.
+    /// The sequence number of the newest append in the log; 0 if there was none yet.
     pub last_seq: WalSeq,
     pub notes: Vec<RecoveryNote>,
 }
@@ -105,7 +105,7 @@ impl Wal {
     }
 }
 
-/// The end of the log, if [`Wal::reopen`] would accept it. Changes no batch.
+/// The last position of the log, if [`Wal::reopen`] would accept the log. Changes no batch.
 pub(super) fn end_if_whole(
     disk: &dyn Disk,
     identity: WalIdentity,
@@ -137,23 +137,22 @@ struct Recovery<'a> {
     witness: Witness,
     /// The last durable batch according to the witness file (`wal/end`).
     witnessed: Option<Reached>,
-    /// Writes that erase cut batches, and that the disk had no room for.
+    /// The writes that erase torn batches, if the disk had no room for them.
     refused: Vec<DiskOp>,
 }
 
 /// The range of batches that recovery keeps.
 struct LogRange {
-    /// The number of the first batch.
     start: u64,
-    /// The number after that of the last batch.
+    /// The number of the last batch, plus one.
     end: u64,
-    /// Why it ends there: `Torn` or `End`.
+    /// Why the log ends at `end`: `Torn` or `End`.
     last: Verdict,
-    /// The number of kept batches whose descriptor was written, and is missing.
+    /// The number of kept batches whose descriptor should be on disk, but is missing.
     redescribed: u64,
 }
 
-/// The log as its batches describe it.
+/// The state of the log that results from replaying its batches.
 struct Replayed {
     replay: Replay,
     newest: Header,
@@ -178,7 +177,7 @@ impl<'a> Recovery<'a> {
         Ok((recovery, judgement))
     }
 
-    /// Continues the log. Changes no batch before the log is known to be good.
+    /// Reopens the log for writing. Changes no batch before the log is known to be good.
     fn resume(mut self, judgement: &LogRange) -> Result<(Wal, RecoveredLog), Fault> {
         let replayed = self.replay(judgement)?;
         self.check(&replayed.replay)?;
@@ -237,8 +236,7 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// All batches that files with a header describe. The value is the position of the file in
-    /// `live`.
+    /// Maps the number of each batch in the files with a header to its file's position in `live`.
     fn batches(&self) -> Result<BTreeMap<u64, usize>, Fault> {
         let mut batches = BTreeMap::new();
         for (at, scan) in self.live.iter().enumerate() {
@@ -258,9 +256,9 @@ impl<'a> Recovery<'a> {
         Ok(batches)
     }
 
-    /// The batches after `newest` that are found in files without a header. Batches in a directory
-    /// are genuine. Batches in the data area could be forged by a client's value, so they count
-    /// only if they continue the chain of checksums.
+    /// The batches after `newest` that are found in files without a header. Those in a segment's
+    /// directory are genuine. Those in the data area could be forged by a client's value, so they
+    /// count only if they continue the chain of checksums.
     fn headerless_batches(&self, newest: Option<&Header>) -> Vec<&Header> {
         let number = newest.map_or(0, |newest| newest.number);
         let listed = self.bare.iter().flat_map(|scan| scan.found.range(number + 1..));
@@ -383,8 +381,9 @@ impl<'a> Recovery<'a> {
         ))
     }
 
-    /// Recreates a lost witness file (`wal/end`) before any descriptor is written. Otherwise, after a
-    /// power failure, the next start would mistake that descriptor for the sign of a lost segment.
+    /// Recreates a lost witness file (`wal/end`) before any descriptor is written. Otherwise, after
+    /// a power failure, the next start would take the segment for full, and suspect that a later
+    /// one is missing.
     fn restore_witness(&mut self, newest: &Header) -> Result<(), Fault> {
         let has_it = |scan: &&Scan| scan.found.contains_key(&newest.number);
         let had_one = |scan: &&Scan| scan.head.as_ref().is_some_and(|head| head.has_witness);
@@ -419,8 +418,8 @@ impl<'a> Recovery<'a> {
         ))
     }
 
-    /// Refuses a log that seems to end before batch `number` if the file there was truncated: more
-    /// batches may have followed.
+    /// Refuses the log if the file that would hold batch `number` is truncated: the log only seems
+    /// to end there, and more batches may have followed.
     fn check_length(&self, number: u64) -> Result<(), Fault> {
         let place = self.place(number).filter(|(scan, _)| scan.len < scan.geometry.len);
         let Some((scan, _)) = place else { return Ok(()) };
@@ -627,7 +626,7 @@ impl<'a> Recovery<'a> {
         restart && batches.get(1).map_or(above, |next| next.flags & VOID != 0)
     }
 
-    /// Refuses a log that does not fit to the checkpoint.
+    /// Refuses a log that does not match the checkpoint.
     fn check(&self, replay: &Replay) -> Result<(), Fault> {
         let (base, last, after) = (replay.terms.base(), replay.terms.last(), self.after);
         let cause = if base.index > after.index {
@@ -668,8 +667,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// The writes that remove everything from batch `end` on, and that correct the descriptors before
-/// it. Also corrects `scan.directory`.
+/// Returns the writes that erase the batches from `end` on, and that correct the descriptors of
+/// earlier batches. Also corrects `scan.directory`.
 fn parts_to_clean(scan: &mut Scan, start: u64, end: u64, whole_lap: bool) -> Vec<(u64, Buffer)> {
     let zeros = || Buffer::from_slice(&[0; BLOCK]);
     let mut parts = Vec::new();

@@ -40,7 +40,8 @@ use reserve::Reserve;
 const RESTART_ROOM: u64 = 3 * BLOCK as u64;
 
 impl Wal {
-    /// The result of an operation; `None` if it was a refused write, which is handled here.
+    /// Passes on the result of an operation. If the full disk has refused a write, handles that and
+    /// returns `None`.
     pub(super) fn unless_refused(
         &mut self,
         number: u64,
@@ -111,7 +112,7 @@ impl Wal {
         ops.extend(again.map(|(number, op)| (Token { owner: Owner::Wal, number }, op)));
     }
 
-    /// Handles the removal of the reserve. Its space is for the refused writes.
+    /// Handles the removal of the reserve file, which has freed room for the refused writes.
     pub(super) fn released(&mut self, result: io::Result<Done>, ops: &mut Vec<(Token, DiskOp)>) {
         self.reserve.released();
         if let Err(error) = result {
@@ -160,8 +161,8 @@ impl Wal {
         }
     }
 
-    /// Takes over a write that erases cut batches, for which recovery had no room. It must succeed
-    /// before any batch is issued.
+    /// Queues a write of recovery that erases torn batches, and that did not fit on the disk. It
+    /// must succeed before any batch is issued.
     pub(super) fn clean_later(&mut self, op: DiskOp) {
         self.orders.insert(self.next_order, Purpose::Clean);
         self.refused.push((self.next_order, op));
@@ -172,7 +173,6 @@ impl Wal {
         ));
     }
 
-    /// Handles the completion of a write from `clean_later`.
     pub(super) fn cleaned(&mut self, result: io::Result<Done>) {
         match result {
             // A purge may have removed the file while the write was waiting.

@@ -46,7 +46,7 @@ pub struct Salvage {
     pub tail: Option<Position>,
     /// The readable entries that are not in `entries`.
     pub fragments: Fragments,
-    /// The entries up to `tail` are missing because the files are a copy.
+    /// Whether the entries up to `tail` are missing because the files are a copy.
     #[doc(hidden)]
     pub is_copy: bool,
 }
@@ -55,13 +55,13 @@ pub struct Salvage {
 struct Batch {
     header: Header,
     is_whole: bool,
-    /// Its file is shorter than it should be.
+    /// Whether its file is truncated.
     is_cut: bool,
     entries: Vec<Entry>,
 }
 
 /// Reads the log that continues the checkpoint at `after`. `None` if the witness file (`wal/end`)
-/// is lost, or if neither it nor the log has the term and the vote.
+/// is lost, or if the term and the vote are neither in that file nor in the log.
 ///
 /// # Errors
 /// The files are of another member or of a newer release, or cannot be listed.
@@ -75,7 +75,7 @@ pub fn salvage(
         .map_err(|error| Fault::disk("cannot list the log's files", FOLDER, error))?;
     let Some(witnessed) = Witness::read(disk, &files, &identity)?.1 else { return Ok(None) };
     let (mut batches, mut proven, mut bytes) = (BTreeMap::new(), witnessed.number, Vec::new());
-    // The checkpoint's own entry is read, because the next one must name its term.
+    // Also read the checkpoint's last entry, because the next entry must follow its term.
     let skipped = Index(after.index.0.saturating_sub(1));
     for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
         let scan = scan_damaged(disk, file, &identity, skipped, &mut bytes)?;

@@ -28,15 +28,15 @@ use crate::disk::{BLOCK, FileName};
 pub const FOLDER: &str = "wal";
 /// The shortest file that has room for a batch. Any shorter file has been truncated.
 pub const LEN_MIN: u64 = (2 + LANES + 1) * BLOCK as u64;
-/// Successive descriptors are spread round-robin over this many blocks. This is also the largest
-/// depth of the pipeline.
+/// Successive descriptors are spread round-robin over this many blocks. This is also the most
+/// batches that may be in flight.
 pub const LANES: u64 = 4;
 /// Descriptors in one block.
 pub const SLOTS: u64 = (BLOCK / HEADER) as u64;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALSEG");
 const BLOCK_BYTES: u64 = BLOCK as u64;
-/// The size of a segment header without the zeros behind it, in bytes.
+/// The size of a segment header without its zero padding, in bytes.
 const USED: usize = 96;
 
 pub fn file_name(sequence: u64) -> FileName {
@@ -55,7 +55,7 @@ pub fn sequence_of(file: &FileName) -> Option<u64> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Geometry {
-    /// Bytes of the file.
+    /// The length of the file, in bytes.
     pub len: u64,
     /// Offset of the first batch.
     pub data: u64,
@@ -80,7 +80,7 @@ impl Geometry {
         Geometry::of(len).expect("room for a batch makes it long enough")
     }
 
-    /// Bytes for batches.
+    /// The size of the data area, in bytes.
     pub fn room(&self) -> u64 {
         self.len - self.data
     }
@@ -103,29 +103,28 @@ impl Geometry {
 pub struct SegmentHeader {
     pub cluster: ClusterId,
     pub member: MemberId,
-    /// The run of the process that began this segment.
+    /// Identifies the process that began this segment.
     pub incarnation: Incarnation,
     /// Identifies this segment. It changes whenever the file is reused.
     pub uuid: u64,
     /// The number in the file's name.
     pub sequence: u64,
-    /// Bytes of the file.
+    /// The length of the file, in bytes.
     pub len: u64,
     /// Number of its first batch.
     pub first_number: u64,
     /// First index of that batch.
     pub first: Index,
-    /// Checksum of the header of the batch before it.
+    /// The checksum of the last batch header before this segment.
     pub chain: u32,
-    /// Whether the release that wrote it keeps a [`witness`](super::witness) file with the log's
-    /// durable end.
+    /// Whether the release that wrote the segment keeps a [`witness`](super::witness) file.
     pub has_witness: bool,
 }
 
 /// Why a block contains no header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// Zeros or damage.
+    /// The block is zeroed or damaged.
     Nothing,
     /// A complete header of another version.
     Version(u32),
@@ -178,8 +177,8 @@ impl SegmentHeader {
     }
 }
 
-/// The `uuid` of a new segment. It is unique: a run of the process never begins two segments with
-/// the same batch, and each run has another incarnation.
+/// The `uuid` of a new segment. It is unique, because a process never begins two segments with the
+/// same batch number, and each process has its own incarnation.
 pub fn life(incarnation: Incarnation, first_number: u64) -> u64 {
     mix(incarnation.0 ^ mix(first_number))
 }

@@ -24,11 +24,10 @@ pub struct Span {
     /// The number of the segment's file.
     pub sequence: u64,
     pub offset: u64,
-    /// Bytes of records.
+    /// The size of the batch's records, in bytes.
     pub body_len: u32,
 }
 
-/// The places of all durable entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spans(VecDeque<Span>);
 
@@ -56,7 +55,7 @@ impl Spans {
         self.0.front().map(|span| span.first)
     }
 
-    /// The spans beginning with the one that has the entry `from`; none if no span has it.
+    /// The spans from the one that contains the entry `from` on. Empty if no span contains it.
     pub fn from(&self, from: Index) -> impl Iterator<Item = &Span> {
         let at = self.0.partition_point(|span| span.last < from);
         let holds = self.0.get(at).is_some_and(|span| span.first <= from);
@@ -67,8 +66,8 @@ impl Spans {
         self.0.iter()
     }
 
-    /// Removes the spans of the oldest segment, if it has no entry above `upto`. Returns whether
-    /// that was so.
+    /// Removes the spans of the oldest segment, unless it has an entry above `upto`. Returns
+    /// whether it did.
     pub fn purge(&mut self, sequence: u64, upto: Index) -> bool {
         let inside = self.0.iter().take_while(|span| span.sequence == sequence);
         let (count, last) = inside.fold((0, Index(0)), |(count, _), span| (count + 1, span.last));

@@ -33,10 +33,10 @@ use crate::disk::DiskOp;
 /// The largest number of spares. Old segments beyond it are removed.
 pub const READY_MAX: usize = 2;
 
-/// The calls of [`Spares::tick`] over which writes are counted.
+/// Written bytes are counted over this many calls of [`Spares::tick`].
 const COUNTED_PERIODS: u32 = 20;
 
-/// A file that is or will be a spare.
+/// A segment file that is ready for the log, or is being prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spare {
     /// The number in its name.
@@ -52,18 +52,18 @@ enum Step {
 
 #[derive(Debug)]
 pub struct Spares {
-    /// The layout of a file of the usual length.
+    /// The layout of new files. Its length is the usual length, which grows with the load.
     geometry: Geometry,
-    /// The largest usual length.
+    /// The limit up to which the usual length grows.
     len_max: u64,
     /// The bytes of the batches written in the last `periods` ticks. `None` before the first tick,
-    /// because a log that is rebuilt gets all its entries at once.
+    /// so that a rebuilt log, which gets all its entries at once, does not count as load.
     written_bytes: Option<u64>,
     periods: u32,
     next_sequence: u64,
     ready: Vec<Spare>,
     making: Option<(Spare, Step)>,
-    /// The last attempt failed because the disk was full.
+    /// Whether the last attempt to create a spare failed because the disk was full.
     full: bool,
 }
 
@@ -83,7 +83,7 @@ impl Spares {
         }
     }
 
-    /// Doubles the usual length until it reaches `len`, or the largest length.
+    /// Doubles the length of new files until it reaches `len` or `len_max`.
     pub fn grow_to(&mut self, len: u64) {
         let len_max = self.len_max;
         while self.geometry.len < len.min(len_max) {
@@ -122,12 +122,12 @@ impl Spares {
         geometry.len <= self.len_max && self.ready.len() < READY_MAX
     }
 
-    /// Whether a file has the usual length, or one that the log may still grow to.
+    /// Whether `len` is the current length of new files, or one that they may still grow to.
     pub fn is_usual(&self, len: u64) -> bool {
         (self.geometry.len..=self.len_max).contains(&len)
     }
 
-    /// The fewest bytes that become free when segments of these lengths are purged in this order.
+    /// A lower bound for the bytes that are freed by purging segments of these lengths, in this order.
     pub fn freed_by(&self, lengths: impl Iterator<Item = u64>) -> u64 {
         let mut wanted = READY_MAX.saturating_sub(self.ready.len());
         let is_removed = |len: &u64| {
@@ -178,7 +178,8 @@ impl Spares {
         Some(DiskOp::Create { file: new_name(spare.sequence), len: geometry.len })
     }
 
-    /// Handles the end of a step. Returns the next step, or `None` when the spare is ready.
+    /// Handles a completed step in creating a spare. Returns the next step, or `None` when the
+    /// spare is ready.
     pub fn made(&mut self) -> Option<DiskOp> {
         let (spare, step) = self.making.take().expect("an order was out");
         match step {

@@ -31,7 +31,7 @@ impl Tail {
         Tail { geometry, at: geometry.data, nth: 0, lanes: vec![0; LANES as usize * BLOCK] }
     }
 
-    /// The end of a segment that has `nth` batches up to offset `at`, and this directory.
+    /// Resumes a segment with this directory. It already has `nth` batches, which end at offset `at`.
     pub fn resume(geometry: Geometry, at: u64, nth: u64, directory: &[u8]) -> Tail {
         let mut tail = Tail { at, nth, ..Tail::new(geometry) };
         let start = (nth / (LANES * SLOTS)) as usize * tail.lanes.len();
@@ -51,13 +51,12 @@ impl Tail {
         self.nth == 0
     }
 
-    /// The offset of the next batch.
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// Places a batch of `bytes` bytes with this header. Returns the directory block that must be
-    /// written with it, and its offset, if there is one.
+    /// Reserves room for a batch of `bytes` bytes, and records its descriptor. If that fills a
+    /// directory block, returns the block's offset and bytes, which must be written with the batch.
     pub fn place(&mut self, bytes: u64, header: &[u8; HEADER]) -> Option<(u64, &[u8])> {
         assert!(self.has_room(bytes), "the caller made sure of room");
         if self.nth.is_multiple_of(LANES * SLOTS) {
@@ -75,7 +74,7 @@ impl Tail {
     /// segment is full.
     pub fn end(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let placed = self.nth % (LANES * SLOTS);
-        // In each group of descriptors, only the last batches fill blocks.
+        // Descriptors are spread round-robin, so only the last `LANES` batches of a group fill a block.
         let unwritten = placed.saturating_sub(LANES * (SLOTS - 1))..placed.min(LANES);
         let first = self.nth - placed;
         unwritten.map(move |lane| {

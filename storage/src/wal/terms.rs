@@ -22,7 +22,6 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// An empty log that begins after `base`.
     pub fn new(base: Position) -> Terms {
         Terms { runs: [base].into(), last: base.index }
     }
@@ -48,7 +47,8 @@ impl Terms {
         known.then(|| self.runs[above - 1].term)
     }
 
-    /// Removes everything from `first` on. If `first` is not above the base, the base moves down.
+    /// Removes the entries from `first` on. If `first` is not above the base, the entry before it
+    /// becomes the base.
     pub fn truncate(&mut self, first: Index, prev_term: Term) {
         while self.runs.back().is_some_and(|run| run.index >= first) {
             self.runs.pop_back();
@@ -60,7 +60,6 @@ impl Terms {
         self.last = before;
     }
 
-    /// Adds the entry that follows the last.
     pub fn push(&mut self, at: Position) {
         if self.last().term != at.term {
             self.runs.push_back(at);
@@ -68,7 +67,8 @@ impl Terms {
         self.last = at.index;
     }
 
-    /// Adds entries up to `last`. `runs` has their terms. Entries that the log already has stay.
+    /// Adds entries up to `last`. `runs` has the first position of each of their terms. Existing
+    /// entries stay.
     pub fn extend(&mut self, runs: &[Position], last: Index) {
         for run in runs.iter().filter(|run| run.index > self.last) {
             if self.last().term != run.term {

@@ -42,8 +42,8 @@ pub(super) use origin::Origin;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALEND");
 const FORMAT: u32 = 1;
-/// The size of the first part of each of the file's two copies, in bytes. Earlier releases read and
-/// write only this part.
+/// The size in bytes of the first part of each copy of the witness. Earlier releases read and write
+/// only this part.
 const FIRST: usize = 64;
 /// The format of the second part, and the size of the first two parts in bytes.
 const SECOND_FORMAT: u32 = 1;
@@ -57,9 +57,9 @@ pub struct Reached {
     pub number: u64,
     /// The number in the name of its segment.
     pub sequence: u64,
-    /// The index of the log's last entry after it.
+    /// The index of the log's last entry as of this batch.
     pub last: Index,
-    /// The newest append in it or before it.
+    /// The newest append in this batch or an earlier one.
     pub seq: WalSeq,
     /// Its term and vote, if they are known.
     pub vote: Option<(Term, Option<MemberId>)>,
@@ -153,8 +153,8 @@ impl Content {
         Ok([copy(0)?, copy(BLOCK as u64)?])
     }
 
-    /// The newer one of two copies, and the position of the other. A copy that belongs to another
-    /// log counts as damaged.
+    /// Returns the newer of two copies, and the position of the other. A copy that belongs to
+    /// another log counts as damaged.
     fn newer(copies: [Option<Content>; 2], whose: &WalIdentity) -> (Option<Content>, u64) {
         let is_own = |copy: &Content| copy.owner == (whose.cluster, whose.member);
         let [first, second] = copies.map(|copy| copy.filter(is_own));
@@ -167,22 +167,21 @@ impl Content {
     }
 }
 
-/// The state of the file.
 #[derive(Debug, Default)]
 pub struct Witness {
     /// The length of the file; `None` if it does not exist.
     len: Option<u64>,
     /// The copy that is written next.
     copy: u64,
-    /// The newest batch that this run has durably recorded in the file.
+    /// The newest batch that this process has durably recorded in the file.
     named: Reached,
-    /// The number of copies that this run has written.
+    /// The number of copies that this process has written.
     writes: u64,
     /// The birth (random id) of the data directory; 0 if it is unknown.
     birth: u64,
-    /// The file ids and flags for the next write, by which a start recognises a copied directory.
+    /// The file ids and flags to write next. A start uses them to recognise a copied directory.
     pub(super) origin: Origin,
-    /// `origin` has changed, and no write has begun since.
+    /// Whether `origin` has changed since the last write began.
     is_outdated: bool,
     /// The batch that the running write records.
     naming: Option<Reached>,
@@ -213,7 +212,7 @@ impl Witness {
         let files = Origin::files_on(disk);
         let is_copy = noted.is_copy || noted.is_moved(files);
         let origin = Origin { files, is_stopped: false, is_copy, ..noted };
-        // Without a valid copy, both are written at once.
+        // If no copy is valid, treat the file as empty, so that the next write writes both copies.
         let len = Some(if best.is_some() { *len } else { 0 });
         Ok((Witness { len, copy, birth, origin, ..Witness::default() }, best.map(|it| it.reached)))
     }
@@ -257,7 +256,8 @@ impl Witness {
         let write = DiskOp::Write { file, parts: (0..COPIES).map(copy).collect(), sync: true };
         for op in create.into_iter().chain([write]) {
             disk.perform(op)?;
-            // The running log writes both copies of a short file.
+            // Treat the file as empty for now: if a later step fails, the running log then writes
+            // both copies.
             self.len = Some(0);
         }
         Ok(())
@@ -288,14 +288,14 @@ impl Witness {
         self.named.number >= number
     }
 
-    /// Whether a batch may be acknowledged: the file must name a batch of its segment, and have its
-    /// term and vote (laws 2 and 5). The segment begins with `first_number`.
+    /// Whether a batch may be acknowledged. The file must record a batch of the same segment, and
+    /// the same term and vote (laws 2 and 5). `first_number` is the first batch of that segment.
     pub(super) fn allows(&self, batch: &Reached, first_number: u64) -> bool {
         self.covers(first_number) && self.named.vote == batch.vote
     }
 
-    /// The number of writes in this run. `None` while a write is running, or until this run has
-    /// written both copies.
+    /// The number of writes by this process. `None` while a write is running, and until both copies
+    /// are written.
     pub(super) fn writes_at_rest(&self) -> Option<u64> {
         (self.naming.is_none() && self.writes >= COPIES).then_some(self.writes)
     }
@@ -347,8 +347,8 @@ impl Wal {
         self.witness(ops);
     }
 
-    /// Records the birth (id of the data directory) and the file ids of witness and superblock in
-    /// the witness file. Blocks if that needs a write.
+    /// Records in the witness file the birth (id of the data directory), and the file ids of the
+    /// witness file and the superblock. Blocks if that needs a write.
     #[doc(hidden)]
     pub fn keep_birth(&mut self, disk: &dyn Disk, birth: u64) -> Result<(), Fault> {
         let mut ops = Vec::new();
@@ -360,8 +360,8 @@ impl Wal {
         self.perform_all(disk, ops)
     }
 
-    /// Writes the witness again, unless a write is running. `len` is the length of the file. Both
-    /// copies are written if it is short.
+    /// Writes the witness file again, unless a write is running. `len` is the file's length. If the
+    /// file is too short for two copies, both are written.
     pub(super) fn rewrite_witness(&mut self, len: Option<u64>, ops: &mut Vec<(Token, DiskOp)>) {
         if self.witness.naming.is_none() {
             (self.witness.len, self.witness.named) = (len, Reached::default());
@@ -376,7 +376,7 @@ impl Wal {
             witness.wanted = reached;
         }
         let wanted = witness.wanted;
-        // A start on a full disk may have no durable batch to name.
+        // After a start on a full disk, there may be no durable batch to record yet.
         let is_due = !witness.covers(wanted.number) || witness.is_outdated && wanted.number > 0;
         if self.fault.is_some() || witness.naming.is_some() || !is_due {
             return;
@@ -401,7 +401,6 @@ impl Wal {
         DiskOp::Write { file, parts, sync: true }
     }
 
-    /// Handles the completion of the witness file's operation with this number.
     pub(super) fn witnessed(
         &mut self,
         number: u64,

@@ -253,7 +253,8 @@ fn reading_the_first_of_many_large_values_does_not_load_them_all() {
     assert!(one * 10 <= all, "{one} reads for one, {all} for all");
 }
 
-/// A repair from a peer that has kept the deletion longer can bring a put that refers to it.
+/// A block repaired from a peer can contain a put that refers to a tombstone that only the peer
+/// still has.
 #[test]
 fn a_put_may_name_a_deletion_that_this_member_has_reclaimed() {
     let mut rig = Rig::empty(1, 3);

@@ -21,7 +21,7 @@ fn at_the_superblock(rng: &mut Rng) -> Rig {
     rig
 }
 
-/// Writes the waiting superblock without a sync. Its operation still waits.
+/// Writes the pending superblock without a sync, and leaves its operation pending.
 fn write_unsynced_superblock(rig: &Rig) {
     let Some((_, DiskOp::Write { file, parts, .. })) = rig.ops.front() else {
         unreachable!("a superblock waits")
@@ -105,8 +105,8 @@ fn a_crash_while_two_states_are_discarded_leaves_a_whole_state_or_none() {
         assert!(rig.engine.waits_for_room() && rig.discard_state());
         while !rig.ops.is_empty() {
             rig.complete_one();
-            // The discarding is forgotten only by a crash between removing the `.discarded` file
-            // and recreating it.
+            // The member forgets that it has discarded its state only if it crashes between
+            // removing the `.discarded` file and recreating it.
             let is_forgotten = matches!(rig.ops.front(), Some((_, DiskOp::Create { .. })));
             for disk in [rig.disk.copy(), rig.disk.crash(Vec::new(), rng)].map(Arc::new) {
                 let engine = Engine::rescue(disk.clone(), identity(1), options(seed), &|_| true);

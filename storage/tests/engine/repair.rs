@@ -28,7 +28,7 @@ fn record(main: i64, bytes: usize) -> Record {
     Record { at: at(main), prev: None, tombstone: false, kv: pair(bytes - overhead) }
 }
 
-/// A member with one plain value file, from revision 2 up to `last`.
+/// A member with one uncompressed value file, which has the revisions from 2 to `last`.
 fn holding(last: i64, bytes: usize) -> Rig {
     let mut rig = Rig::empty(1, 3);
     rig.model.mark = Mark { applied: Position::new(9, 1), revision: Revision(last), ..Mark::EMPTY };

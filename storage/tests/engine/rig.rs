@@ -21,14 +21,12 @@ pub struct Rig {
     pub disk: Arc<FaultyDisk>,
     pub engine: Engine,
     pub model: Model,
-    /// The last published state.
     pub published: Model,
     /// The states of all checkpoints begun since the last durable one. The last of them is being
     /// written. The others have failed, but their superblocks may have reached the disk.
     pub begun: Vec<Model>,
     pub durable: Model,
     pub ops: VecDeque<(Token, DiskOp)>,
-    /// The formats that checkpoints may write.
     pub formats: Formats,
 }
 
@@ -36,8 +34,8 @@ pub fn identity(member: u64) -> EngineIdentity {
     EngineIdentity { cluster: ClusterId(0xc), member: MemberId(member) }
 }
 
-/// Most seeds divide the work of a checkpoint into small pieces, so that it ends both at and
-/// between piece boundaries.
+/// The options for a seed. Most seeds split a checkpoint into small pieces, so that its files end
+/// both at and between piece boundaries.
 pub fn options(seed: u64) -> EngineOptions {
     let sizes = match seed % 4 {
         3 => Sizes::default(),
@@ -81,8 +79,8 @@ impl Rig {
         Rig::around(disk, engine, model)
     }
 
-    /// Member 1 after this many batches. Each batch is followed by a checkpoint with this
-    /// probability, and there is one at the end.
+    /// Member 1 after applying this many batches. A checkpoint follows each batch with the given
+    /// probability in percent, and always follows the last.
     pub fn lived(batches: u64, checkpoints_percent: u64, rng: &mut Rng) -> Rig {
         let mut rig = Rig::new(1, rng);
         for _ in 0..batches {
@@ -128,7 +126,7 @@ impl Rig {
         self.published = self.model.clone();
     }
 
-    /// Begins a checkpoint, which reclaims space at every other revision.
+    /// Begins a checkpoint. Whether it reclaims space alternates with the revision.
     pub fn begin_checkpoint(&mut self) -> bool {
         self.begin(by_turns(self.published.mark))
     }
@@ -202,8 +200,8 @@ impl Rig {
         events
     }
 
-    /// Makes a complete checkpoint of the current state, which reclaims space at every other
-    /// revision.
+    /// Makes a complete checkpoint of the current state. Whether it reclaims space alternates with
+    /// the revision.
     pub fn checkpoint(&mut self) {
         self.save(by_turns(self.model.mark));
     }
@@ -264,8 +262,8 @@ impl Rig {
         assert_eq!(self.engine.kept_bytes(), kept);
     }
 
-    /// Asserts that there are one superblock, one manifest, one page file, and no other files than
-    /// value files and change files.
+    /// Asserts that the only files are one superblock, one manifest, one page file, value files and
+    /// change files.
     pub fn assert_no_leftovers(&self) {
         let names = self.disk.names();
         let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();

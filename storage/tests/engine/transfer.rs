@@ -302,8 +302,8 @@ fn a_page_file_that_both_members_have_is_not_sent_again() {
     pair.rigs[1].crash(rng);
 }
 
-/// A value file that both members have is not sent. If the receiver does not need it for its own
-/// state any more, the file must stay nevertheless, because the snapshot needs it.
+/// A value file that both members have is not sent. It must stay even if the receiver's own state
+/// no longer needs it, because the snapshot does.
 #[test]
 fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
     for seed in 0..20 {
@@ -441,7 +441,7 @@ fn damaged_pieces_are_found_before_anything_is_staged() {
     assert!(caught > 20 && reported > 10, "{caught} transfers were damaged, {reported} said so");
 }
 
-/// The bytes with one bit changed. The bytes determine which one.
+/// Flips one bit of `data`. The choice of the bit depends only on `data`.
 fn flipped(data: &Bytes) -> Bytes {
     let mut bytes = data.to_vec();
     let bit = digest(data) as usize % (bytes.len() * 8);

@@ -162,8 +162,8 @@ fn apply(op: Op, tree: &mut Tree, model: &mut Model) {
     }
 }
 
-/// Runs `ops` on a tree and a model, compares every root that is dropped or still held at the end,
-/// and empties the tree.
+/// Runs `ops` on a tree and a model, and then empties the tree. Each published root is compared
+/// with its model when it is dropped, or at the end.
 fn run(ops: Vec<Op>, probes: &[Vec<u8>]) {
     let (mut tree, mut model) = (Tree::new(), Model::new());
     let mut roots: Vec<(Root, Model)> = Vec::new();

@@ -19,11 +19,11 @@ pub(super) fn mark(cell: u64) -> String {
     format!("-cell{cell:03}-")
 }
 
-/// Copies the first cell until the store has `cells` of them. No control plane may run meanwhile.
+/// Copies the first cell until the store has `cells` cells. No control plane may run meanwhile.
 pub(super) fn multiply(store: &mut Copier, cells: u64) -> Result<(), String> {
     let (first, mut pairs) = (mark(0), store.read("/registry/")?);
     pairs.retain(|pair| pair.key.windows(first.len()).any(|text| text == first.as_bytes()));
-    // The first cell gets new UIDs too, because an original UID could begin with the number of a copy.
+    // Rewrite the first cell too: a copy's UIDs begin with its number, and an original might too.
     (0..cells).try_for_each(|cell| store.write(&pairs, |bytes| moved(bytes, cell)))
 }
 

@@ -16,7 +16,7 @@ pub(super) enum Incident {
     MemberRestarts,
     ApiServerRestarts,
     DiskLost,
-    /// The new disk from `DiskLost` fills up.
+    /// The disk that `DiskLost` has replaced fills up.
     DiskFills,
     SnapshotSaved,
 }
@@ -95,7 +95,7 @@ fn replace(plane: &Mutex<Plane>, member: usize) -> Result<usize, String> {
     lock(plane).store.start(member).map(|()| member)
 }
 
-/// Returns the member whose disk was full, if one has a volume.
+/// Keeps the mounted volume full for `outage`. Returns its member; `None` if there is no volume.
 fn fill(plane: &Mutex<Plane>, outage: Duration) -> Result<Option<usize>, String> {
     let begun = Instant::now();
     loop {

@@ -76,7 +76,7 @@ impl Counters {
     }
 }
 
-/// The microseconds of the label `le`.
+/// The bucket bound in the label `le`, in microseconds. `None` for `+Inf`.
 fn finite_bound(labels: &str) -> Option<u64> {
     let seconds: f64 = labels.rsplit_once("le=\"")?.1.split('"').next()?.parse().ok()?;
     seconds.is_finite().then(|| (seconds * 1e6).round() as u64)

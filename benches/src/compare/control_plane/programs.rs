@@ -18,7 +18,7 @@ use crate::compare::trials::output_of;
 const API_SERVER: &str = "kube-apiserver";
 const CLIENTS: [&str; 3] = ["kube-controller-manager", "kube-scheduler", "kwok"];
 
-/// The patched version that `.ci/kwok` builds. The released one would take CPU time from the stores.
+/// The patched version that `.ci/kwok` builds. The release would leave the stores less CPU time.
 const KWOK_VERSION: &str = "0.8.0-resuming";
 
 /// The flags of each program. `CERTIFICATES` stands for the folder of the certificates.
@@ -43,7 +43,7 @@ clientConnection: {kubeconfig: kube-scheduler.json, qps: 100, burst: 200}
 ";
 
 pub(super) struct Programs {
-    /// The API server comes first.
+    /// The running programs. The API server is the first.
     running: Vec<Program>,
     api: Api,
 }
@@ -69,7 +69,7 @@ pub(super) fn check_installed() -> Result<(), String> {
 }
 
 impl Programs {
-    /// Starts all programs in `folder`, which gets their files. Their logs go to `logs`.
+    /// Starts all programs. Their files go to `folder`, and their logs to `logs`.
     pub fn start(
         store_urls: &str,
         run: &Run<'_>,
@@ -166,7 +166,7 @@ fn write_files(folder: &Path, certificates: &Path, port: u16) -> Result<String, 
     let (mut users, mut token) = (String::new(), String::new());
     for name in CLIENTS.into_iter().chain(["admin"]) {
         fs::read_to_string(random).map_err(at(random))?.trim().clone_into(&mut token);
-        // kwok stands for all nodes, which together have a large share of the API server.
+        // kwok acts for all nodes at once, so it needs a large share of the API server's capacity.
         let group = if name.starts_with("kube-") { "controllers" } else { "system:masters" };
         users.extend([&token, ",system:", name, ",", name, ",", group, "\n"]);
         let server = format!("https://127.0.0.1:{port}");

@@ -66,12 +66,12 @@ pub(super) struct Recorder {
     record: Record,
     begun: Option<Instant>,
     next: Sample,
-    /// The last CPU seconds of each process.
+    /// The CPU seconds of each process at the last reading, by process id.
     cpu: BTreeMap<u32, f64>,
     first_machine_cpu: f64,
-    /// The API server's process, and its last counters.
+    /// The API server's process id, and its last counters.
     counters: (u32, Counters),
-    /// The lists that every start of the API server makes, although its metrics count them as repeated.
+    /// The number of lists that the metrics count as repeated after any start of the API server.
     repeated_lists_of_a_start: f64,
     /// The count of each event that reports a node as not ready.
     not_ready: BTreeMap<String, u64>,
@@ -84,7 +84,7 @@ impl Record {
 }
 
 impl Reading {
-    /// `server` is the process of the API server.
+    /// Reads the API server's metrics and node events. `server` is its process id.
     pub fn take(api: &Api, server: u32) -> Reading {
         // The events of nodes are the only ones in the namespace `default`.
         let events = "/api/v1/namespaces/default/events?fieldSelector=reason=NodeNotReady";
@@ -95,7 +95,7 @@ impl Reading {
 }
 
 impl Recorder {
-    /// Reads all counters, and forgets what has happened so far.
+    /// Starts the record: the present counters become the baseline.
     pub fn begin(&mut self, store: &Store, programs: &Programs) -> Result<(), String> {
         let (api, server) = programs.api_server();
         self.begin_period("");
@@ -179,7 +179,7 @@ impl Recorder {
     fn growth(&mut self, server: u32, now: Counters) -> Counters {
         let mut grown = now.clone();
         if self.counters.0 != server {
-            // A server that is still starting has not yet filled all caches.
+            // The server is still starting, and has not filled all its caches yet.
             if now.repeated_lists < self.repeated_lists_of_a_start {
                 return Counters::default();
             }

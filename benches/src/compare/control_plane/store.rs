@@ -40,7 +40,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Chooses folders and addresses. The folder `logs` becomes empty, and gets the members' logs at the end.
+    /// Chooses folders and addresses. Empties `logs`, which receives the members' logs at the end.
     pub fn place(side: Side, binary: &Path, run: &Run<'_>, logs: &Path) -> Result<Store, String> {
         if logs.exists() {
             fs::remove_dir_all(logs).map_err(at(logs))?;
@@ -55,7 +55,8 @@ impl Store {
         members.layout.flags.push("--watch-progress-notify-interval=5s".to_owned());
         let groups = match (side, &run.options.control_group) {
             (Side::Etcd, _) => {
-                // Otherwise each election renews all leases, and Kubernetes' events expire only in Holdfast.
+                // Otherwise each election renews all leases in etcd, so Kubernetes' events would
+                // expire only in Holdfast.
                 members.layout.flags.push("--feature-gates=LeaseCheckpoint=true".to_owned());
                 Vec::new()
             }
@@ -128,7 +129,7 @@ impl Store {
 
     pub fn start(&mut self, at: usize) -> Result<(), String> {
         let mut command = match self.groups.get(at) {
-            // The member reads its limit while it starts, so it must be in the group before.
+            // The member reads its memory limit at startup, so it must join the cgroup first.
             Some(group) => {
                 let mut shell = Command::new("sh");
                 shell

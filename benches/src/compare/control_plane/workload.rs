@@ -33,7 +33,7 @@ pub(super) struct Calls {
 }
 
 impl Size {
-    /// Rounds up to equal cells of whole deployments.
+    /// Rounds both numbers up, so that all cells are equal and hold only whole deployments.
     pub fn new(nodes: u64, pods: u64) -> Result<Size, String> {
         let cells = Size { nodes, pods }.cells();
         if !(1..=CELLS_MAX).contains(&cells) {
@@ -82,7 +82,7 @@ pub(super) fn ready_pods(api: &Api) -> Result<u64, String> {
     Ok(rows.iter().filter_map(|cells| cells[3].as_u64()).sum())
 }
 
-/// Gives one deployment after the other new pods, as `kubectl rollout restart` does.
+/// Restarts the deployments one after the other, as `kubectl rollout restart` does.
 pub(super) fn roll(api: &Api, size: Size, is_over: &AtomicBool) -> Calls {
     repeat(ROLL_DISTANCE, is_over, |nth| {
         let (cell, number) = (nth % size.cells(), nth / size.cells() % size.cell().deployments());

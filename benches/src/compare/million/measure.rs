@@ -22,8 +22,8 @@ use crate::loadgen::{self, Config, Kind, Op, Report, Usage};
 const RATE_ONE: f64 = 14_000.0;
 const RATE_THREE: f64 = 8_000.0;
 
-/// Calls that each of the eight connections of an open loop may have under way. Together they
-/// cover a stall of 70 ms at the higher rate, so a slow list delays no other call in the client.
+/// The maximum calls in flight on each of the eight connections of an open loop. This covers a
+/// stall of 70 ms at the higher rate, so the client queues no call behind a slow list.
 const INFLIGHT_OPEN: u16 = 128;
 
 /// API servers that start at once.
@@ -54,8 +54,8 @@ const ERRORS: Quantity = ("errors", "errors");
 /// The quantities of a run of the Kubernetes mix, in the order of [`of_mix`].
 const MIX: &[Quantity] = &[RATE, SWAP_P99, LIST_P50, LIST_P99, CPU, WRITTEN, RESIDENT, ERRORS];
 
-/// Every row, in the order in which they run. The cold start is early, while both sides have nearly the
-/// same data.
+/// All rows, in the order in which they run. The cold start comes early, because both sides still
+/// have nearly the same data then.
 pub(super) const ROWS: [Row; 7] = [
     Row {
         id: "paced",
@@ -277,7 +277,7 @@ fn streams(store: &mut Store) -> Result<Measured, String> {
     Ok(Measured { values, errors: errors.collect() })
 }
 
-/// The values of [`MIX`].
+/// Extracts the quantities of [`MIX`] from a report.
 fn of_mix(report: &Report) -> Measured {
     let calls = report.tally.counted;
     let each = |total: f64| (calls > 0).then(|| total / calls as f64);

@@ -45,8 +45,8 @@ pub(super) fn text(line: &Line, sizes: [u64; 2], disk: &Disk) -> String {
     text
 }
 
-/// A side's value with all pods divided by its value with a tenth, for runs of the same round.
-/// `None` if a run had errors.
+/// How a side's value grows from a tenth of the pods to all pods, as a ratio of runs of the same
+/// round. `None` if a run had errors.
 fn growth([small, large]: [&Pairs; 2], side: Side) -> Option<Summary> {
     let value = |run: &Run| {
         let sample = run.as_ref().ok().filter(|sample| sample.errors.is_empty())?;

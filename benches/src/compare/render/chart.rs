@@ -23,7 +23,7 @@ pub struct Chart<'a> {
     pub series: Vec<Series>,
 }
 
-/// An axis: its ends as decimal logarithms, and their places in the picture.
+/// An axis: the decimal logarithms of its two end values, and their coordinates in the picture.
 #[derive(Clone, Copy)]
 struct Axis {
     values: (f64, f64),
@@ -133,7 +133,7 @@ fn steps(values: impl Iterator<Item = f64>) -> Vec<f64> {
     (0..=(most / step).ceil() as u32).map(|nth| f64::from(nth) * step).collect()
 }
 
-/// 1000 as 1k, a million as 1M.
+/// Abbreviates a number: 1000 as 1k, a million as 1M.
 fn short(number: f64) -> String {
     match number {
         1e6.. => format!("{}M", number / 1e6),

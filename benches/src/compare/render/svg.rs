@@ -23,7 +23,7 @@ impl Svg {
         Svg { width, height, body: String::new() }
     }
 
-    /// A bar from its upper left corner.
+    /// Draws a bar whose upper left corner is at `(x, y)`.
     pub fn bar(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), colour: &str) {
         self.push(&format!(
             "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \

@@ -99,8 +99,8 @@ pub fn value_text(summary: Option<Summary>) -> String {
     }
 }
 
-/// A ratio as text: `7.53x`, or `1/12.3` if it is below 1. The lowest and highest ratios of single
-/// pairs of runs follow. `~` means that these lie on both sides of 1.
+/// A ratio as text: `7.53x`, or `1/12.3` if it is below 1. The lowest and the highest ratio of any
+/// pair of runs follow. `~` means that this range includes 1.
 pub fn ratio_text(ratio: &Summary) -> String {
     let mark = if ratio.says_nothing() && ratio.low < ratio.high { "~" } else { "" };
     let median = times_text(ratio.median);

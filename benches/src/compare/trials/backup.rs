@@ -32,7 +32,7 @@ struct Trial<'a> {
     value_bytes: usize,
 }
 
-/// Measures both sides, and prints a table. Returns whether every run was right.
+/// Measures both sides, and prints a table. Returns whether all runs were free of errors.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let objects = options.objects.unwrap_or(if options.quick { 100_000 } else { 2_000_000 });
     let value_bytes = options.value_bytes.into();
@@ -98,7 +98,7 @@ impl Trial<'_> {
         Ok(time.get())
     }
 
-    /// The size of the snapshot, and the time for a durable copy of it.
+    /// Copies and syncs the snapshot file. Returns its size, and the time that this took.
     fn copy(&self) -> std::io::Result<(u64, Duration)> {
         let (copy, begun) = (self.file.with_extension("copy"), Instant::now());
         let copied = fs::copy(self.file, &copy)

@@ -36,7 +36,7 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|(id, ..)| *id)
 }
 
-/// Measures both sides, and prints a table. Returns whether every run was right.
+/// Measures both sides, and prints a table. Returns whether all runs were free of errors.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     for (id, clients, command) in ROWS.into_iter().filter(|row| is_named(row.0, &options.rows)) {
@@ -58,7 +58,7 @@ fn measure(
 ) -> Result<String, String> {
     let program = options.benchmark.as_ref().ok_or("name etcd's program with --benchmark")?;
     let cluster = Cluster::start(side, binary, data, 3)?;
-    // The leader is first. Newer releases of the program have no `--target-leader`.
+    // Newer releases of the program lack `--target-leader`, so pass only the first endpoint: the leader.
     let to_leader = command.strip_prefix("--target-leader ");
     let members = &cluster.endpoints()[..if to_leader.is_some() { 1 } else { 3 }];
     let members: Vec<_> = members.iter().map(ToString::to_string).collect();

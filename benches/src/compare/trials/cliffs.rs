@@ -66,7 +66,7 @@ pub(in crate::compare) fn ids() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|row| row.id)
 }
 
-/// Measures both sides, and prints a table. Returns whether every answer was right.
+/// Measures both sides, and prints a table. Returns whether every answer was correct.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let names = String::from_iter(setting.sides.iter().flat_map(|it| [it.0.name(), ", CPU ms | "]));
     let lines = "---|".repeat(setting.sides.len());
@@ -132,7 +132,7 @@ impl Trial {
     ) -> Result<f64, String> {
         let pids = self.cluster.pids();
         let cpu = || Usage::of(&pids).map(|usage| usage.cpu);
-        // The background work of the writes must not count.
+        // Wait until the background work of earlier writes has ended, so that it is not measured.
         for _ in 0..15 {
             let before = cpu()?;
             std::thread::sleep(Duration::from_secs(1));
@@ -159,7 +159,7 @@ fn resume(trial: &mut Trial) -> Result<f64, String> {
     trial.repeat(500, |prober| prober.resume("/quiet", 2, 500))
 }
 
-/// Each of the 100 namespaces fills one page of a list.
+/// Measures a list of one namespace. Each of the 100 namespaces fills one page.
 fn page(trial: &mut Trial) -> Result<f64, String> {
     right(&trial.pods(Op::Load))?;
     let pages = Cell::new(0);

@@ -36,7 +36,7 @@ struct Trial<'a> {
     time: Duration,
 }
 
-/// Measures both sides, and prints a table. Returns whether every run was right.
+/// Measures both sides, and prints a table. Returns whether all runs were free of errors.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     let shortened = |full: u32| if options.quick { full / 10 } else { full };

@@ -37,7 +37,7 @@ const FLOODS: [(Flood, &str, &str); 6] = [
     (Flood::Connections, "connections", "10,000 idle connections"),
 ];
 
-/// In a control group, these run together with all of [`FLOODS`].
+/// Further floods, which run together with [`FLOODS`] if `--control-group` is given.
 const FURTHER: [Flood; 4] = [Flood::Ranges, Flood::LongLists, Flood::Deletes, Flood::ManyPuts];
 
 const HEAD: &str = "| flood | on the | server | p99 alone | p99 beside it | errors | lease | elections \

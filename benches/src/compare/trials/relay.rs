@@ -27,7 +27,7 @@ pub(super) fn start(port: u16, delay: Duration) -> io::Result<u16> {
     Ok(own)
 }
 
-/// Copies until one end closes. The members notice any error as a closed connection.
+/// Copies bytes until one end closes. Any error shows to the members as a closed connection.
 fn copy(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) {
     let (sender, waiting) = sync_channel::<(Instant, Vec<u8>)>(WAITING_READS_MAX);
     thread::scope(move |scope| {

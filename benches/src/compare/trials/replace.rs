@@ -38,11 +38,11 @@ const PATIENCE: Duration = Duration::from_secs(900);
 struct Trial<'a> {
     cluster: Cluster,
     pods: Config,
-    /// The program whose `ctl` changes the members of both sides.
+    /// Holdfast's binary. Its `ctl` makes the membership changes for both sides.
     holdfast: &'a Path,
 }
 
-/// Measures both sides, and prints a table. Returns whether every run was right.
+/// Measures both sides, and prints a table. Returns whether all runs were free of errors.
 pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     for id in IDS.into_iter().filter(|id| is_named(id, &options.rows)) {
@@ -85,7 +85,7 @@ fn load(side: Side, binary: &Path, data: &Path, pods: &Config) -> Result<Cluster
 }
 
 impl Trial<'_> {
-    /// The cells of a row, and the number of failed calls.
+    /// Replaces a member under load. Returns the row's table cells, and the number of failed calls.
     fn measure(&mut self, delay: Duration) -> Result<(String, u64), String> {
         self.cluster.find_leader()?;
         let updates =
@@ -106,14 +106,14 @@ impl Trial<'_> {
         Ok((format!("{cells} {p99:.0} ms | {failed} | {peak} MiB |"), failed))
     }
 
-    /// Replaces a follower. Returns the cells about the new member.
+    /// Replaces a follower. Returns the table cells that describe the new member.
     fn replace(&mut self, delay: Duration) -> Result<String, String> {
         let [leader, lost] = [0, 1].map(|nth| self.cluster.endpoints()[nth]);
         let (old, _) = loadgen::leader_of(lost, None)?;
         let (at, members) = self.cluster.first_follower();
         let (name, folder) = (members.layout.name(at), members.layout.data_dir(at));
         members.kill(at)?;
-        // Removing gigabytes would occupy the disk that all members share.
+        // Only rename the folder: deleting gigabytes would load the disk that all members share.
         std::fs::rename(&folder, folder.with_extension(format!("{old:x}")))
             .map_err(|error| format!("{}: {error}", folder.display()))?;
         let port = members.layout.ports[at].1;

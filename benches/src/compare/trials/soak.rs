@@ -27,7 +27,7 @@ const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
 
-/// The quantities of a [`Sample`], and the seconds that a run needs to show their growth. A new
+/// Each quantity of a [`Sample`], and the shortest run (in seconds) whose growth is judged. A new
 /// member grows during its first minutes. Its disk usage also rises and falls about every twelve
 /// minutes, which a short run would mistake for growth.
 const CHECKS: [(&str, f64); 5] = [
@@ -49,7 +49,7 @@ struct Sample {
     minute: f64,
     /// Its memory, disk space, open files and threads, and the 99th percentile of the cycle's calls.
     values: [f64; 5],
-    /// The part of its memory that its metrics attribute to a use (not to "other"), if known.
+    /// The share of the leader's memory that its metrics do not report as "other", if known.
     named: Option<f64>,
 }
 
@@ -107,7 +107,7 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     table.finish(options, "soak.md")
 }
 
-/// The samples of a quarter of the run, counted from 0. There are at least four samples.
+/// The samples of the `nth` quarter of the run, from 0. `samples` has at least four items.
 fn quarter(samples: &[Sample], nth: usize) -> &[Sample] {
     &samples[samples.len() * nth / 4..samples.len() * (nth + 1) / 4]
 }
@@ -166,7 +166,7 @@ impl Soak {
         Ok(samples)
     }
 
-    /// Returns the 99th percentile of the cycle's calls of Kubernetes.
+    /// Runs one cycle of loads. Returns the 99th percentile latency of its Kubernetes mix.
     fn cycle(&mut self, number: usize) -> Result<Duration, String> {
         let (duration, seed) = (self.calls_seconds, number as u64);
         let calls = Config { conns: 20, inflight: 8, rate: 300.0, ..self.pods(Op::Kubernetes) };
@@ -213,7 +213,7 @@ impl Soak {
     }
 }
 
-/// Scrapes a member, and returns the resident bytes whose use its metrics do not name.
+/// Scrapes a member's metrics, and returns the resident bytes that they report as "other".
 fn other_memory(address: SocketAddr) -> Option<f64> {
     let (mut stream, mut page) = (TcpStream::connect(address).ok()?, String::new());
     stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;

@@ -46,7 +46,7 @@ struct Slot {
     send_window: i64,
     out: Vec<u8>,
     sent: usize,
-    /// Whether the stream ends after the data in `out`. `closed` says whether that end was sent.
+    /// Whether the stream ends after the data in `out`. `closed` is set once the end was sent.
     last: bool,
     closed: bool,
     /// The beginning of a message whose rest has not come.
@@ -72,8 +72,8 @@ pub(in crate::loadgen) struct Conn {
     next_stream: u32,
     streams: HashMap<u32, usize, BuildHasherDefault<StreamHasher>>,
     slots: Vec<Slot>,
-    /// Slots whose call waits for SETTINGS or for a free stream. Those in `blocked` wait for a
-    /// window.
+    /// Slots whose call waits for SETTINGS or for a free stream. The slots in `blocked` wait for a
+    /// flow-control window.
     queued: VecDeque<(usize, Call)>,
     blocked: VecDeque<usize>,
     streams_max: usize,
@@ -85,7 +85,8 @@ pub(in crate::loadgen) struct Conn {
     /// A header block whose end has not come: its stream, the flags of its HEADERS frame, its
     /// bytes.
     partial: Option<(u32, u8, Vec<u8>)>,
-    /// Reusable buffers for reassembling messages. The last one is still in the processor's cache.
+    /// Spare buffers for reassembling messages. The last is reused first, as it is still in the CPU
+    /// cache.
     joints: Vec<Vec<u8>>,
     decoder: Decoder,
     encoder: Encoder,
@@ -488,7 +489,7 @@ impl Conn {
     }
 }
 
-/// Hashes stream numbers. They are dense already, so one multiplication spreads them.
+/// Hashes stream ids. One multiplication is enough to spread such consecutive numbers.
 #[derive(Default)]
 struct StreamHasher(u64);
 
@@ -518,7 +519,7 @@ fn greeting() -> Vec<u8> {
     output
 }
 
-/// Sends a WINDOW_UPDATE for the `unconfirmed` bytes that the server has sent.
+/// Sends a WINDOW_UPDATE that returns the `unconfirmed` received bytes to the server's window.
 fn confirm(output: &mut Vec<u8>, stream: u32, unconfirmed: &mut u32) {
     frame(output, 4, frame::WINDOW_UPDATE, 0, stream);
     output.extend_from_slice(&std::mem::take(unconfirmed).to_be_bytes());

@@ -39,7 +39,7 @@ impl Head {
 }
 
 pub(in crate::loadgen) struct Encoder {
-    /// Headers that the server's table holds, in the order in which they entered it.
+    /// The headers in the server's HPACK dynamic table, in the order of their insertion.
     sent: Vec<&'static str>,
     /// Whether the server's table is large enough for all headers of a request.
     pub indexing: bool,

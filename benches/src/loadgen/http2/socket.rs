@@ -14,7 +14,7 @@ use std::net::TcpStream;
 use holdfast_net::tls::PLAIN_MAX;
 use rustls::Connection;
 
-/// Bytes taken from the system at once.
+/// The maximum bytes of one read from the socket.
 const READ_BYTES: usize = 128 << 10;
 
 pub(in crate::loadgen) struct Socket {
@@ -65,7 +65,7 @@ struct Records {
 
 impl Records {
     fn new(mut session: Connection) -> Records {
-        // A limit is not needed: a write adds little data, and none while other data waits.
+        // No buffer limit is needed: each write is small, and adds nothing while earlier data waits.
         session.set_buffer_limit(None);
         Records { session, arrived: vec![0; READ_BYTES], begun: 0, filled: 0 }
     }

@@ -6,10 +6,10 @@ use super::super::{Config, pb};
 use crate::loadgen::http2::frame;
 use crate::loadgen::http2::frame::Call;
 
-/// The place of the revision in a message. It always takes five bytes.
+/// The offset of the revision in a prepared message. The revision always takes five bytes.
 const REVISION: std::ops::Range<usize> = frame::PREFIX + 3..frame::PREFIX + 8;
 
-/// Answers with their gRPC prefix and a header whose revision is written anew each time.
+/// Encoded answers, including their gRPC prefix. Only the revision is updated for each call.
 pub(super) struct Canned {
     revision: u64,
     plain: Vec<u8>,
@@ -55,7 +55,7 @@ impl Canned {
         }
     }
 
-    /// The answer to a message, and whether it makes a change.
+    /// Returns the answer to a request, and whether the request counts as a write.
     pub fn answer(&mut self, call: Call, request: &[u8]) -> (&[u8], bool) {
         let changes = matches!(call, Call::Put | Call::Txn | Call::DeleteRange);
         self.revision += u64::from(changes);

@@ -21,7 +21,7 @@ const STATUS: u8 = 0x88;
 const CONTENT_TYPE: &[u8] = b"\x5f\x10application/grpc";
 const TRAILERS: &[u8] = b"\x40\x0bgrpc-status\x010";
 
-/// The changes and the new watches that a connection has read.
+/// The number of writes and the streams of new watches that were read from a connection.
 #[derive(Default)]
 pub(super) struct Noticed {
     pub changes: u64,
@@ -83,8 +83,7 @@ impl Peer {
                 Ok(count) => {
                     self.filled += count;
                     let full = self.filled == self.input.len();
-                    // If a client breaks the protocol, its connection ends, and it counts the
-                    // error.
+                    // A protocol error closes the connection. The client counts that as an error.
                     self.open = self.frames(canned, &mut noticed).is_ok();
                     if !full {
                         break;

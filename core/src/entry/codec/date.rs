@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{HEAD_BYTES_MAX, VERSION};
 use crate::support::varint::{put_varint, take_varint, varint_len};
 
-/// The bytes after the time: sequence, auth revision, user, and the audit.
+/// The rest of the timestamp command: sequence, auth revision, user, and an empty audit.
 const TAIL: [u8; 6] = [0, 0, 0, 0x61, 0, 0];
 
 const DATE_BYTES: usize = 16 + TAIL.len();

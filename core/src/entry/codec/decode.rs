@@ -23,8 +23,8 @@ use crate::entry::command::Command;
 use crate::id::{Incarnation, Index, LeaseId, MemberId, RequestId, Revision};
 use crate::support::varint::take_varint;
 
-/// A list reserves memory for one item per this many bytes of remaining input. So a wrong count
-/// reserves no more than a small multiple of the input.
+/// Decoding a list preallocates at most one item per this many bytes of remaining input. So a wrong
+/// item count allocates only a small multiple of the input.
 const ITEM_BYTES: usize = 16;
 
 pub(super) type Read<T> = Result<T, CodecError>;

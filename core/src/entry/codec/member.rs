@@ -60,7 +60,7 @@ impl Writer {
 }
 
 impl Reader<'_> {
-    /// Decodes the rest of a command whose tag is `kind`, one that `Reader::op` does not know.
+    /// Decodes the rest of a command with the tag `kind`. Called for tags unknown to `Reader::op`.
     pub(super) fn member_op(&mut self, kind: u8) -> Read<Op> {
         Ok(match kind {
             ADD => Op::Member(self.add()?),

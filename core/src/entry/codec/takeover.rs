@@ -75,8 +75,8 @@ pub(super) fn decode_sender(id: RequestId) -> (RequestId, Option<Release>) {
     }
 }
 
-/// Returns the command with the request id and etcd release that it has after encoding and
-/// decoding. These change only if a peer has sent an impossible id or release.
+/// Returns the command as it would be after encoding and decoding its request id and etcd release.
+/// These two change only if a peer has sent an invalid value.
 pub fn with_decoded_sender(command: Command) -> Command {
     let (id, etcd) = decode_sender(encode_sender(&command));
     Command { id, etcd, ..command }

@@ -167,7 +167,7 @@ fn history_markers_have_a_fixed_encoding() {
     );
 }
 
-/// The reservation shows in the capacity: a list that outgrows it gets more room than it needs.
+/// Infers the preallocation from the final capacity, which differs if the list had to grow.
 #[test]
 fn a_list_reserves_at_most_one_item_for_16_bytes_of_the_remaining_input() {
     for before in [0, 1000] {

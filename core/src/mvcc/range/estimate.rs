@@ -58,7 +58,8 @@ mod tests {
     use crate::mvcc::memory_store::MemoryStore;
     use crate::store::{Batch, Change, Mark, Record, Row, Store};
 
-    /// Each run is a number of rows and the bytes of each, or 0 for tombstones. Row n has revision n.
+    /// Builds a store from runs of (row count, bytes per row); 0 bytes means tombstones. Row n has
+    /// revision n.
     fn store(runs: &[(usize, u32)]) -> MemoryStore {
         let (mut store, mut batch) = (MemoryStore::default(), Batch::new(Mark::EMPTY));
         let sizes = runs.iter().flat_map(|(rows, bytes)| std::iter::repeat_n(*bytes, *rows));

@@ -24,13 +24,13 @@ const PAIRS_FIELD: u8 = 2;
 const COUNTED_PER_KEY: usize = 8;
 
 impl RangeScan {
-    /// A piece of a measured range. It ends early once it has `bytes_max`.
+    /// A scan for the next piece of a measured range. It stops early once it has `bytes_max` bytes.
     pub(crate) fn piece(view: &dyn View, range: &Range, below: RevSub, bytes_max: usize) -> Self {
         RangeScan { bytes_max, ..RangeScan::within(view, range, below).without_count() }
     }
 
-    /// Tells the memory reservation the expected size, and only counts pairs if the answer is too
-    /// long (law 1). `used` is the answer's current memory.
+    /// Tells the memory reservation the expected size. If the answer is too long, switches to
+    /// counting the pairs instead of keeping them (law 1). `used` is the answer's current memory.
     pub(super) fn plan_memory(&mut self, view: &dyn View, used: usize) {
         let in_order = self.in_order();
         let Some(hold) = &mut self.hold else { return };
@@ -70,7 +70,7 @@ impl RangeScan {
         (next + counted, next + counted + unknown)
     }
 
-    /// Describes the pairs of a complete scan, if they were only counted (law 2).
+    /// Records where to read the pairs later, if a complete scan has only counted them (law 2).
     pub(super) fn describe_counted(&mut self) {
         if !self.pairs.is_counting() {
             return;

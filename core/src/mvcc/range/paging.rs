@@ -42,7 +42,7 @@ impl RangeScan {
                 Ok(true) => {
                     (self.count, self.counting) = (earlier.count - earlier.passed.count, false);
                 }
-                // The damage is before this page of the list, so count this page's own range instead.
+                // The keys before this page are damaged, so count this page's own range instead.
                 Err(_) => {}
             }
         }

@@ -35,11 +35,11 @@ struct Version {
 }
 
 impl RangeScan {
-    /// Looks up the row of a key whose newest version is read.
+    /// Looks up the row of a single key, for a read of its newest version.
     pub(super) fn point(&mut self, view: &dyn View, budget: &mut Budget) {
         let row = view.row(&self.range.keys.start);
         if row.is_some_and(|row| row.modified >= self.below) {
-            // The view is newer than the one that the scan began with.
+            // The key has changed since the scan began, so search for its older version.
             (self.counting, self.phase) = (true, Phase::Scan);
             return;
         }
@@ -82,8 +82,8 @@ impl RangeScan {
         Ok(())
     }
 
-    /// Reads rows: as many as the budget allows, but no more than are still needed. A key whose
-    /// newest version is visible is found at once, unless a row before it must be examined first.
+    /// Reads as many rows as the budget allows, but no more than are still needed. A key whose newest
+    /// version is visible goes straight into `found`, unless an earlier row still waits to be examined.
     fn read_rows(&mut self, view: &dyn View, budget: &mut Budget) {
         let batch = budget.keys().min(SLICE_KEYS);
         let only_counts = self.counting && (self.range.count_only || self.wanted() == 0);
@@ -119,7 +119,8 @@ impl RangeScan {
         });
         budget.spend(seen.max(1), bytes);
         let mut next = next.filter(|_| rest.end != RangeEnd::Single);
-        // The index can skip a run of deleted keys, but a read of an older revision may still see them.
+        // Let the index skip a run of deleted keys. A read of an older revision must not: it may
+        // see them.
         if is_deleted && below >= view.mark().revision.after() {
             next = next.and_then(|start| view.nth_key(&KeyRange { start, ..rest }, 0));
         }
@@ -174,8 +175,8 @@ impl RangeScan {
     }
 }
 
-/// The keys that a read of the newest revision must examine. Its range has `count` keys. A
-/// descending read with a limit needs only the last ones.
+/// The part of a range with `count` keys that a read of the newest revision must examine. A
+/// descending read with a limit needs only the last keys.
 pub(super) fn last_keys(view: &dyn View, range: &Range, count: i64) -> KeyRange {
     let descends = range.target == SortTarget::Key && range.order == SortOrder::Descend;
     let limit = limit_of(range).filter(|_| descends && !has_filters(range));

@@ -38,7 +38,7 @@ impl Sorted {
         Sorted { target, descend, limit: limit_of(range), keys: BTreeMap::new() }
     }
 
-    /// Adds the key that was found at `place`. Returns a key that the limit cuts off.
+    /// Adds the key that was found at index `place`. Returns the key that the limit evicts, if any.
     pub fn put(&mut self, found: Found, place: usize) -> Option<Found> {
         let place = place as i64;
         let place = if self.descend { -place } else { place };

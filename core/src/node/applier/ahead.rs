@@ -37,7 +37,7 @@ impl Node {
         self.plan(None).works_ahead
     }
 
-    /// Whether an entry on its way to the disk can be applied, or applied further.
+    /// Whether an entry that is still being written to the log can be begun or continued.
     pub(in crate::node) fn is_one_ahead(&self) -> bool {
         let next = self.applier.published().applied.index.next();
         let begins = match self.applier.begun() {

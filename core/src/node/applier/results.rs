@@ -117,7 +117,8 @@ impl Node {
         };
         loop {
             let progress = entry.advance(&mut self.machine, context.store, budget)?;
-            // A paused retry changes nothing: it may take several turns to reach the damaged value again.
+            // A pause leaves the blocked flag as it is: a retry may take several turns to reach the
+            // damage.
             if !matches!(progress, Progress::Paused) {
                 self.repairs.set_blocked(
                     context.now,
@@ -173,8 +174,8 @@ impl Node {
         {
             self.leases.lessor.revocation_refused(*now, *id);
         }
-        // A request may exceed the quota only when it is applied. It has taken effect, but is
-        // answered "no space" when the alarm is raised.
+        // The quota may turn out to be exceeded only when a request is applied. The request has
+        // taken effect, but is answered "no space" once the alarm is raised.
         if applied.result.is_ok()
             && self.requests.owes(command.id)
             && crosses(&command.op, *stored_before, self.quota())
@@ -229,7 +230,7 @@ impl Node {
         Ok(results)
     }
 
-    /// A whole entry is applied: releases its results.
+    /// Passes on the held-back results of an entry that is now fully applied.
     fn entry_applied(
         &mut self,
         entry: &Entry,
@@ -253,7 +254,8 @@ impl Node {
         // A command that has crossed the quota is applied, but its request waits for the alarm.
         let (requests, space) = (&self.requests, &self.space);
         let is_unapplied = |id: RequestId| requests.owes(id) && !space.refuses(id.sequence);
-        // The leader of this term has committed an entry. If it still leads, it can answer lease requests.
+        // At the first applied entry of a term, ask again: its leader can now answer reads and
+        // lease requests.
         if self.proposer.applied(entry.at.term, is_unapplied) {
             self.last_turn.has_follow_up = true;
             self.members.term_begun(*now, entry.at.term, &self.requests);
@@ -321,8 +323,8 @@ impl Node {
         self.take_staged(out);
     }
 
-    /// Offers the waiting snapshot to raft, unless committed entries can be applied first. Returns
-    /// whether there was one.
+    /// Offers the staged snapshot to raft, unless committed entries can be applied first. Returns
+    /// whether a snapshot was taken.
     pub(in crate::node) fn take_staged(&mut self, out: &mut Output) -> bool {
         if self.applier.has_committed() && !self.repairs.needs_state()
             || self.repairs.is_replacing_state()

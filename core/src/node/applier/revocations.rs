@@ -28,9 +28,9 @@ use crate::time::Instant;
 #[derive(Default)]
 pub(super) struct Revocations {
     searched: Index,
-    /// The last searched entry that revokes each lease.
+    /// For each lease, the last entry found so far that revokes it.
     last: BTreeMap<LeaseId, Index>,
-    /// The commit index at the last tick. Applying counts as behind until this entry is applied.
+    /// The commit index at the last tick. The applier counts as lagging until it has applied this entry.
     committed_at_tick: Index,
     /// The search used up its byte budget in the last turn.
     is_unfinished: bool,
@@ -74,8 +74,8 @@ impl Node {
         self.reads.confirm_again();
     }
 
-    /// Takes out the renewals that can be answered before their read index is applied, because no
-    /// entry up to it revokes their lease (law 1).
+    /// Removes and returns the renewals that can be answered before their read index is applied,
+    /// because no entry up to that index revokes their lease (law 1).
     pub(in crate::node) fn take_early_renewals(&mut self, now: Instant) -> Vec<WaitingQuestion> {
         let applied = self.applier.published.applied.index;
         let (revocations, committed) = (&mut self.applier.revocations, &self.applier.committed);

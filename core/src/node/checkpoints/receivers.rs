@@ -16,7 +16,7 @@ use super::recent::RecentEntries;
 use crate::id::{Index, MemberId};
 use crate::limits::Limits;
 
-/// The disk must keep room for this many checkpoints, because the free space is read only at each one.
+/// The log leaves disk room for this many checkpoints, since only a checkpoint reads the free space.
 const SPARED_CHECKPOINTS: u64 = 8;
 
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ impl SnapshotReceivers {
         self.reached.remove(&follower);
     }
 
-    /// The index after which followers that get a snapshot need the log, if any does. `matched`
+    /// The index after which the log must be kept for followers that get a snapshot, if any. `matched`
     /// gives the end of a follower's log, or `None` if nothing is to be kept for that follower.
     pub(super) fn needed_after(
         &mut self,

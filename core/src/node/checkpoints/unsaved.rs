@@ -48,7 +48,7 @@ use crate::node::requests::held::HeldWrites;
 use crate::raft::duties::Duty;
 use crate::time::Instant;
 
-/// The unsaved bytes of a member, and the writes that wait until they are fewer.
+/// A member's unsaved bytes, and the writes that are held back until these bytes decrease.
 #[derive(Debug)]
 pub(in crate::node) struct Unsaved {
     bytes_max: u64,
@@ -58,7 +58,7 @@ pub(in crate::node) struct Unsaved {
     saving: u64,
     /// The total bytes of replaced values, as of the last heartbeat and as of the last checkpoint.
     replaced: Option<(u64, u64)>,
-    /// Since when enough bytes for a checkpoint have been waiting, not counting `saving`.
+    /// Since when the unsaved bytes, not counting `saving`, have been enough for a checkpoint.
     waiting_since: Option<Instant>,
     /// After a failed checkpoint, the earliest time at which unsaved bytes may trigger the next one.
     retry_from: Option<Instant>,
@@ -90,8 +90,8 @@ impl Node {
         }
     }
 
-    /// Handles a failed checkpoint, for which nothing may wait (law 1). A checkpoint that was
-    /// abandoned for a snapshot does not count as a disk problem.
+    /// Handles a failed checkpoint, so that nothing keeps waiting for it (law 1). A checkpoint that
+    /// was abandoned for a snapshot does not count as a disk problem.
     pub(in crate::node) fn checkpoint_failed(&mut self, now: Instant) {
         self.space.plan_retry(now, self.config.limits.election_timeout);
         if !self.checkpoints.failed() && !self.raft.is_installing() && self.may(Duty::SaveState) {
@@ -126,8 +126,8 @@ impl Unsaved {
         if self.retry_from.is_some_and(|from| now < from) { 0 } else { self.bytes }
     }
 
-    /// Whether the bytes have waited long enough for a checkpoint, which also writes `index_bytes`. Call
-    /// it once in each heartbeat. `replaced` counts the bytes of all values that were ever replaced.
+    /// Whether unsaved bytes are old enough, and many enough, for a checkpoint that also writes
+    /// `index_bytes`. Call once per heartbeat. `replaced` is the total bytes of all values ever replaced.
     pub fn is_aged(
         &mut self,
         now: Instant,
@@ -144,8 +144,8 @@ impl Unsaved {
             && now.since(*self.waiting_since.get_or_insert(now)) >= limits.ageing_period
     }
 
-    /// The bytes that a member should save before it stops. It does not wait for a checkpoint if
-    /// the last one has failed.
+    /// The bytes that a member should save before it stops. 0 if the last checkpoint has failed, so
+    /// that the member does not wait for another.
     fn bytes_to_save(&self) -> u64 {
         if self.retry_from.is_some() { 0 } else { self.bytes }
     }

@@ -43,12 +43,12 @@ pub struct Lessor {
     leases: BTreeMap<LeaseId, Lease>,
     /// Leases that were not reported as expired yet.
     due: BTreeSet<Place>,
-    /// Leases that were reported as expired, and are not revoked yet. All of them come before those
-    /// in `due`.
+    /// Leases that were reported as expired, and are not revoked yet. They all sort before those in
+    /// `due`.
     reported: BTreeSet<Place>,
     /// How often the remaining time of a lease is written to the log; `None` for never.
     interval: Option<Duration>,
-    /// When each lease's remaining time is next written to the log, for leases that last beyond that time.
+    /// When each lease's remaining time is next logged. Leases that end earlier are left out.
     notes: BTreeSet<(Instant, LeaseId)>,
 }
 
@@ -84,7 +84,7 @@ pub enum Renewal {
     /// The lease has its TTL again, but the log contains a note of the time that it had left. The
     /// keepalive waits until that note is deleted, which the caller must propose.
     Noted {
-        /// The deletion to propose; `None` if it was returned before.
+        /// The deletion to propose; `None` if an earlier renewal has already returned it.
         take_back: Option<LeaseNote>,
     },
 }
@@ -108,7 +108,7 @@ enum Noted {
     No,
     /// The log contains a note, or will contain one.
     Yes,
-    /// The log contains a note or will contain one, followed by the deletion of that note.
+    /// A note is logged or proposed, and so is its deletion.
     TakenBack,
 }
 
@@ -123,8 +123,8 @@ impl Lessor {
     }
 
     /// Makes the lessor primary: this member leads, and has applied an entry of its own term. Each
-    /// lease gets the remaining time that the old leader has logged, or else its full TTL. It also
-    /// gets `extend`, since nobody knows what else the old leader has confirmed (law 6).
+    /// lease gets the remaining time that the old leader has logged, or else its full TTL. `extend`
+    /// is added, because the old leader may have confirmed renewals that nobody knows of (law 6).
     pub fn promote(
         &mut self,
         now: Instant,
@@ -170,7 +170,7 @@ impl Lessor {
     pub fn noted(&mut self, id: LeaseId, left: Option<i64>) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.noted = match (left, lease.noted) {
-                // This note comes before the deletion, which was not applied yet.
+                // The deletion of this note is already proposed, and will be applied later.
                 (Some(_), Noted::TakenBack) => Noted::TakenBack,
                 (Some(_), _) => Noted::Yes,
                 (None, _) => Noted::No,

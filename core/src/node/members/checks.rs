@@ -29,7 +29,7 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct ChangeError {
     pub rejection: Rejection,
-    /// The reason with its numbers, for the log.
+    /// The reason, with the relevant counts, for the operator's log.
     pub reason: String,
 }
 
@@ -46,8 +46,7 @@ impl Checks<'_> {
     /// Checks that enough voters are started and connected to add another one.
     pub fn add_voter(&self) -> Result<(), ChangeError> {
         let (voters, started) = (self.known.voters().count(), started(self.known.voters()));
-        // A single started voter may always get a second one, so that a cluster can be restored
-        // from it.
+        // A sole started voter may always add a second voter, so that a restored cluster can grow.
         let is_alone = started == 1 && voters == 1;
         if !is_alone && started < quorum(voters + 1) {
             return Err(not_enough_started(started, quorum(voters + 1)));
@@ -127,7 +126,7 @@ pub(super) fn promotion(
 }
 
 /// Checks on the leader that the working voters are still a quorum after a change. A new member
-/// does not work yet, and a new learner counts as a voter, as in etcd.
+/// counts as not working. A new learner counts towards the number of voters, as in etcd.
 ///
 /// # Errors
 /// Too few voters would work.

@@ -54,14 +54,14 @@ pub(in crate::node) struct Health {
     pub is_report_due: bool,
     /// The last term in which this member has dropped entries of its leader.
     dropped_in: Option<Term>,
-    /// The end of the log when a snapshot last found no room.
+    /// The end of the log when a snapshot last failed to fit on the disk.
     pub no_room_at: Option<Index>,
     reviewed_at: Instant,
     /// When the last pause of the process has ended, as after SIGSTOP.
     resumed_at: Instant,
     confirmed_until: Instant,
     calm_from: Instant,
-    /// The entry to apply before serving again (law 3), and when a later entry replaces this goal.
+    /// The entry to apply before serving again (law 3), and the time from which a verdict may raise it.
     goal: (Index, Instant),
     pub discarding: Discarding,
 }
@@ -80,7 +80,8 @@ impl Node {
             && self.raft.role() == Role::Leader
             && let Some(has_majority) = self.verdict()
         {
-            // A leader with a full disk raises NOSPACE if nobody takes over, and must then accept deletes.
+            // A leader that raises NOSPACE because nobody took over must not withdraw: it has to
+            // accept deletes.
             let is_needed = self.space.is_raising_alarm();
             self.take_verdict(now, has_majority && !is_needed, self.raft.commit());
         }
@@ -111,7 +112,7 @@ impl Node {
         if pause > self.config.limits.election_timeout {
             health.resumed_at = now;
         }
-        // The disk may have finished its write while the process was paused.
+        // Do not count a pause of the process as a hanging disk: the write may have finished meanwhile.
         let waits_since = self.appends.oldest().map(|batch| batch.since.max(health.resumed_at));
         // Clients that wait longer for the disk would have no time left to try another member.
         let patience = self.config.limits.request_timeout / 2;
@@ -137,7 +138,8 @@ impl Node {
         let finding = self.members.is_leaving().then_some(Finding::Removed);
         let trouble = trouble.filter(|trouble| match trouble {
             Trouble::Fenced => false,
-            // A member that has started without its state has accepted no client yet, and lets calls wait.
+            // Withdraw only after discarding the state. A member that started without one lets
+            // calls wait.
             Trouble::LacksState => self.space.awaits_snapshot,
             _ => now < self.health.confirmed_until,
         });
@@ -195,8 +197,8 @@ impl Node {
         }
     }
 
-    /// Reads a leader's verdict while this member is fenced and follows no leader. If its data
-    /// directory can come back, the member must know how far behind it is (law 3). The sender is
+    /// Reads a leader's verdict while this member is fenced because its data directory has moved.
+    /// Once the directory is back, the member must know how far behind it is (law 3). The sender is
     /// not checked, because only leaders send verdicts.
     pub(in crate::node) fn overhear_verdict(&mut self, now: Instant, message: &Message) {
         if let Message::Health(HealthNote::Verdict { has_majority, commit }) = message

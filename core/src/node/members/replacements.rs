@@ -79,13 +79,13 @@ pub enum Replacement {
         new: MemberId,
         reason: &'static str,
     },
-    /// The successor has the peer URLs of the old member, and its vote if it had one.
+    /// The successor has taken over the old member's peer URLs, and its vote if it was a voter.
     Finished {
         new: MemberId,
     },
 }
 
-/// The times of the first and the last request to replace a member since its last sign of life.
+/// The times of the first and the last request to replace a member, since that member was last heard.
 #[derive(Clone, Copy, Debug)]
 struct Claimed {
     first: Instant,
@@ -117,13 +117,13 @@ struct Situation<'a> {
 #[derive(Debug, Default)]
 pub(in crate::node) struct Replacements {
     claims: BTreeMap<MemberId, Claimed>,
-    /// The member of the last claim that lacked a certificate although peers use TLS.
+    /// The member named in the last claim that lacked a certificate, although peers use TLS.
     uncertified: Option<MemberId>,
     /// The last proposed step, until it is applied.
     proposed: Option<(Step, Instant)>,
     /// Since when a successor waits for the removal of the old member.
     stalled_since: Option<Instant>,
-    /// The commit index that the successor must reach, and until when (thesis 4.2.1).
+    /// The commit index that the successor must reach, and the deadline for that (thesis 4.2.1).
     goal: Option<(Index, Instant)>,
     next_report: Instant,
     reports: Vec<Replacement>,
@@ -190,7 +190,8 @@ impl Replacements {
         // Limits retries, so that a change that is refused when applied does not fill the log.
         let is_recent =
             |(_, at): &(Step, Instant)| node.now.since(*at) < node.limits.election_timeout;
-        // Without a pending change, the state has the members that the next change will find.
+        // Wait for any pending change, so that the decision sees the members that the next change
+        // will find.
         if raft.change_pending()
             || raft.is_handing_over()
             || self.proposed.as_ref().is_some_and(is_recent)
@@ -293,7 +294,7 @@ impl Replacements {
 fn begin(old: &Member, gets_vote: bool, now: &Situation<'_>) -> Step {
     let step = id_step(gets_vote, now.node.limits);
     let mut new = MemberId(old.id.0.wrapping_add(step));
-    // Cancelled replacements have used these ids.
+    // Skip the ids that cancelled replacements have used up.
     while now.known.removed.contains(&new) {
         new.0 = new.0.wrapping_add(step);
     }
@@ -302,7 +303,7 @@ fn begin(old: &Member, gets_vote: bool, now: &Situation<'_>) -> Step {
     (add, Some(Replacement::Begun { old: old.id, new }))
 }
 
-/// The unfinished replacement that has added this member, if there is one.
+/// The unfinished replacement in which this member is the successor, if there is one.
 fn as_successor<'a>(
     member: &'a Member,
     known: &'a Membership,
@@ -327,8 +328,8 @@ fn as_successor<'a>(
     found.filter(|found| member.is_learner && (found.gets_vote || pending_urls.is_some()))
 }
 
-/// The difference between the ids of a member and its successor. It shows whether the successor
-/// gets a vote. It is never 0, so each search through the removed ids ends.
+/// The difference between the ids of a member and its successor. Its value encodes whether the
+/// successor gets a vote. It is never 0, so stepping through the removed ids always ends.
 fn id_step(gets_vote: bool, limits: &Limits) -> u64 {
     let step = limits.successor_id_step;
     (if gets_vote { step } else { step.rotate_left(32) }) | 1
@@ -349,7 +350,7 @@ const NO_CERTIFICATE: &str = "the request came without a peer certificate: set \
 mod tests {
     use super::*;
 
-    /// The member that `id` replaces and whether `id` gets a vote, given these members and removed ids.
+    /// Returns the member that `id` replaces, and whether `id` gets a vote.
     fn found(id: u64, others: &[u64], removed: &[u64]) -> Option<(Option<u64>, bool)> {
         let peer_urls = vec![PeerUrl::Pending("http://a:1").encode()];
         let learner = Member { id: MemberId(id), peer_urls, is_learner: true, ..Member::default() };

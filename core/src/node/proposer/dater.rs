@@ -36,7 +36,7 @@ impl Dater {
         self.now.filter(|_| raft.role() == Role::Leader)
     }
 
-    /// An entry of commands, with its timestamp if this member leads.
+    /// Returns the entry `data`, with a timestamp added if this member leads.
     pub fn dated(&self, data: &Bytes, raft: &Raft) -> Bytes {
         self.time(raft).map_or_else(|| data.clone(), |time| codec::with_time(data, time))
     }

@@ -29,8 +29,8 @@ use crate::limits::Limits;
 use crate::message::RaftMessage;
 use crate::time::Instant;
 
-/// The commands that must wait before the next batch leaves, in tenths of the previous large batch.
-/// With 64 clients, the values 0 and 9 both gave fewer puts a second.
+/// After a large batch, the next one waits until it has this many tenths as many commands. With 64
+/// clients, the values 0 and 9 both gave fewer puts a second.
 const NEXT_BATCH_TENTHS: usize = 7;
 
 /// The forwarded proposals that wait for the leader's next log batch, and the previous batch.
@@ -40,12 +40,12 @@ pub(in crate::node) struct Gathering {
     /// Number of commands in `forwarded`, and their bytes.
     commands: usize,
     bytes: usize,
-    /// Commands that were proposed since the last batch left.
+    /// The number of commands proposed since the last batch was sent to the disk.
     proposed: usize,
     before: Batch,
 }
 
-/// The batch that left last.
+/// The last batch that was sent to the disk.
 #[derive(Debug, Default)]
 struct Batch {
     last: Index,

@@ -64,8 +64,8 @@ impl InFlight {
         }
     }
 
-    /// Drops the oldest proposals whose commands were all applied. `is_unapplied` tells which were
-    /// not.
+    /// Drops the oldest proposals whose commands were all applied. `is_unapplied` tells whether a
+    /// request's command is still unapplied.
     pub fn drop_applied(&mut self, is_unapplied: impl Fn(RequestId) -> bool) {
         while let Some(first) = self.proposals.front()
             && !first.commands.iter().any(|command| is_unapplied(command.id))
@@ -82,7 +82,7 @@ impl InFlight {
         self.bytes = self.proposals.iter().map(|proposal| proposal.encoded.len()).sum();
     }
 
-    /// Notes that this member has applied an entry of `term`. Returns whether it is the first one.
+    /// Notes that this member has applied an entry of `term`. Returns whether it is the term's first.
     pub fn note_term(&mut self, term: Term) -> bool {
         let before = std::mem::replace(&mut self.applied, term);
         before < term

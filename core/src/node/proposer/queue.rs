@@ -35,7 +35,7 @@ pub(in crate::node) struct Queue {
     encoded: Vec<u8>,
     /// Bytes at the front that are already proposed, or are room for an entry's header.
     start: usize,
-    /// Bytes of the commands in the last entry. They are an estimate for the next one.
+    /// Bytes of the commands in the last entry, as an estimate of the next entry's size.
     usual: usize,
 }
 
@@ -45,7 +45,7 @@ pub(in crate::node) struct QueuedCommand {
     /// Whether it revokes an expired lease, or notes the remaining time of leases.
     pub is_of_lessor: bool,
     bytes: usize,
-    /// The most puts with `ignore_value` that the command carries out.
+    /// The maximum number of puts with `ignore_value` that the command can carry out.
     kept_values: u64,
 }
 
@@ -72,7 +72,7 @@ impl Queue {
         self.encoded.len().saturating_sub(self.start)
     }
 
-    /// Adds a session's command at the end.
+    /// Appends a client's command to the queue.
     ///
     /// # Errors
     /// The command is larger than a request may be, or the queue is full.
@@ -102,8 +102,8 @@ impl Queue {
         self.note(command, before);
     }
 
-    /// Makes the next entry: at least one command, as many as the limits allow, and `more` after
-    /// them. A command above a limit goes alone. The entry carries `time`.
+    /// Makes the next entry from as many queued commands as the limits allow, followed by `more`. A
+    /// command that exceeds a limit gets an entry of its own. The entry carries `time`.
     /// [`Queue::proposed`] or [`Queue::refused`] must follow.
     pub fn next(
         &mut self,

@@ -37,7 +37,7 @@ pub(in crate::node) struct Appends {
 }
 
 impl Appends {
-    /// The state at startup, from the last batch in the log, the end of the log, and its commit index.
+    /// Starts from the recovered log: its last batch `last`, its end `durable`, and its commit index.
     pub fn new(last: WalSeq, durable: Position, durable_commit: Index) -> Appends {
         let under_way = VecDeque::new();
         Appends { next: last.next(), synced: last, durable, durable_commit, under_way }

@@ -19,7 +19,7 @@ use crate::message::repair::Fragment;
 pub struct Fragments(BTreeMap<(Index, Term), Fragment>);
 
 impl Fragments {
-    /// Adds an entry. Of two copies, keeps the one that has the term of the preceding entry.
+    /// Adds an entry. Of two copies, keeps the lower `prev_term`, because the higher is only a fallback.
     pub fn add(&mut self, fragment: Fragment) {
         let at = fragment.entry.at;
         let known = self.0.entry((at.index, at.term)).or_insert_with(|| fragment.clone());
@@ -34,7 +34,7 @@ impl Fragments {
         self.0.range((index, Term(0))..).map(|(_, fragment)| fragment)
     }
 
-    /// The positions to which a log that ends at `last` can be continued, with `last` itself.
+    /// `last`, and every position that the fragments can reach from a log that ends at `last`.
     pub fn reachable(&self, last: Position) -> BTreeSet<Position> {
         let mut reached = BTreeSet::from([last]);
         for fragment in self.from(last.index.next()) {

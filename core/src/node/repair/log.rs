@@ -58,10 +58,10 @@ pub(super) struct LogRefill {
     /// The last answer of each peer, without its entries.
     answers: BTreeMap<MemberId, LogAnswer>,
     questions: BTreeMap<MemberId, Question>,
-    /// The peers that have started from copies.
+    /// The peers that have started from a copy of their data directory.
     pub copies: BTreeSet<MemberId>,
     /// Recovery has found that acknowledged entries may be missing, and the durable log still lacks
-    /// them. If only a leader has reported the loss, that leader sends the entries.
+    /// them. Not set if only a leader has reported the loss, because that leader sends the entries.
     is_short: bool,
     /// The end of the log at the last attempt to continue it. `None` if there are new answers.
     tried_from: Option<Position>,
@@ -70,7 +70,7 @@ pub(super) struct LogRefill {
 /// The last question to a peer for its entries (law 6).
 #[derive(Debug, Default)]
 struct Question {
-    /// The first wanted entry, until the answer has come or is lost.
+    /// The first requested entry. `None` once the answer has arrived or counts as lost.
     from: Option<Index>,
     loss: LossProbe,
 }
@@ -196,8 +196,8 @@ impl RepairHandler<'_> {
                 refill.fragments.add(fragment);
             }
         }
-        // A peer is asked for all its entries again when its log has changed. A repeated answer must not
-        // begin a second series of questions, and neither must a log that grows during the first one.
+        // If a peer's log has changed, ask for all its entries again. But do not start over for a
+        // repeated answer, or for a log that has only grown while it was being fetched.
         let still_counts = |before: &&LogAnswer| {
             let has_grown = before.last.term == answer.last.term && before.last < answer.last;
             let has_missed_nothing = before.next.is_some() || before.last.index >= tail.index;
@@ -232,7 +232,7 @@ impl RepairHandler<'_> {
         }
     }
 
-    /// Appends the gathered entries, and stops waiting for `tail` if no voter has more (laws 1 and 3).
+    /// Appends the gathered entries. Gives up `tail` if no voter has later entries (laws 1 and 3).
     fn continue_log(&mut self, tail: Position) {
         let LogRefill { fragments, answers, tried_from, .. } = &mut self.repairs.refill;
         let last = self.raft.last();
@@ -276,7 +276,7 @@ impl RepairHandler<'_> {
         })
     }
 
-    /// A peer whose state includes entries that no peer has sent, and the last entry of that state.
+    /// A peer whose state includes entries that no peer could send, and the last entry of that state.
     pub(super) fn peer_ahead(&self) -> Option<(MemberId, Index)> {
         let answers = &self.repairs.refill.answers;
         let has_ended = |(peer, answer): (&MemberId, &LogAnswer)| {
@@ -321,8 +321,8 @@ impl RepairHandler<'_> {
         ))
     }
 
-    /// Advises on which member to use `--force-new-cluster`. Names a member only if all voters have
-    /// answered, because a silent voter may have a longer log.
+    /// Tells the operator where to run `--force-new-cluster`. Names a member only if all voters
+    /// have answered, because a silent voter may have a longer log.
     fn forced_start_advice(&self) -> String {
         let (own, answers) = (self.config.member, &self.repairs.refill.answers);
         let others = self.raft.possible_other_voters().filter(|_| !self.raft.lacks_state());

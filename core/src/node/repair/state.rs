@@ -36,7 +36,7 @@ pub(super) enum StateHealth {
         since: Instant,
         is_due: bool,
     },
-    /// The store is empty. The log continues a state that includes the entry `least`.
+    /// The state is lost, and the store is empty. The log needs a state that includes the entry `least`.
     Lost {
         least: Index,
     },
@@ -97,7 +97,7 @@ impl Repairs {
         matches!(self.health, StateHealth::Blocked { is_due: false, .. })
     }
 
-    /// Whether a snapshot may take the place of the committed entries that wait.
+    /// Whether this member needs a snapshot, which may then supersede its unapplied committed entries.
     pub fn needs_state(&self) -> bool {
         self.health.least().is_some()
     }
@@ -123,7 +123,7 @@ impl Repairs {
         matches!(self.health, StateHealth::Replacing)
     }
 
-    /// The state up to `applied` is discarded (`health/discarding.rs`).
+    /// Waits for a snapshot, because the state up to `applied` was discarded (`health/discarding.rs`).
     pub fn await_state_after(&mut self, applied: Index, raft: &mut Raft) {
         self.health = StateHealth::Discarded { least: applied.next() };
         raft.set(Condition::LacksState, true);

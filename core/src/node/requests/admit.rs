@@ -130,7 +130,7 @@ impl Node {
                 Err(rejection) if self.machine.rules().refuses_before_log() => {
                     self.requests.answer(id, Err(rejection))
                 }
-                // The change is dropped when its request times out.
+                // The change needs no deadline of its own: it is dropped when its request times out.
                 _ if matches!(command.op, Op::Member(_)) => {
                     self.members.admit_change(Instant::NEVER, command)
                 }

@@ -12,13 +12,13 @@ use crate::limits::Limits;
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct HeldWrites {
-    /// Each write and its bytes in the log, by the number of its request.
+    /// Each write and its encoded size, by the sequence number of its request.
     writes: BTreeMap<u64, (Command, usize)>,
     bytes: usize,
 }
 
 impl HeldWrites {
-    /// Keeps a write.
+    /// Holds a write back until it is taken out or dropped.
     ///
     /// # Errors
     /// The write is larger than a request may be, or too many bytes wait already.

@@ -12,7 +12,7 @@ use crate::id::{Index, MemberId, Position, Term};
 use crate::message::{RaftKind, RaftMessage};
 use crate::raft::Raft;
 
-/// Fingerprints: that of n1's entries, another one, and none.
+/// Three fingerprints: the one that n1's entries have, a different one, and an unknown one.
 const SAME: u64 = 7;
 const OTHER: u64 = 8;
 const UNKNOWN: u64 = 0;

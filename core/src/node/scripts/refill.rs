@@ -12,7 +12,7 @@ use crate::time::Instant;
 
 const TAIL: Position = Position::new(6, 1);
 
-/// An entry for which size limits count `bytes`.
+/// An entry whose size, including the overhead that size limits add, is `bytes`.
 fn fragment(index: u64, term: u64, bytes: usize) -> Fragment {
     let (at, data) = (Position::new(index, term), vec![0; bytes - 32].into());
     Fragment { prev_term: Term(1), entry: Entry { at, kind: EntryKind::Normal, data } }
@@ -41,7 +41,7 @@ fn send(node: &mut Node, fragments: Vec<Fragment>) {
     tell(node, 2, 1, LogAnswer { fragments, ..LogAnswer::default() });
 }
 
-/// The indexes in the node's answer, and the one to ask for next.
+/// Asks the node for its entries from `from` on. Returns their indexes, and the index to ask for next.
 fn ask(node: &mut Node, from: u64) -> (Vec<u64>, Option<u64>) {
     let (from, mut out) = (Some(Index(from)), Output::default());
     node.repair_handler().receive(MemberId(3), Repair::AskEntries { number: 1, from }, &mut out);

@@ -181,7 +181,7 @@ fn a_listed_peer_of_another_history_is_reported_if_only_one_side_has_keys() {
     }
 }
 
-/// A heartbeat of a leader that has committed nothing that n1 has.
+/// A heartbeat from the leader `from`, with commit index 0.
 fn heartbeat(from: MemberId, term: u64) -> Input {
     let message = RaftMessage::new(RaftKind::Heartbeat, from, MemberId(1), Term(term));
     Input::Message { from, message: Message::Raft(message) }

@@ -44,7 +44,7 @@ use crate::time::Instant;
 /// (law 4). A follower notices a dead leader sooner.
 const ANSWER_TIMEOUTS: usize = 2;
 
-/// Election timeouts between two attempts to hand over, and the attempts before the alarm (law 3).
+/// Election timeouts between two hand-over attempts, and the number of attempts before the alarm (law 3).
 const HAND_OVER_TIMEOUTS: u32 = 2;
 const HAND_OVER_ATTEMPTS: usize = 2;
 
@@ -73,15 +73,15 @@ struct Report {
 #[derive(Debug, Default)]
 pub(in crate::node) struct FullDisks {
     standing: Standing,
-    /// The value of the last [`Fact::Spared`].
+    /// The `is_spared` value that was last reported in a [`Fact::Spared`].
     is_shown_as_spared: bool,
     /// The leader that got the last report, and the number of reports since its last answer.
     reported_to: Option<MemberId>,
     unanswered: usize,
-    /// When a full leader has last tried to hand over, and how often.
+    /// When a leader with a full disk last tried to hand over, and the number of its attempts.
     hand_over: Option<(Instant, usize)>,
     reports: BTreeMap<MemberId, Report>,
-    /// The peers that do not work while a majority does, as this leader has found at the last tick.
+    /// The failing peers that a working majority can do without, as of this leader's last tick.
     left_out: Vec<MemberId>,
 }
 
@@ -258,8 +258,8 @@ impl FullDiskHandler<'_> {
         attempts <= HAND_OVER_ATTEMPTS
     }
 
-    /// A new leader counts each connected voter for one election timeout, so that an election does not
-    /// cause an alarm.
+    /// The voters that can store entries. A new leader also counts connected voters that have not
+    /// answered yet, for one election timeout, so that an election does not cause an alarm.
     fn voters_with_room(&self) -> Vec<MemberId> {
         let is_awaited = |voter| {
             self.raft.is_new_leader()
@@ -286,8 +286,8 @@ impl FullDiskHandler<'_> {
     fn set_standing(&mut self, standing: Standing, out: &mut Output) {
         let disks = &mut self.space.full_disks;
         disks.standing = standing;
-        // A member that only reserves space for a snapshot may not have a full disk, so this is not
-        // reported.
+        // Do not report a member that only reserves space for a snapshot, because its disk may not
+        // be full.
         let is_told = disks.is_shown_as_spared || !self.space.awaits_snapshot;
         let is_spared = standing == Standing::Spared && is_told;
         if std::mem::replace(&mut disks.is_shown_as_spared, is_spared) != is_spared {

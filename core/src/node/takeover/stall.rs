@@ -27,7 +27,7 @@ use crate::store::{Fault, View};
 pub(super) struct Stall {
     /// The entry that cannot be applied.
     pub at: Position,
-    /// The last entry that Raft counts as applied.
+    /// The last entry left unapplied. Raft counts it as applied.
     passed: Index,
 }
 

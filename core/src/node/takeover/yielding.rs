@@ -37,7 +37,7 @@ const OFFER_TIMEOUTS: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct Yielding {
     differs: bool,
-    /// A voter keeps up if it has what was committed at the last heartbeat.
+    /// The commit index at the last heartbeat. A voter keeps up if its log reaches it.
     committed_at_tick: Index,
     next_offer: Instant,
     /// When each peer may be offered the leadership again (law 3).
@@ -45,7 +45,7 @@ pub(super) struct Yielding {
 }
 
 impl Takeover {
-    /// The trouble for which this member serves no clients.
+    /// The reason why this member must stop serving clients, if there is one.
     pub fn reason_to_withdraw(&self, is_full_beside_etcd: bool) -> Option<Found> {
         let (finding, seen) = match self.stall {
             Some(stall) => (Finding::Stalled, format!("the entry is {}", stall.at)),

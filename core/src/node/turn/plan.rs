@@ -22,7 +22,7 @@ use crate::node::Node;
 use crate::node::output::{Effect, Output};
 use crate::time::Instant;
 
-/// The parts of a node's state that decide about a turn.
+/// The parts of a node's state from which a turn is planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct TurnState {
     pub role: Role,
@@ -64,7 +64,7 @@ pub(in crate::node) struct Proposals {
 pub(in crate::node) struct Entries {
     /// Committed entries wait to be applied, and need not wait for a checkpoint.
     pub are_committed: bool,
-    /// So many bytes of committed entries wait that nothing more may be proposed.
+    /// The backlog of committed entries is so large, in bytes, that nothing more may be proposed.
     pub are_too_many: bool,
     /// An entry is partly applied.
     pub is_one_begun: bool,
@@ -97,8 +97,7 @@ pub(in crate::node) struct Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum Applies {
     Slice,
-    /// One turn's share, but at most the rest of the partly applied entry, because compaction waits
-    /// for its end.
+    /// A slice that stops at the end of the partly applied entry, because compaction waits for that end.
     EntryInPart,
     Nothing,
 }
@@ -131,9 +130,8 @@ pub(in crate::node) fn plan(state: &TurnState) -> Plan {
     }
 }
 
-/// A leader lets commands gather for a batch. Its own commands also wait while its disk is busy.
-/// Forwarded commands do not wait for that disk, because the other members can commit them without
-/// it.
+/// The earliest time for the next proposal. A leader batches commands, and its own also wait while
+/// its disk is busy. Forwarded ones do not: the other members can commit them without that disk.
 fn proposes_from(state: &TurnState) -> Instant {
     let proposals = &state.proposals;
     let was_dropped = proposals.was_dropped && !proposals.are_forwarded;

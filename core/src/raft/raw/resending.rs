@@ -20,7 +20,7 @@ use raft::{ProgressState, StateRole};
 use super::Raw;
 
 impl Raw {
-    /// Handles an answer to a heartbeat. While sending is stopped, it causes only an empty append (law 1).
+    /// Handles an answer to a heartbeat. If sending is stopped, only an empty append follows (law 1).
     pub(super) fn step_heartbeat_response(&mut self, message: Message) -> raft::Result<()> {
         let peer = message.from;
         // A follower that has refused entries which it had acknowledged needs entries, not an empty

@@ -33,15 +33,15 @@ pub(super) enum Approach {
     Searching(Box<ChangeSearch>),
     /// Another thread continues the search (law 4).
     Loading,
-    /// The watchers read only these changes.
+    /// The search has ended, and the watchers read only the changes that it has found.
     Own(Box<OwnChanges>),
     /// The watchers read all past events up to this revision (laws 2, 3 and 5).
     All(Revision),
 }
 
 impl Approach {
-    /// Moves on when the reading watchers have passed the revisions of the present approach. `needed`
-    /// is the oldest revision that one of them needs.
+    /// Changes the approach once the reading watchers have passed the revisions that it covers.
+    /// `needed` is the oldest revision that one of them needs.
     pub fn review(&mut self, needed: Option<Revision>, hub: Mark) {
         *self = match (&*self, needed) {
             (Approach::Undecided | Approach::Loading, _) | (Approach::Searching(_), Some(_)) => {
@@ -56,7 +56,7 @@ impl Approach {
         };
     }
 
-    /// Whether further watchers may join the reading ones. They may only before a search (law 1).
+    /// Whether more watchers may join those that read. That is allowed only before a search (law 1).
     pub fn admits_watchers(&self) -> bool {
         matches!(self, Approach::Undecided)
     }

@@ -17,7 +17,7 @@ use crate::watch::{WatchEvent, WatchResponse, send};
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     events: Vec<WatchEvent>,
-    /// The first and the last added change of the newest revision.
+    /// The first and the last change that were added for the newest revision.
     newest: Option<(RevSub, RevSub)>,
     /// The number of events before the newest revision, and the bytes of that revision's previous pairs.
     before: usize,

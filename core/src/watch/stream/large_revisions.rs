@@ -35,7 +35,7 @@ struct PartialRevision {
     /// The first change that was not read.
     next: RevSub,
     events: BTreeMap<i64, Collected>,
-    /// The memory of all events that were collected, also of dropped ones.
+    /// The memory of all collected events, including those that were dropped since.
     bytes: usize,
 }
 
@@ -49,8 +49,7 @@ struct Collected {
     batches: Option<Vec<Vec<WatchEvent>>>,
 }
 
-/// A stream collects at most 1/16 of the bytes that a response may keep, because it holds them for
-/// many polls.
+/// A stream collects at most 1/16 of `whole_bytes_max`, because it holds collected events for many polls.
 const COLLECTED_PART: usize = 16;
 
 /// The events of a completely read revision that one watcher must still get.
@@ -63,7 +62,7 @@ struct UnsentEvents {
 }
 
 impl LargeRevisions {
-    /// The first unread change of the revision that is read in part, if there is such a revision.
+    /// The first unread change of the partly read revision, if there is one.
     pub fn resume_at(&self) -> Option<RevSub> {
         self.partial.as_ref().map(|partial| partial.next)
     }
@@ -73,8 +72,8 @@ impl LargeRevisions {
         !self.unsent.is_empty()
     }
 
-    /// Drops the revision that is read in part if all its watchers are gone. `needed` is the oldest
-    /// revision that a reading watcher needs.
+    /// Drops the partly read revision if all its watchers are gone. `needed` is the oldest revision
+    /// that a reading watcher needs.
     pub fn drop_unneeded(&mut self, needed: Option<Revision>) {
         self.partial.take_if(|partial| needed.is_none_or(|needed| needed > partial.next.main));
     }
@@ -112,7 +111,8 @@ impl LargeRevisions {
         for (watcher, Collected { changes, batches }) in events {
             match batches.map(|batches| batches.into_iter().flatten().peekable()) {
                 Some(events) => self.unsent.push_back(UnsentEvents { watcher, header, events }),
-                // Sends at once, because a later poll might not have the state that this poll has read.
+                // Sends the placeholder now, because a later poll might lack the state that this
+                // one read.
                 None => turn.send_long(watcher, &mut watchers[watcher], header, changes),
             }
         }

@@ -29,16 +29,16 @@ impl Progress {
         self.is_requested
     }
 
-    /// Takes the client's request. Returns whether it is accepted: all watchers must be synced and
-    /// past their start now.
+    /// Accepts a progress request if all watchers are synced, and `revision` has reached their
+    /// start revisions. Returns whether it was accepted.
     pub fn request(&mut self, watchers: &Watchers, revision: Revision) -> bool {
         let is_accepted = all(watchers, |watcher| watcher.is_current(revision));
         self.is_requested |= is_accepted;
         is_accepted
     }
 
-    /// Answers the client's request. Call it when the stream has sent all events. There is no
-    /// answer if a watcher was compacted since the request, or if a new one waits for its start.
+    /// Answers the progress request. Call it when the stream has sent all events. Sends nothing if
+    /// a watcher was compacted since the request, or if a new watcher starts in the future.
     pub fn answer(&mut self, watchers: &Watchers, turn: &mut PollContext<'_>) {
         if !self.is_requested || turn.room() == 0 {
             return;

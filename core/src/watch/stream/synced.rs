@@ -15,13 +15,13 @@ use crate::watch::watchers::Watchers;
 /// The synced watchers of a stream that have events to send.
 #[derive(Debug, Default)]
 pub(super) struct Synced {
-    /// The longest waiting watcher is first. The queues of some may be empty again.
+    /// The watcher that has waited longest is first. Some listed watchers may have no events left.
     listed: InlineQueue<i64>,
     held: Vec<i64>,
 }
 
 impl Synced {
-    /// Adds a watcher that has got an event to the list, unless it is there already or waits for a load.
+    /// Lists a watcher that has a new event, unless it is listed already or waits for a load.
     pub fn list(&mut self, id: i64, watcher: &mut Watcher) {
         if !watcher.listed {
             watcher.listed = true;
@@ -76,8 +76,8 @@ impl Synced {
         Ok(())
     }
 
-    /// Sends a watcher the front of its queue: whole revisions of about `bytes` at most. Returns
-    /// their bytes.
+    /// Sends whole revisions from the front of a watcher's queue, up to about `bytes`. Returns
+    /// their size.
     fn send_front(
         &mut self,
         id: i64,

@@ -150,8 +150,8 @@ impl Unsynced {
         Ok(())
     }
 
-    /// Cancels watchers whose revisions were compacted, oldest first (law 3). Returns whether the
-    /// turn's bounds have sufficed for all of them.
+    /// Cancels watchers whose revisions were compacted, oldest first (law 3). Returns false if the
+    /// poll has reached its limits before all of them were cancelled.
     fn cancel_compacted(&mut self, watchers: &mut Watchers, turn: &mut PollContext<'_>) -> bool {
         let (compacted, room) = (turn.mark.compacted, turn.room());
         let is_lost = |(next, id): &&(Revision, i64)| {
@@ -174,8 +174,8 @@ impl Unsynced {
         true
     }
 
-    /// Reads the next batch for the reading watchers, if one is due. Compacted revisions are read
-    /// only after all watchers that may not read them were cancelled.
+    /// Reads the next batch for the reading watchers, if one is due. Reads compacted revisions only
+    /// after all watchers without protection from that compaction were cancelled.
     fn read_batch(
         &mut self,
         watchers: &Watchers,
@@ -268,7 +268,7 @@ impl Unsynced {
         turn: &PollContext<'_>,
     ) -> Option<Revision> {
         let (first, newest) = (RevSub { main: from, sub: 0 }, turn.mark.revision);
-        // Loads read the newest state, which may lack compacted revisions.
+        // Compacted revisions get no load, because a load reads the newest state, which may lack them.
         if !turn.loads_events || from < turn.mark.compacted {
             return Some(newest);
         }
@@ -335,7 +335,7 @@ impl Unsynced {
             let unsent = send_past_events(id, watcher, &found, turn)?;
             self.advance(before, id, watcher, unsent.or(next_after(&batch, turn)), turn.routes);
             turn.budget.spend(1, 0);
-            // The batch no longer has this watcher's unsent events, so the next poll reads a new one.
+            // Unsent events were already taken out of the batch, so the next poll must read a new batch.
             if unsent.is_some() || turn.budget.is_spent() {
                 return Ok(());
             }
@@ -343,7 +343,7 @@ impl Unsynced {
         Ok(())
     }
 
-    /// Moves a reading watcher from the revision `before` to `next`. With `None` it is synced.
+    /// Sets a reading watcher's next revision from `before` to `next`. `None` makes it synced.
     fn advance(
         &mut self,
         before: Revision,
@@ -381,12 +381,12 @@ fn source<'a>(
         return Some((turn.view, to));
     }
     let kept = turn.kept_states.read(from.main)?;
-    // The log also has the revisions after the kept state.
+    // Only the event log can serve revisions that are newer than the kept state.
     Some((kept, if turn.log.has_all_from(from) { to } else { to.min(kept.mark().revision) }))
 }
 
-/// Sends a watcher its events of a batch. After a long revision, or if reading previous pairs has
-/// spent the budget, returns the first revision that was not sent.
+/// Sends a watcher its events of a batch. Stops early after a long revision, or if previous pairs
+/// have spent the budget. It then returns the first revision that was not sent.
 fn send_past_events(
     id: i64,
     watcher: &mut Watcher,

@@ -37,7 +37,7 @@ impl Rules {
     }
 }
 
-/// How often steps may still be taken. Steps that are not named here are always possible.
+/// How many more steps of each kind may be taken. Kinds that are not listed are unlimited.
 #[derive(Clone, Copy, Debug, Hash)]
 pub struct Budget {
     pub puts: u8,
@@ -51,8 +51,8 @@ pub struct Budget {
     pub repairs: u8,
     pub copies: u8,
     pub wipes: u8,
-    /// The greatest length of a log. A member without a majority can propose its birth (data
-    /// directory id) forever.
+    /// The maximum log length. Without it, a member that lacks a majority would propose its birth
+    /// (data directory id) forever.
     pub entries: u64,
 }
 
@@ -170,7 +170,7 @@ impl Cluster {
         cluster
     }
 
-    /// Whether the breach has not happened, or only in a case that is not promised.
+    /// Whether the breach has not happened, or has happened only outside Holdfast's guarantees.
     pub fn avoids(&self, breach: Breach) -> bool {
         !self.ledger.breaches.contains(&breach) || self.ledger.exception.is_some()
     }
@@ -192,8 +192,8 @@ impl Cluster {
         self.running().map(|(_, process)| process.disk.last().index.0).max().unwrap_or(0)
     }
 
-    /// The possible steps. After a case outside the guarantees, only elections follow, to show its
-    /// consequence.
+    /// The possible steps. Once a case outside the guarantees has occurred, only elections are
+    /// possible. They show the harm of that case.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = (0..self.delayed.len()).map(Step::Deliver).collect();
         steps.extend(self.copy.as_ref().map(|_| Step::Restore));
@@ -292,7 +292,7 @@ impl Cluster {
         }
     }
 
-    /// Lets an event happen to a process, and returns what it sends at once.
+    /// Passes an event to a process, and returns what the process sends at once.
     pub fn give(
         &mut self,
         machine: u8,

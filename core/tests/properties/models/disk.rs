@@ -13,7 +13,7 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::raft::Boot;
 use holdfast_core::store::Store;
 
-/// The machines of the cluster. Each begins as the member with its number as id.
+/// The machines of the cluster. Each starts as the member whose id is the machine's number.
 pub const MACHINES: [u8; 3] = [1, 2, 3];
 
 pub fn url(machine: u8) -> String {

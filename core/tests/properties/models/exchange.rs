@@ -59,7 +59,7 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// Lets an event happen at one end. Returns whether that end has sent anything of the topic.
+    /// Passes an event to one end. Returns whether that end has sent a message on the topic.
     fn give(&mut self, end: usize, event: Event) -> bool {
         let count = self.in_transit.len();
         for (to, parcel) in self.cluster.give(self.ends[end].0, event, self.turns) {
@@ -123,8 +123,8 @@ impl Cluster {
         self.ledger.sights.insert(sight);
     }
 
-    /// Lets one heartbeat pass. Births (data directory ids) and replacements wait for timers, so in
-    /// models with them, heartbeats pass until something changes.
+    /// Lets one heartbeat pass. In models with births (data directory ids) and replacements, which
+    /// wait for timers, it lets heartbeats pass until something changes.
     pub fn replicate(&mut self, leader: u8, follower: u8, lost: Lost, turns: &mut Turns) {
         let knew_of_loss = self.summary(follower).is_some_and(Summary::knows_of_loss);
         let Some(mut exchange) = self.connect([leader, follower], Topic::Replication(lost), turns)

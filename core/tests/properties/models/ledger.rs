@@ -20,7 +20,7 @@ pub enum Breach {
     Panic,
 }
 
-/// A case that the product's promises leave out.
+/// A case that Holdfast's guarantees do not cover.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 pub enum Exception {
     /// An older copy of a disk has talked to a peer that cannot know what the copy lacks.
@@ -32,7 +32,7 @@ pub enum Exception {
     BirthForgotten,
 }
 
-/// A situation that a model must reach at least once. It is noted for the last step only.
+/// A situation that a model must reach at least once. A state records only those of its last step.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sight {
     /// A forwarded proposal has reached the leader of a later term.

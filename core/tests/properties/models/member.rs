@@ -31,7 +31,7 @@ use super::disk::{Checkpoint, Disk, fingerprint, founders};
 const HEARTBEAT: Duration = Duration::from_millis(200);
 /// The heartbeats in an election timeout: the least that the product allows.
 pub const ELECTION_TICKS: u32 = 5;
-/// The difference between the ids of a member and its successor.
+/// The id of a member's replacement is the member's id plus this number.
 pub const SUCCESSOR_STEP: u64 = 17;
 const TURNS_MAX: usize = 100;
 
@@ -78,14 +78,15 @@ pub struct Reaction {
     pub has_halted: bool,
 }
 
-/// What the model has seen going into and out of a process. The process keeps it only in memory.
+/// What the model has seen in a process's input and output. A restart loses this knowledge.
 #[derive(Clone, Debug, Default, Hash, PartialEq)]
 pub struct Memory {
     /// The peers that the process has connected to, if births (data directory ids) are recorded.
     pub met: BTreeSet<MemberId>,
     /// While it leads: the highest acknowledgement of each follower in this term.
     pub acknowledged: BTreeMap<MemberId, Index>,
-    /// While it leads: the run of each such follower at its last connection.
+    /// While the process leads: the incarnation of each follower in `acknowledged`, as of its last
+    /// connection.
     runs: BTreeMap<MemberId, Incarnation>,
     /// While the log lacks entries: the fingerprint of each peer's last answer about its log.
     answers: BTreeMap<MemberId, u64>,
@@ -93,7 +94,8 @@ pub struct Memory {
     pub waiting: BTreeMap<u8, BTreeSet<Term>>,
     /// It has answered a put that it had proposed in several terms.
     pub has_answered_repeat: bool,
-    /// The highest version of a key. Each key is put by one request.
+    /// The highest version of any key. Each key has one put request, so 2 means that a put was
+    /// applied twice.
     pub version_max: i64,
 }
 

@@ -19,7 +19,7 @@ use super::{Bounds, Scenario, Search, chosen};
 
 const ONE_VOTE: &str = "a machine votes once in a term";
 
-/// Connections that carry no votes.
+/// Steps that connect the members without casting any vote.
 const MEETING: [Step; 2] =
     [Step::Repair { machine: 1, peer: 3 }, Step::Repair { machine: 2, peer: 3 }];
 

@@ -40,8 +40,8 @@ fn is_not_in_sync(error: &Error) -> bool {
     matches!(error, Error::GRpcStatus(status) if status.message().contains(NOT_IN_SYNC))
 }
 
-/// Checks a member's role in the member list; `None` means that it is not listed. The library gets
-/// the server's local list, so a linearizable read first lets the server catch up.
+/// Checks a member's role in the member list; `None` means that it is not listed. The list is not
+/// read linearizably, so a linearizable get first makes the server catch up.
 async fn expect_member(client: &mut Client, id: u64, role: Option<&str>) -> Outcome {
     client.get(PREFIX, None).await?;
     let list = client.member_list().await?;

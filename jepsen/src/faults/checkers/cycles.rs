@@ -32,10 +32,10 @@ pub(super) const CHECKER: Checker = Checker {
     check,
 };
 
-/// The most edges of a component from which the search for a short cycle starts.
+/// The search for a short cycle starts from at most this many edges of a component.
 const SEARCHES_MAX: usize = 200;
 
-/// The value of a variant is its cost, so that the search prefers short and simple cycles.
+/// A variant's discriminant is the edge's cost, so that the search prefers short and simple cycles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Edge {
     /// Leads from a moment to the next one, or to a transaction that began after it.
@@ -82,7 +82,7 @@ fn check(history: &[Operation]) -> Verdict {
     verdict
 }
 
-/// What the operation history says about one list. Each entry begins with the position of an operation.
+/// The reads and appends of one list, each with its operation's position in the history.
 struct List<'a> {
     key: &'a str,
     reads: Vec<(usize, Vec<&'a str>)>,

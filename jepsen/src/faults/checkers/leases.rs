@@ -87,8 +87,8 @@ impl Lease<'_> {
         }
     }
 
-    /// Checks that the lease has lasted for its TTL (law 1). The operation at `proof` shows that
-    /// its keys are gone.
+    /// Checks that the lease did not expire before its TTL (law 1). The operation at position
+    /// `proof` shows that its keys are gone.
     fn check_end(&self, proof: usize, verdict: &mut Verdict) {
         let gone = self.history[proof].ended;
         if self.revocations().any(|(_, revoke)| revoke.began <= gone) {

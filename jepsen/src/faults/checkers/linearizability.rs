@@ -35,7 +35,7 @@ struct Register;
 #[derive(Clone, Debug)]
 struct Access {
     position: usize,
-    /// The values that the register had, according to the answer and to a compare that succeeded.
+    /// The values that the operation has seen in the register, by a read or by a successful compare.
     found: Vec<Option<String>>,
     /// The expected value of a compare that failed.
     not_found: Option<String>,
@@ -118,8 +118,8 @@ fn step(position: usize, operation: &Operation, key: &str) -> Option<Step> {
     })
 }
 
-/// Drops operations while the rest stays illegal. A write stays while another operation has seen its
-/// value. Otherwise the rest would be illegal for a reason that is not in the operation history.
+/// Drops operations as long as the rest is not linearizable. Keeps a write whose value another
+/// operation has seen, because dropping it would create an anomaly that the history does not have.
 fn shrink(mut steps: Vec<Step>) -> Vec<Step> {
     let began = Instant::now();
     loop {

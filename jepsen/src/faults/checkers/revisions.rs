@@ -77,7 +77,7 @@ fn check_values(history: &[Operation], timeline: &Timeline<'_>, verdict: &mut Ve
             if let Some((known, proof)) = known.filter(|(known, _)| known.value != version.value) {
                 verdict.report(format!("one client saw {known}, another {version}"), [proof, at]);
             }
-            // The lock service writes the keys of its queue.
+            // Skips the lock's queue, because the lock service writes those keys, and no client does.
             if version.value.is_none() || version.key.starts_with(area::LOCK_QUEUE) {
                 continue;
             }
@@ -108,7 +108,7 @@ fn check_reads(history: &[Operation], timeline: &Timeline<'_>, verdict: &mut Ver
             _ => continue,
         };
         verdict.judged += usize::from(!operation.is_linearizable());
-        // A transaction reads before it writes.
+        // A transaction reads before it writes, so one that writes has read the previous revision.
         let revision = answer.revision - i64::from(!answer.written.is_empty());
         let found: BTreeMap<_, _> = answer.seen.iter().map(|pair| (&pair.key[..], pair)).collect();
         let wrong = keys.into_iter().find_map(|key| {

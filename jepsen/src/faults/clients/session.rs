@@ -123,8 +123,8 @@ impl Session {
     }
 }
 
-/// Detects a "compacted" error that no compaction explains. A member could hide lost events with
-/// such an error, because the watcher then lists again.
+/// Detects a "compacted" error that no compaction explains. Such an error could hide lost events,
+/// because a watcher reacts by listing its keys again.
 fn false_refusal(call: &Call, outcome: &Outcome, observer: &Observer) -> Option<String> {
     let Outcome::Refused(reason) = outcome else { return None };
     let needed = match call {

@@ -65,8 +65,8 @@ async fn use_register(session: &mut Session) -> Option<()> {
     session.txn(txn).await.map(drop)
 }
 
-/// etcd cannot append. So the client reads the lists, and writes longer ones if they have not
-/// changed. The lists that the second transaction only reads have no guard.
+/// Appends to lists. etcd has no append, so one transaction reads the lists, and a second writes
+/// longer ones if they are unchanged. Lists that the second one only reads have no guard.
 async fn append(session: &mut Session) -> Option<()> {
     let mut reads = Vec::from_iter((0..3).map(|_| current_key(session, area::LISTS, 4)));
     reads.sort();
@@ -158,7 +158,7 @@ async fn count_under_lock(session: &mut Session) -> Option<()> {
 
 async fn count(session: &mut Session, lease: i64) -> Option<()> {
     session.call(Call::Lock { lease }).await?;
-    // The member that has granted the lock is up to date. Another one may not be.
+    // Changes the member, because only one that has not granted the lock can be out of date.
     session.move_on();
     let found = session.list(area::LOCKS).await?;
     let own = found.seen.iter().find(|pair| pair.lease == lease)?;

@@ -59,7 +59,7 @@ impl Injector<'_> {
         let is_running = fault == Fault::RunningCopy;
         if !is_running {
             self.kill(&[victim])?;
-            // `cp` cannot put a folder back where a link has appeared since.
+            // Creates the log's link before the copy: `cp` could not later restore a folder over a link.
             self.testbed.link_log(victim)?;
         }
         remove(&copy)?;
@@ -82,7 +82,8 @@ impl Injector<'_> {
             names.iter().try_for_each(put_back).map_err(at(&copy))?;
         }
         if is_running {
-            // The copy lacks the files that the member has made after the tool had listed them.
+            // Counts as damage, because the copy lacks files that the member created after the
+            // tool's listing.
             self.damaged = Some(victim);
         }
         let (name, tool) = (members(&[victim]), tool.name);

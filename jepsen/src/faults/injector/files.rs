@@ -16,7 +16,7 @@ use crate::faults::plan::shuffled;
 use crate::faults::programs::at;
 
 impl Injector<'_> {
-    /// Damages or removes one file of a member, which runs in half of the cases.
+    /// Damages or removes one file of a member. In half of the cases, it kills the member first.
     pub(super) fn damage(&mut self, fault: Fault, victim: usize) -> Result<Option<String>, String> {
         let is_calm = self.episode.iter().all(|other| *other == fault || other.is_calm());
         let is_stopped = self.dice.once_in(2);
@@ -75,8 +75,8 @@ pub(super) fn remove(folder: &Path) -> Result<(), String> {
     if folder.exists() { fs::remove_dir_all(folder).map_err(at(folder)) } else { Ok(()) }
 }
 
-/// Whether a file is neither unfinished, nor a reserve of space, nor a note on the owner of a
-/// `--wal-dir`.
+/// Whether a file holds data. Excludes unfinished files, the space reserve, and the files that
+/// identify the owner of a `--wal-dir`.
 fn holds_data(file: &Path) -> bool {
     let is_unfinished = file.extension().is_some_and(|end| end == "new" || end == "tmp");
     file.is_file()
@@ -84,8 +84,8 @@ fn holds_data(file: &Path) -> bool {
         && !["reserve", "log-id", "data-dir", "data-inode"].iter().any(|name| file.ends_with(name))
 }
 
-/// Damages a file at a byte that is not zero, because logs are mostly unused space. Returns what it
-/// has done, or `None` if the file has no such byte.
+/// Damages a file at a non-zero byte, because most of a log is unused space. Returns a description
+/// of the damage, or `None` if the file has only zeros.
 fn spoil(path: &Path, dice: &mut Dice) -> io::Result<Option<String>> {
     const SEARCHED_MAX: u64 = 2 << 20;
     const SECTOR: usize = 512;

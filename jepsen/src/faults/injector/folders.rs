@@ -20,7 +20,7 @@ use crate::harness::Side;
 
 /// A mistake that lasts until the end of its episode.
 pub(super) enum Mistake {
-    /// The folder `member` was moved aside. `found` lists what is at its original path.
+    /// The folder `member` was moved aside. `found` lists the files now at its original path.
     Aside { victim: usize, found: String, is_swapped: bool },
     /// The volume is mounted over the folder `hidden`.
     Mounted { victim: usize, hidden: File },
@@ -43,14 +43,15 @@ impl Injector<'_> {
         fault: Fault,
         victim: usize,
     ) -> Result<Option<String>, String> {
-        // A process that is just starting would take the other folder for its own.
+        // Skips a member that is still starting, because it would adopt the substitute folder as its own.
         if !self.answers_status(victim).await {
             return Ok(None);
         }
         let (folder, is_swapped) = (self.folder(victim), fault == Fault::SwappedFolder);
         let copy = folder.with_extension("copy");
         if is_swapped {
-            // `cp` fails for files that the member removes meanwhile. No member runs on the copy.
+            // Ignores errors: `cp` fails for files that the member removes meanwhile, but no member
+            // uses the copy.
             drop(output(Command::new("cp").arg("-a").arg(&folder).arg(&copy)));
         }
         rename(&folder, &folder.with_extension("aside"))?;
@@ -108,7 +109,7 @@ impl Injector<'_> {
         Ok(())
     }
 
-    /// Replaces the mount point of a late-mounted volume by the volume's folder, so that later faults can
+    /// Unmounts a late-mounted volume, and moves its folder to the mount point, so that later faults can
     /// remove it. Returns whether there was such a volume. Its member is down afterwards.
     pub(super) fn unmount(&mut self) -> Result<bool, String> {
         let Some(Mistake::Mounted { victim, .. }) = self.mistake.take() else { return Ok(false) };

@@ -24,7 +24,8 @@ impl Injector<'_> {
     fn cut_one_way(&mut self, order: &[usize]) -> Result<String, String> {
         let (one, others, is_outward) = (order[0], &order[1..], self.dice.once_in(2));
         let cut = others.iter().map(|other| if is_outward { (one, *other) } else { (*other, one) });
-        // A firewall that tracks connections lets the answers pass in both directions.
+        // Sometimes acts like a stateful firewall, which blocks only connections dialled in one
+        // direction.
         let is_by_dialler = !self.testbed.plan.has_namespaces && self.dice.once_in(2);
         self.testbed.change_links(|links| match is_by_dialler {
             true => links.cut_dials.extend(cut),

@@ -79,23 +79,23 @@ impl Injector<'_> {
             stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
             stream.flush().await?;
             let mut text = Vec::new();
-            // A TLS connection may end without notice. If the text is cut short, the metric is
-            // missing below.
+            // Ignores errors, since TLS may close without notice. A truncated text fails below for
+            // lack of a metric.
             drop(stream.read_to_end(&mut text).await);
             let passes = metric(&text, "holdfast_scrub_passes_total")?;
-            // The first pass that ends may have begun before the damage.
+            // Waits for two passes, because the first may have begun before the damage.
             require(passes >= *first.get_or_insert(passes) + 2.0, "the scrubber does not finish")?;
             require(metric(&text, "holdfast_damaged_places")? == 0.0, "it reports damaged places")
         };
         self.insist(at, "has not repaired its damage", is_repaired).await
     }
 
-    /// Asks once for the removal of a member, while the other faults last.
+    /// Makes one attempt to remove a member, while the other faults are active.
     pub(super) async fn begin_removal(&mut self, victim: usize) -> String {
         self.leaving = Some(victim);
         let (url, other) =
             (self.testbed.peer_url(victim), (victim + 1) % self.testbed.plan.members);
-        // After a failure, `replace` asks again.
+        // Ignores a failure, because `replace` repeats the request.
         drop(self.attempt(other, &mut async |channel| remove(channel, &url).await).await);
         format!("{} is removed, and added again without data", members(&[victim]))
     }
@@ -116,7 +116,8 @@ impl Injector<'_> {
             Ok(())
         };
         self.insist(other, "does not add a member", add).await?;
-        // The new member may ask any other member for the member list.
+        // Waits until all members list the new one, because it may fetch the member list from any
+        // of them.
         for at in (0..size).filter(|at| *at != victim) {
             let lists = async |to| require(find(to, &url).await?.is_some(), "it is missing");
             self.insist(at, "does not list the new member", lists).await?;
@@ -177,7 +178,7 @@ impl Injector<'_> {
         Ok(Backup { file, revision })
     }
 
-    /// Kills all members, and gives each a data directory from the snapshot.
+    /// Kills all members, and restores each one's data directory from the snapshot.
     pub(in crate::faults) fn restore(&mut self, backup: &Backup) -> Result<(), String> {
         let all = Vec::from_iter(0..self.testbed.plan.members);
         self.kill(&all)?;

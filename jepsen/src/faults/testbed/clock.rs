@@ -27,7 +27,7 @@ pub(in crate::faults) fn compile(folder: &Path, programs: &[&Path]) -> Result<Pa
     Ok(library)
 }
 
-/// Makes a command take the shift of its clock from a file.
+/// Makes a command preload `library`, and read the offset of its wall clock from `file`.
 pub(super) fn attach(command: &mut Command, library: &Path, file: &Path) {
     command.env("LD_PRELOAD", library).env("HOLDFAST_CLOCK_FILE", file);
 }

@@ -30,7 +30,7 @@ pub(in crate::faults) enum Condition {
     Full,
 }
 
-/// The disk of one member. Its condition outlasts the member's processes.
+/// The disk of one member. It stays slow or full when the member restarts.
 #[derive(Clone, Default)]
 pub(in crate::faults) struct Disk(Arc<Mutex<Condition>>);
 
@@ -39,8 +39,8 @@ impl Disk {
         *self.condition() = condition;
     }
 
-    /// Answers the system calls that a filter intercepts, on a new thread, until the last filtered
-    /// process has ended.
+    /// Starts a thread that answers the system calls which a seccomp filter intercepts. The thread
+    /// ends with the last filtered process.
     pub(super) fn serve(&self, listener: OwnedFd) {
         let disk = self.clone();
         std::thread::spawn(move || disk.answer_calls(&listener));
@@ -57,8 +57,8 @@ impl Disk {
             if events.contains(PollFlags::HUP) {
                 return;
             }
-            // Receiving and answering fail if a signal has interrupted the call. Its thread then
-            // makes the call again, or has ended.
+            // Ignores errors. They occur if a signal has interrupted the system call, and the
+            // calling thread then repeats that call or has ended.
             if events.contains(PollFlags::IN)
                 && let Ok((id, call)) = kernel::receive(listener)
             {

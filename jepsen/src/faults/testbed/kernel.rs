@@ -25,7 +25,8 @@ pub(super) fn enter_network(namespace: &OwnedFd) -> io::Result<()> {
     checked(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) }).map(drop)
 }
 
-/// Makes these system calls wait for an answer through the returned descriptor.
+/// Installs a seccomp filter that blocks these system calls until they are answered through the
+/// returned descriptor.
 pub(super) fn intercept(calls: &[c_long]) -> io::Result<OwnedFd> {
     let step =
         |code: u32, skip: usize, k| sock_filter { code: code as u16, jt: skip as u8, jf: 0, k };

@@ -51,7 +51,7 @@ pub(super) fn address(at: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, at as u8 + 1, 2)
 }
 
-/// Checks that this machine allows all steps.
+/// Checks that this machine allows all operations that the namespaces need.
 pub(in crate::faults) fn probe() -> Result<(), String> {
     on_own_thread(|| Namespaces::enter(2)?.cut(&[(0, 1)].into()))
 }

@@ -13,7 +13,7 @@ use crate::faults::kinds::Placement;
 use crate::faults::programs;
 
 impl Testbed<'_> {
-    /// The folders of a member that exist. They all lie in the folder of the round.
+    /// The existing folders of a member. They are all inside the round's folder.
     pub fn folders(&self, at: usize) -> Vec<PathBuf> {
         let folders = [self.cluster.layout.data_dir(at), self.outer_folder(at)];
         folders.into_iter().filter(|folder| folder.exists()).collect()
@@ -24,8 +24,8 @@ impl Testbed<'_> {
         self.wal_dir(at).unwrap_or_else(|| self.cluster.layout.member_dir(at).join("wal"))
     }
 
-    /// Moves the log of a member that is down out of its data directory, and leaves a link. That
-    /// happens once for each disk, and only if the plan wants a link.
+    /// Moves a stopped member's log out of its data directory, and leaves a link. Does so only once
+    /// for each data directory, and only if the plan asks for a link.
     pub fn link_log(&self, at: usize) -> Result<(), String> {
         let (log, outer) = (self.log_folder(at), self.outer_folder(at));
         let target = match self.plan.placements[at] {

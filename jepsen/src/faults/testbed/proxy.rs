@@ -66,7 +66,7 @@ impl Proxy {
         Ok(Proxy { runtime, state, listeners: BTreeMap::new(), dice, _alive })
     }
 
-    /// Forwards connections from the first port to the second one, for a member's new process.
+    /// Starts forwarding connections from `ports.0` to `ports.1`, for a member's new process `pid`.
     pub fn open(&mut self, member: usize, pid: u32, ports: (u16, u16)) -> io::Result<()> {
         self.state.send_modify(|state| state.pids.extend([(member, pid)]));
         self.close(member);

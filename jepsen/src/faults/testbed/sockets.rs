@@ -13,7 +13,7 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The offset of `idiag_inode` in an answer, after the header of the netlink message.
 const INODE_OFFSET: usize = 16 + 68;
 
-/// The inode of the socket that leads from the first port of 127.0.0.1 to the second one.
+/// The inode of the socket that is connected from port `local` to port `remote` on 127.0.0.1.
 pub(super) fn inode(local: u16, remote: u16) -> io::Result<u32> {
     let address = [127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let request = [

@@ -49,15 +49,16 @@ impl Files {
             let mut file = File::create(path).expect("is made");
             file.write_all(bytes).expect("is written");
             if name.ends_with("db") {
-                // A database may count pages that were never written.
+                // Extends the file, because a database's page count may include pages that were
+                // never written.
                 file.set_len(CONTENT_MAX).expect("is extended");
             }
         }
     }
 
-    /// Puts the files back to a time when etcd had an `older` database. If there is a snapshot, the
-    /// newer database becomes that snapshot's file, not yet installed. A kill seldom hits that
-    /// moment by itself. Without a snapshot, the log has everything that the database lacks.
+    /// Replaces etcd's database by an `older` one. If there is a snapshot, the newer database
+    /// becomes its received but uninstalled file: a state that a kill seldom leaves by chance.
+    /// Without a snapshot, the log has everything that the older database lacks.
     pub fn turn_back(&mut self, older: &[u8]) {
         let newer = self.0.insert(DATABASE.into(), older.to_vec()).expect("etcd has a database");
         let indexes = self.0.keys().filter_map(|name| name.strip_suffix(".snap")?.split_once('-'));

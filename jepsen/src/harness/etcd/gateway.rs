@@ -25,7 +25,7 @@ impl Gateway {
         Gateway { port, token: token.map(str::to_owned) }
     }
 
-    /// Logs in. While authentication is off, that needs no token.
+    /// Logs in. While authentication is off, returns a client without a token.
     pub fn log_in(port: u16, name: &str, password: &str) -> Result<Gateway, String> {
         let anonymous = Gateway::new(port, None);
         match anonymous.call("auth/authenticate", json!({ "name": name, "password": password })) {
@@ -90,7 +90,7 @@ pub fn receive(stream: TcpStream) -> Result<Value, String> {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut head).map_err(|error| error.to_string())? > "\r\n".len() {}
     head.make_ascii_lowercase();
-    // The peer port may close a connection only 5 s after its response.
+    // Reads only the announced length, because the peer port may keep the connection open for 5 s.
     let length = match head.split(' ').nth(1).ok_or("there is no response")? {
         "204" => Some(0),
         _ => head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()),

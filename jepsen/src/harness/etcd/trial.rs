@@ -45,7 +45,7 @@ impl Trial {
         format!("{}-seed-{}", self.version, self.seed)
     }
 
-    /// Writes a compressed recording, if a folder for them is set.
+    /// Writes a compressed recording, if a folder for recordings is set.
     pub fn record(&self, extension: &str, content: impl FnOnce() -> Vec<u8>) {
         let Some(folder) = env::var_os("TEST_ETCD_RECORD") else { return };
         let file = File::create(Path::new(&folder).join(format!("{}.{extension}", self.name())));

@@ -16,8 +16,8 @@ use crate::proto::etcdserverpb::{self as pb, KvClient, LeaseClient};
 use crate::takeover::patiently;
 use crate::takeover::site::Site;
 
-/// Each of these leases has a key, and outlives the run. Together the keys have 80 MB. Their entries are more
-/// than an etcd keeps, so the newcomer gets a snapshot.
+/// The ids of leases that outlive the run. Each has a key, 80 MB in total. They take more log
+/// entries than an etcd keeps, so the new member needs a snapshot.
 pub(super) const LASTING: Range<i64> = 1..8001;
 const VALUE_BYTES: usize = 10_000;
 
@@ -91,7 +91,7 @@ impl Trial<'_> {
         self.ask(0, &format!("compaction {revision} --physical --command-timeout=50s")).map(drop)
     }
 
-    /// Puts a program of the tested release on the path.
+    /// Links a program of the tested etcd release into the run's `bin` folder.
     fn link(&self, program: &str) -> Result<(), String> {
         let (from, to) =
             (self.options.etcd.join(program), self.site.layout.dir.join("bin").join(program));

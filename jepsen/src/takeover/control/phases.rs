@@ -113,7 +113,7 @@ impl Trial<'_> {
         }
     }
 
-    /// Waits until the new member serves. Holdfast must also have compared its data.
+    /// Waits until the new member serves. A Holdfast member must also have compared its data with etcd's.
     fn await_newcomer(&mut self) -> Result<(), String> {
         self.ask(NEWCOMER, "get none --consistency=s")?;
         patiently(|| {

@@ -17,8 +17,8 @@ const PERIOD: Duration = Duration::from_millis(20);
 /// The time limit of etcdctl.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The tolerance on top of twice the control run's values: one election timeout, and the puts of
-/// one heartbeat interval.
+/// Holdfast's run may have twice the pause and errors of the run with a new etcd, plus this margin:
+/// one election timeout, and the puts of one heartbeat interval.
 const NOISE: Service = Service { pause: Duration::from_secs(1), errors: 10 };
 
 /// What the clients have seen in one phase.
@@ -29,8 +29,8 @@ pub(super) struct Service {
     pub errors: usize,
 }
 
-/// The etcd that got a put, and a time: of the acknowledgement (`Ok`), or of the start of a failed
-/// put (`Err`).
+/// The etcd that got a put, with the time of its acknowledgement (`Ok`) or, if it failed, of its
+/// start (`Err`).
 type Put = (usize, Result<Duration, Duration>);
 
 pub(super) struct Writers {

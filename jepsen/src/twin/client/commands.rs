@@ -49,7 +49,8 @@ impl Tools {
         command.args(line.words.iter().map(|word| word.replace("$port", &self.port)));
         command.current_dir(&self.folder).env_clear().env("PATH", "/usr/bin:/bin");
         command.stdin(File::open(input)?).stdout(File::create(&printed)?).stderr(Stdio::null());
-        // `etcdutl hashkv` changes a snapshot, which then fails its checksum.
+        // Restores the snapshot afterwards, because `etcdutl hashkv` changes it and so breaks its
+        // checksum.
         let snapshot = self.folder.join(SNAPSHOT);
         let before = fs::read(&snapshot).ok().filter(|_| line.tool == Tool::Util);
         let end = end_of(command.spawn()?, (line.meant == "watch").then_some(&printed)).await?;
@@ -76,7 +77,7 @@ impl Tools {
         }
     }
 
-    /// Removes the folders of restores, because each one takes 64 MB with etcd.
+    /// Removes the restored data directories, because each of etcd's takes 64 MB.
     fn remove_folders(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();

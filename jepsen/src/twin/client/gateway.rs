@@ -36,8 +36,8 @@ const ALWAYS: [(&str, &str); 3] = [
     ("access-control-allow-origin", "*"),
 ];
 
-/// The prefix of the headers that the gateway copies from its internal gRPC call. Their number
-/// depends on TLS, so only the one in [`USUAL`] is reported.
+/// The prefix of the headers that the gateway copies from its internal gRPC call. TLS changes which
+/// of them appear, so only the one in [`USUAL`] is reported.
 const PASSED_ON: &str = "grpc-metadata-";
 
 /// The HTTP status and headers of every successful answer.
@@ -61,7 +61,7 @@ pub fn to_json(message: Bytes, kind: &MessageDescriptor) -> Result<String, Strin
     value_of(&message, &SerializeOptions::new()).map(|json| json.to_string())
 }
 
-/// A message as JSON in one of its forms.
+/// Converts a message to JSON with the given options.
 ///
 /// # Errors
 /// JSON cannot represent the message.

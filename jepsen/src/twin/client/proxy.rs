@@ -64,7 +64,8 @@ impl Proxy {
         for line in &mut lines {
             match (&step.act, line.split_once(' ')) {
                 _ if step.caller.member == MEMBER => {}
-                // etcd's proxy replaces most codes by Unknown. Holdfast's must keep them.
+                // Error codes are dropped, because etcd's proxy turns most into Unknown. An Unknown for
+                // an etcd error stays visible on Holdfast's side, whose proxy must keep the code.
                 (Act::Call { .. }, Some(("Unknown", text)))
                     if self.side == Side::Holdfast && text.starts_with("\"etcdserver:") => {}
                 (Act::Call { .. }, Some((code, text))) if code != "ok" => {
@@ -96,7 +97,7 @@ fn drop_header(line: &mut String) {
     }
 }
 
-/// Moves the range of a message into a namespace, which ends with a slash.
+/// Prefixes the key range in a message with a namespace, which ends with a slash.
 pub fn below(namespace: &str, message: &str) -> String {
     let Some(name) = namespace.strip_suffix('/') else { return message.to_owned() };
     let moved = |field: &str| (format!("{field}:\""), format!("{field}:\"{namespace}"));

@@ -82,8 +82,7 @@ impl Schema {
         }
     }
 
-    /// The method at a path of the gateway, in this version of the API or an older one. For any
-    /// other path, Range.
+    /// The method at a gateway path of this or an older API version. An unknown path gives Range.
     ///
     /// # Panics
     /// The schema has no method Range.
@@ -101,8 +100,8 @@ impl Schema {
     }
 }
 
-/// Encodes a message from text. After the word `raw`, the text is not a message but bytes, and
-/// `\377` is one byte by its octal number.
+/// Encodes a message from text. Text after the word `raw` is taken as bytes, with octal escapes
+/// such as `\377`.
 ///
 /// # Errors
 /// The text is not a message of this type.
@@ -130,7 +129,6 @@ fn unescape(text: &str) -> Option<Bytes> {
     Some(bytes.into())
 }
 
-/// Decodes a message.
 pub fn decode(bytes: &Bytes, message: &MessageDescriptor) -> Result<DynamicMessage, String> {
     DynamicMessage::decode(message.clone(), bytes.clone())
         .map_err(|cause| format!("{}: {cause}: {bytes:?}", message.name()))

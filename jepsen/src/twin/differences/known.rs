@@ -10,7 +10,7 @@ use crate::twin::script::step::{Act, Step, Tool};
 
 pub struct Listed {
     pub name: &'static str,
-    /// Words of its row in `docs/DIFFERENCES.md`.
+    /// Words from this difference's row in `docs/DIFFERENCES.md`.
     pub row: &'static str,
     fits: fn(&Step, &[String], &[String]) -> bool,
 }

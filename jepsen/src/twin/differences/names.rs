@@ -51,13 +51,12 @@ impl Names {
         }
     }
 
-    /// Binds placeholders to lease ids that the server has chosen and that appear only in the
-    /// key-value pairs of an answer.
+    /// Binds placeholders to server-chosen lease ids that appear only in an answer's key-value pairs.
     pub fn meet_leases(&mut self, text: &str) {
         for part in text.split("lease:").skip(1) {
             let end = part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len());
             let id = &part[..end];
-            // An id that a script has chosen is small, or the largest possible one.
+            // Tells the server's ids from a script's, which are small or `i64::MAX`.
             let chosen = id.len() > 12 && id != i64::MAX.to_string();
             if chosen && !self.shown.iter().any(|(written, _)| written == id) {
                 self.bind_next("found", id);
@@ -65,7 +64,7 @@ impl Names {
         }
     }
 
-    /// Gives a value another name, which only requests use.
+    /// Adds a placeholder for a value. Requests may use it, but answers never show it.
     pub fn alias(&mut self, name: &str, value: &str) {
         self.meaning.insert(name.to_owned(), value.to_owned());
     }
@@ -101,7 +100,7 @@ impl Names {
     }
 }
 
-/// Replaces where neither neighbour is a letter or a digit.
+/// Replaces each `from` that has no letter or digit directly before or after it.
 fn replace_whole(text: &str, from: &str, to: &str) -> String {
     let part = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
     let mut out = String::with_capacity(text.len());

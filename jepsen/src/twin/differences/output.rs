@@ -9,7 +9,8 @@ use super::names::Names;
 /// The TTL of the leases that the twin grants for commands.
 pub const TTL: u64 = 9_000;
 
-/// `meant` is the command's full name, such as `lease grant`.
+/// Masks the values in a command's output that differ between runs. `meant` is the command's full
+/// name, such as `lease grant`.
 pub fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
     if text.contains("Usage:") {
         return "a help page".to_owned();
@@ -19,7 +20,7 @@ pub fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
         "lease grant" => without_granted(&text, names),
         "lease timetolive" => {
             let is_left = |word: &str| word.trim_end_matches('s').parse().is_ok_and(is_remaining);
-            // etcd lists a lease's keys in the order of a Go map.
+            // Sorts the words, because etcd lists a lease's keys in the random order of a Go map.
             let text = masked(&text, is_left);
             let has_keys = text.contains("Key") || text.contains("keys");
             let mut words: Vec<&str> = words(&text).collect();
@@ -78,7 +79,7 @@ fn without_term(text: &str) -> String {
         for field in ["\"raft_term\":", "\"RaftTerm\" : "] {
             text = text.replace(&format!("{field}{term}"), &format!("{field}#"));
         }
-        // In protobuf, the tag of `raft_term` is the byte of a space.
+        // In protobuf output, the tag byte of `raft_term` prints as a space.
         text = text.replace(&format!(" \\u{{{term}}}"), " #");
     }
     text

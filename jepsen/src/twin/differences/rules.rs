@@ -195,8 +195,8 @@ pub fn status_text(text: &str) -> String {
 pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Names) {
     match method {
         "Lease.LeaseGrant" => {
-            // The request's JSON can leave the id to the server in many ways, such as 0, null, or a
-            // misspelt field.
+            // Also judges by the answer's id, because JSON has many ways to let the server choose
+            // one: 0, null, or a misspelt field.
             let id = signed_at(answer, "ID");
             let is_random =
                 id > i64::from(u32::MAX) && !names.resolve(request).contains(&id.to_string());
@@ -220,11 +220,10 @@ pub fn bind(method: &str, request: &str, answer: &DynamicMessage, names: &mut Na
     }
 }
 
-/// Sorts the lines of one call, so that they can be compared. The watches of a stream have no order
-/// among each other, so their messages are sorted by watch. The messages of one watch keep their
-/// order. A watch that catches up gets its events in any number of messages, so messages with the
-/// same header are joined. Two errors stay visible: a revision that is split without `fragment`,
-/// and a `fragment` that no message follows.
+/// Normalises the lines of one call for comparison. Sorts messages by watch, because the watches of a
+/// stream have no mutual order. Each watch's messages keep their order. Joins messages with the same
+/// header, because a watch that catches up may get its events in any number of messages. Two bugs stay
+/// visible: a revision split without `fragment`, and a `fragment` that no message follows.
 pub fn order(mut lines: Vec<String>) -> Vec<String> {
     let end = lines.iter().position(|line| line.starts_with("end ")).unwrap_or(lines.len());
     // Messages of other streams have no watch_id, and keep their order.
@@ -260,7 +259,7 @@ fn continues(last: &str, next: &str) -> bool {
     head == next_head && (!parted || last.contains(FRAGMENT))
 }
 
-/// The revision of the last event. An event's own revision comes before that of its prev_kv.
+/// The revision of the last event. In the text, an event's revision precedes that of its `prev_kv`.
 fn revision_of_last(events: &str) -> Option<i64> {
     let at = events.rfind("},{").map_or(0, |at| at + 1);
     number_behind(&events[at..], "mod_revision:")

@@ -6,8 +6,8 @@
 use super::Draw;
 use crate::twin::script::step::{Act, Step};
 
-/// Peer URLs, most of them invalid. None is of a unix socket: etcd accepts those, and Holdfast
-/// refuses them on purpose.
+/// Peer URLs, most of them invalid. No unix sockets: etcd accepts those, and Holdfast refuses them
+/// on purpose.
 const URLS: [&str; 13] = [
     "\"http://127.0.0.1:1\"",
     "\"http://127.0.0.1:2\"",
@@ -57,7 +57,7 @@ fn update(draw: &mut Draw, members: usize) -> String {
     match draw.below(10) {
         0 => format!("ID:404,peerURLs:[{}]", draw.pick(&URLS)),
         1 => "ID:$m1,peerURLs:[\"$peer1\"]".to_owned(),
-        // If there were other members, they would connect to this URL.
+        // Only for a lone member, because peers would try to connect to this URL.
         2 if members == 1 => "ID:$m1,peerURLs:[\"http://127.0.0.1:1\"]".to_owned(),
         _ => format!("ID:$added,peerURLs:[{}]", draw.pick(&URLS[..5])),
     }

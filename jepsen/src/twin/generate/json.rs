@@ -96,7 +96,8 @@ fn changed(draw: &mut Draw, mut json: Value) -> String {
         85..95 => {
             let (before, after) = cut(draw, &text);
             let letter = draw.pick(&CHARACTERS);
-            // etcd ignores the tail of a number in quotes. The stores would differ after such a request.
+            // Puts no junk into a quoted number: etcd would ignore the rest of it, and the stores
+            // would differ.
             let digits = before.trim_end_matches(|it: char| it.is_ascii_digit() || it == '-');
             let is_in_number = digits.len() < before.len() && digits.ends_with('"');
             if is_in_number && !"0-.en\"".contains(letter) {

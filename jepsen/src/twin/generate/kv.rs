@@ -14,8 +14,8 @@ pub fn step(draw: &mut Draw) -> Step {
     }
 }
 
-/// HashKV, or a Range if a key may have a lease whose id a server has chosen. Such ids differ
-/// between the servers, and so would the hashes.
+/// Generates a HashKV, or a Range once a server has chosen a lease id. Such ids differ between the
+/// servers, and so would the hashes.
 pub fn hash(draw: &mut Draw) -> Step {
     if draw.known.leases > 0 {
         return Step::call("KV.Range", range(draw));

@@ -30,7 +30,7 @@ pub fn steps(draw: &mut Draw) -> Vec<Step> {
     }
 }
 
-/// Counts the leases that the server chose ids for.
+/// Counts the leases whose ids the server has chosen.
 pub fn count_leases(draw: &mut Draw, step: &Step, lines: &[String]) {
     let chosen = step.method() == Some("Lease.LeaseGrant") && !step.message().contains("ID:");
     if chosen && lines.first().is_some_and(|line| line.starts_with("ok")) {

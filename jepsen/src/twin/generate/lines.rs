@@ -18,12 +18,12 @@ use spelling::{Flag, Given, Kind};
 
 #[derive(Debug, Default)]
 pub struct Lines {
-    /// The flags of each command. The empty name has the global ones of etcdctl.
+    /// The flags of each command. The key "" has etcdctl's global flags.
     flags: BTreeMap<&'static str, Vec<Flag>>,
     count: usize,
 }
 
-/// A command line before the syntax of its words and flags is chosen.
+/// A command line whose words and flags have not been given their spelling yet.
 struct Draft {
     meant: &'static str,
     flags: Vec<Given>,
@@ -72,7 +72,7 @@ impl Lines {
 }
 
 impl Draft {
-    /// Adds a flag, unless the draft has it already. The flags that the twin needs have no short names.
+    /// Adds a flag without a short name, unless the draft has that flag already.
     fn ensure(&mut self, name: &str, kind: Kind, value: &str) {
         if !self.flags.iter().any(|given| given.flag.name == name) {
             let flag = Flag { name: name.to_owned(), short: None, kind };
@@ -100,13 +100,13 @@ fn weighted(draw: &mut Draw, commands: &[(&'static str, usize)]) -> &'static str
     draw.pick(&Vec::from_iter(repeated))
 }
 
-/// Mostly `true`.
+/// A random value for a boolean flag, mostly `true`.
 fn truth(draw: &mut Draw) -> String {
     draw.chance(70).to_string()
 }
 
-/// Draws an output format. A command that writes data gets only supported formats: with another
-/// one, etcdctl would do the write and `ctl` would not.
+/// Draws an output format. Commands that write get only supported formats, because with an
+/// unsupported one etcdctl would still write, and `ctl` would not.
 fn format(draw: &mut Draw, has_any: bool) -> String {
     let formats = ["simple", "json", "json", "fields", "protobuf", "table", "", "JSON"];
     draw.pick(if has_any { &formats } else { &formats[..5] }).to_owned()

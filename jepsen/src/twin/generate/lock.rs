@@ -29,8 +29,8 @@ impl Contest {
         match draw.below(100) {
             0..26 => self.blocking(draw),
             26..40 => vec![Step::call("Lock.Unlock", unlock(draw)), Act::Gather.into()],
-            // A Proclaim for the key el/zz writes it with a new lease of 60 seconds. The key is deleted,
-            // because its expiry would come at another step on each side.
+            // A Proclaim for the key el/zz writes it with a new lease of 60 seconds. Deletes the
+            // key at once, because it would expire at a different step on each side.
             40..50 => vec![
                 Step::call("Election.Proclaim", self.proclaim(draw)),
                 Act::Gather.into(),

@@ -65,7 +65,7 @@ fn downgrade(draw: &mut Draw) -> String {
         "v3.6",
         "3.6.0-rc.1",
     ]);
-    // Holdfast does not enable downgrades, so a valid target version is only validated.
+    // Holdfast does not enable downgrades, so this turns a valid ENABLE into a VALIDATE.
     if action == 1 && version.starts_with("3.6") {
         return "action:0,version:\"3.6\"".to_owned();
     }

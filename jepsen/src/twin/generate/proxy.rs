@@ -21,7 +21,8 @@ pub struct Clients {
     namespace: String,
     count: usize,
     open: Vec<&'static str>,
-    /// The number of calls that bypassed the proxy. Its cache may miss their changes for a second.
+    /// The number of calls that bypassed the proxy. The proxy's cache may miss their changes for a
+    /// second.
     bypasses: usize,
 }
 
@@ -56,8 +57,8 @@ impl Clients {
         steps
     }
 
-    /// Sends half of the calls directly to the member. Adds the namespace to the calls to which the
-    /// proxy does not add it.
+    /// Sends half of the calls directly to the member. Adds the namespace wherever the proxy will
+    /// not: to these direct calls, and to Auth calls.
     fn anywhere(&mut self, mut step: Step, draw: &mut Draw) -> Step {
         if draw.chance(50) {
             self.bypasses += 1;
@@ -111,7 +112,7 @@ fn disable(users: &Users) -> Vec<Step> {
     vec![Step::call("Auth.AuthDisable", "").with_token(&token)]
 }
 
-/// Any call of the Auth service. Only [`permission`] chooses ranges.
+/// Any call of the Auth service. Calls with a key range are replaced by those of [`permission`].
 fn management(draw: &mut Draw) -> Step {
     let step = auth::manage(draw);
     if step.message().contains("key:") { permission(draw) } else { step }

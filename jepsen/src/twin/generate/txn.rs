@@ -23,8 +23,8 @@ pub fn txn(draw: &mut Draw, depth: usize) -> String {
     format!("compare:[{compares}],success:[{success}],failure:[{failure}]")
 }
 
-/// A transaction for callers with few permissions. etcd may deny an inverted range that Holdfast allows, and
-/// the stores would differ after that.
+/// A transaction without inverted ranges, for callers with few permissions. etcd may deny an
+/// inverted range that Holdfast allows, and the stores would differ after that.
 pub fn without_inverted_range(draw: &mut Draw) -> String {
     txn(draw, 1).replace(INVERTED, "key:\"b\"")
 }
@@ -63,9 +63,9 @@ fn op(draw: &mut Draw, depth: usize) -> String {
     }
 }
 
-/// etcd does not notice that a put lies in a range without an end, or that a nested transaction
-/// deletes a key that an earlier one has put. Both are listed differences. So deleted ranges have
-/// an end here, and nested deletions have their own keys.
+/// Generates a deletion that avoids two intended differences. etcd overlooks a put within an
+/// open-ended deleted range, so ranges have an end here. It also overlooks a nested deletion of a
+/// key that an earlier nested transaction has put, so nested deletions have their own keys.
 fn delete(draw: &mut Draw, depth: usize) -> String {
     let text = kv::delete(draw);
     if depth > 0 {
@@ -89,8 +89,8 @@ fn put(draw: &mut Draw, depth: usize) -> String {
     }
 }
 
-/// A transaction with about as many operations as are allowed. A nested transaction may have what
-/// its parent leaves of that limit.
+/// A transaction with about as many operations as are allowed. A nested transaction may use only
+/// the part of that limit which its parent has left.
 fn wide(draw: &mut Draw) -> String {
     let ops = |count: usize| {
         let op = |nth| format!("{{request_range:{{key:\"{nth}\",count_only:true}}}}");

@@ -23,8 +23,8 @@ impl Watching {
         let count = draw.below(4) + 1;
         for _ in 0..count {
             let step = if draw.chance(45) { self.stream(draw) } else { change(draw) };
-            // The messages of a watch that catches up have the store's revision at sending, so they
-            // are collected before the next write.
+            // A watch that catches up reports the store's revision at the time of sending. So its
+            // messages are collected before the next write changes that revision.
             let catches_up = step.message().contains("start_revision");
             steps.push(step);
             if catches_up {

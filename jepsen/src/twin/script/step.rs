@@ -165,7 +165,7 @@ impl Step {
         }
     }
 
-    /// Reads a line.
+    /// Parses one line of a script.
     ///
     /// # Errors
     /// The line is not a valid step.

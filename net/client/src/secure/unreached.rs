@@ -44,7 +44,7 @@ impl Unreached {
 /// The address of an endpoint, and why an attempt to connect has failed.
 pub(super) fn line(route: &Route, error: &io::Error) -> String {
     let address = match route.address.rsplit_once('@') {
-        // The part before the host can hold a password.
+        // Omits the part before `@`, because it can hold a password.
         Some((_, host)) if !route.is_unix => host,
         _ => &route.address,
     };

@@ -18,8 +18,8 @@ use crate::http2::{MemoryUse, Pressure};
 /// A shorter wait for a grant of memory does not count as a delay.
 const NOTED_WAIT: Duration = Duration::from_millis(1);
 
-/// For this time after a refusal, requests share no buffer: a waiting write would keep the refused
-/// requests in its buffer alive. Reads are short, too, so that no flood occupies the worker for long.
+/// For this long after a refusal, requests share no buffer: a waiting put would keep the refused requests
+/// in the same buffer alive. Socket reads are short, too, so that no flood occupies the worker for long.
 const REFUSING_TIME: Duration = Duration::from_secs(1);
 
 impl Streams {
@@ -66,8 +66,8 @@ impl Streams {
         self.with_owner(stream, id).unwrap_or_default()
     }
 
-    /// The most bytes that the services should give to a stream now. With 0 the stream is full, and
-    /// they get `Writable` when it has room again.
+    /// The most bytes that the services should send on a stream now. 0 means that the stream is
+    /// full: the services get `Writable` when it has room again.
     #[doc(hidden)]
     pub fn room(&self, stream: StreamId) -> usize {
         let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else {
@@ -172,7 +172,7 @@ impl Streams {
         }
     }
 
-    /// Calls `look` with the connection and the slot of an open call.
+    /// Calls `look` with an open call's connection and its slot in that connection.
     fn with_owner<T>(
         &self,
         stream: StreamId,

@@ -96,8 +96,8 @@ impl Connection {
         self.slab.get(slot).filter(|stream| stream.name == Some(name) && !stream.answered)
     }
 
-    /// Stops the input of a call after its last reply: drops the messages that the services did not
-    /// get. Later bytes of the client are only returned to its window.
+    /// Stops the input of a call after its last reply, and drops the messages that the services did
+    /// not get. Later input is discarded, but still credited to the client's window.
     #[inline]
     fn stop_hearing(&mut self, slot: u32) {
         self.return_grant(slot);
@@ -133,7 +133,7 @@ impl Connection {
         self.fill(slot)
     }
 
-    /// Takes a part of a long message.
+    /// Sends or queues one part of a long message.
     fn part(&mut self, slot: u32, part: Payload, rest: usize, last: bool) -> Taken {
         if last {
             self.stop_hearing(slot);
@@ -168,9 +168,8 @@ impl Connection {
         Taken::Full
     }
 
-    /// Takes a message for a client that uses gzip. If a single step is enough, the message is
-    /// compressed at once. A longer message waits while another one is compressed, because each
-    /// would need the memory of a compressor.
+    /// Accepts a message for a client that uses gzip. A message that needs only one compression step is
+    /// compressed at once. Longer ones take turns, because each needs the memory of a compressor.
     fn packed_message(&mut self, slot: u32, message: Payload, last: bool) -> Taken {
         if last {
             self.stop_hearing(slot);
@@ -191,8 +190,8 @@ impl Connection {
         if last { Taken::Yes } else { self.fill(slot) }
     }
 
-    /// Compresses a step of the answer that has waited longest. Other answers of this connection
-    /// wait until it is complete, so only one compressor is in memory.
+    /// Runs one compression step on the answer that has waited longest. Other answers of this
+    /// connection wait until it is complete, so only one compressor is in memory.
     pub(super) fn pack(&mut self) {
         if let Some(slot) = self.packing.front().copied()
             && !self.pack_step(slot)
@@ -201,7 +200,7 @@ impl Connection {
         }
     }
 
-    /// Compresses a step of a stream's answers. True if there is more to compress.
+    /// Runs one compression step on a stream's answers. True if there is more to compress.
     fn pack_step(&mut self, slot: u32) -> bool {
         let Some(stream) = self.slab.get(slot) else { return false };
         let Some(packer) = &mut stream.packer else { return false };

@@ -31,9 +31,9 @@ const STALE_MIN: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Drain {
     No,
-    /// The first GOAWAY was sent. The one with the last stream follows at this time at the latest.
+    /// The first GOAWAY was sent. The final one, which names the last stream, is due by this time.
     Warned(Instant),
-    /// The GOAWAY with the last stream was sent. Streams above this one are ignored.
+    /// The final GOAWAY was sent with this last stream id. Higher streams are ignored.
     Final(u32),
 }
 
@@ -79,7 +79,7 @@ impl Clock {
         matches!(self.drain, Drain::Final(_))
     }
 
-    /// The last stream that a GOAWAY may name. It never increases (RFC 9113, 6.8).
+    /// The highest stream id that a GOAWAY may name. It never increases (RFC 9113, 6.8).
     pub(super) fn last_promised(&self, last_id: u32) -> u32 {
         match self.drain {
             Drain::Final(promised) => promised,

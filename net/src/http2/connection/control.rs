@@ -78,7 +78,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Moves the window of every open stream by the difference (6.9.2).
+    /// Sets the initial send window, and shifts each open stream's window by the change (6.9.2).
     fn set_initial_window(&mut self, window: i64) -> Result<(), Broken> {
         let by = window - self.send_window_initial;
         if by == 0 {
@@ -155,14 +155,14 @@ impl Connection {
         let Some(slot) = self.slab.find(head.stream) else { return self.count_late_frame() };
         let Some(stream) = self.slab.get(slot) else { return Ok(()) };
         let has_waited = self.now.since(stream.opened) >= WAITED_TIME;
-        // A client that renews a lease only once cancels the stream after the first answer.
+        // A reset after an answer is normal: clients do that after a single lease renewal.
         let is_ordinary = has_waited || stream.head_sent;
         self.cancel(slot, false);
         if is_ordinary { Ok(()) } else { self.count_cancel() }
     }
 
-    /// Records that bytes have arrived. A server that was paused reads old calls together with
-    /// their resets, so the calls look new. Therefore a gap between two reads allows more resets.
+    /// Records that bytes have arrived. After a pause, the server reads old calls together with their
+    /// resets, so they look cancelled at once. A gap between reads therefore allows more resets.
     #[inline]
     pub(super) fn note_read(&mut self) {
         let gap = self.now.since(std::mem::replace(&mut self.last_read, self.now));
@@ -195,7 +195,7 @@ impl Connection {
         if payload.len() < 8 {
             return Err(frame_size("GOAWAY of a length below 8"));
         }
-        // The client opens no more streams, waits for its answers, and closes.
+        // Nothing to do: the client will wait for its answers, and then close the connection.
         self.idle_frame()
     }
 

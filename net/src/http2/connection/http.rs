@@ -81,7 +81,7 @@ impl Connection {
         Poll::Ready(Some(data.into()))
     }
 
-    /// Whether the next part of the answer may be given.
+    /// Whether the stream has room for the next part of the response.
     pub(crate) fn http_has_room(&mut self, which: HttpStreamId) -> bool {
         self.out.has_room() && self.http_stream(which).is_some_and(|stream| !stream.is_waiting())
     }
@@ -150,7 +150,7 @@ impl FirstRequest {
         self.0.next_http_request().is_some()
     }
 
-    /// Whether the bytes so far have a call of gRPC.
+    /// Whether the bytes so far have begun a gRPC call.
     pub fn has_call(&self) -> bool {
         self.1.0
     }

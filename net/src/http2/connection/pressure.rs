@@ -55,7 +55,7 @@ pub(crate) enum Pressure {
 
 impl Connection {
     /// Records the current pressure, and narrows the stream window while many requests are
-    /// incomplete, or widens it again (law 1). Returns whether that has added to the output.
+    /// incomplete, or widens it again (law 1). True if this added frames to the output.
     pub(crate) fn press(&mut self, pressure: Pressure) -> bool {
         self.sharing.pressure = pressure;
         let most = match pressure {
@@ -68,13 +68,13 @@ impl Connection {
         if self.unfinished.saturating_sub(beside) >= most {
             return self.set_stream_window(NARROW_WINDOW);
         }
-        // The window stays narrow while requests wait, because they would all send at once.
+        // The window stays narrow while requests wait, or their clients would send them all at once.
         self.sharing.waiting == 0
             && self.sharing.narrowed_at.is_some_and(|at| self.now.since(at) >= NARROW_TIME)
             && self.set_stream_window(WINDOW)
     }
 
-    /// Frees the memory that is only kept for later streams.
+    /// Frees the memory that is held in reserve for future streams.
     pub(crate) fn free_unused(&mut self) {
         self.free_slots(SLOTS_KEPT_UNDER_PRESSURE);
     }

@@ -155,7 +155,7 @@ impl Connection {
                 self.out.unknown_encoding(block.stream, &status);
                 self.answered_at_once(block)
             }
-            // Only a client of gRPC would read a status in the trailers.
+            // Only gRPC clients read a status in the trailers, so other requests get a reset.
             Request::Http(_) | Request::Foreign(_) if !self.has_room_for(kept) => {
                 self.refuse(block.stream, Reason::RefusedStream)
             }
@@ -226,7 +226,7 @@ impl Connection {
         Ok(request)
     }
 
-    /// Whether a new stream may keep this many bytes.
+    /// Whether a new stream that holds `kept` bytes can be admitted.
     fn has_room_for(&self, kept: usize) -> bool {
         !self.is_unread()
             && !self.is_refused()
@@ -234,8 +234,8 @@ impl Connection {
     }
 
     /// Whether the client sends requests without reading the answers: very many answers wait, and
-    /// none was taken lately. Without a memory ceiling nothing else bounds them, so then their
-    /// number alone decides.
+    /// it has read none lately. Without a memory ceiling, the number of waiting answers alone
+    /// decides, because nothing else bounds them.
     fn is_unread(&self) -> bool {
         let most = self.options.unsent_bytes_max;
         self.unsent >= most
@@ -351,8 +351,8 @@ impl Connection {
         if self.recv_window < 0 {
             return Err(broken(Reason::FlowControl, "more DATA than the connection's window"));
         }
-        // All bytes first count as ready to return to the window. Those that a full stream buffers
-        // are subtracted again.
+        // All bytes count as handled, and so as due to be returned to the window. Bytes that a full
+        // stream buffers are subtracted later.
         self.recv_unreturned += payload.len() as u32;
         let data = unpadded(&head, payload);
         let data = data.ok_or(protocol("DATA with more padding than bytes"))?;
@@ -382,9 +382,9 @@ impl Connection {
     }
 
     /// Handles DATA on a closed stream. If the server closed the stream, the client may have sent
-    /// data before it knew. All of this data counts as one late frame: skipping it costs the
-    /// server less than sending it costs the client, and all of it returns to the connection's
-    /// window. A stream that is not remembered may have been closed by the server, too.
+    /// data before it knew. All such data counts as only one late frame, because skipping it is
+    /// cheaper than sending it. Its bytes return to the connection's window. A stream that is no
+    /// longer remembered is treated as closed by the server.
     fn data_on_closed(&mut self, stream: u32, data: &[u8]) -> Result<(), Broken> {
         match self.slab.closed(stream) {
             Closed::ByUs => match self.slab.charge(stream) {
@@ -405,7 +405,7 @@ impl Connection {
         }
     }
 
-    /// Handles bytes of a call. `length` includes their padding.
+    /// Handles the DATA payload of a call. `length` includes the padding.
     #[inline]
     fn hear(&mut self, slot: u32, data: &[u8], length: u32, ended: bool, names: &mut dyn Names) {
         let Some(stream) = self.slab.get(slot) else { return };
@@ -483,8 +483,8 @@ impl Connection {
         gzip::inflate_message(packed, self.options.recv_bytes_max, &mut self.unpacked)
     }
 
-    /// Updates the sum of bytes that wait for the rest of their request. If it is too large, the
-    /// call fails.
+    /// Updates the connection's total of bytes in incomplete requests. If the total is too large,
+    /// this stream's call fails.
     #[inline]
     fn count_unfinished(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };

@@ -29,11 +29,11 @@ use super::super::piece::PREFIX;
 use super::*;
 use crate::call::Method;
 
-/// About the memory that the services hold for any open call, with its request.
+/// Roughly the memory that the services hold for each open call, including its request.
 const CALL_BYTES: usize = 1 << 10;
 const GRANT_TIME: Duration = Duration::from_secs(1);
-/// Room for padding: the window of a granted stream exceeds its missing bytes by at least the
-/// largest padding of a frame.
+/// The largest padding of a frame. After a grant, a stream's window exceeds the missing bytes of
+/// its request by at least this much.
 const PADDING_MAX: i64 = 256;
 const PADDING_ALLOWED: i64 = 16 << 10;
 /// With this many bytes in the output, a new message would not leave at once.
@@ -49,12 +49,12 @@ pub(in crate::http2) enum Grant {
     NotNeeded,
     /// The request waits in the connection's own queue.
     Wanted(Ticket),
-    /// The connection has asked for these bytes. The ticket is its place in the pool's queue. A
-    /// message's length has 32 bits, and a wider type would enlarge every stream.
+    /// The connection has asked the pool for this many bytes. The ticket is its place in the pool's
+    /// queue. A message's length has 32 bits, and a wider type would enlarge every stream.
     Asked(u32, Ticket),
     /// The bytes that count as granted. They are 0 after the grant has lapsed.
     Given(usize),
-    /// The bytes that count as granted, after the request is complete.
+    /// The request is complete. This many bytes count as granted until the call is answered.
     Used(usize),
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct LargeRequest {
     slot: u32,
     id: u32,
     pub bytes: usize,
-    /// When its first bytes have arrived.
+    /// When the request's first bytes arrived.
     pub since: Instant,
 }
 
@@ -86,31 +86,31 @@ pub(super) struct Sharing {
     pub narrowed_at: Option<Instant>,
     /// The changes of the stream window that the client has not acknowledged.
     pub settings_open: u32,
-    /// The calls that were refused since the last count.
+    /// The number of calls refused since the last `take_refusals`.
     pub refusals: u32,
     /// Whether any stream has sent bytes since the last check for stalled streams.
     pub has_sent: bool,
     /// Whether the socket has taken any bytes since the last check for stalled streams.
     pub has_written: bool,
     /// When the next check for stalled streams is due, and how many streams were reset since the
-    /// last count.
+    /// last `take_stalled`.
     pub stalls_at: Option<Instant>,
     pub stalled: u64,
-    /// The sum of what the services hold for the streams.
+    /// The sum of `of_services` over all streams: extra memory that the services hold for them.
     pub of_services: usize,
     /// The number of large requests that wait for a grant of memory.
     pub waiting: usize,
     paused_until: Option<Instant>,
     pub granted: usize,
-    /// The bytes that were asked for or granted, and whose requests are incomplete.
+    /// The total size of the incomplete requests that have asked the pool for a grant or hold one.
     incomplete: usize,
-    /// Large requests that were not passed to the pool yet, by the magnitude of their size.
+    /// Large requests that were not passed to the pool yet, queued by size class.
     wanted: FairQueue<(), u32, LargeRequest>,
     /// The pool's tickets of requests that have ended without a grant.
     withdrawn: Vec<Ticket>,
     /// The grants, each with the time at which it lapses.
     grants: VecDeque<(Instant, LargeRequest)>,
-    /// Streams that count as full, and wait for the connection's output, not for their own window.
+    /// Streams that count as full because the connection cannot send, although their window is open.
     parked: Vec<u32>,
     /// Whether the socket has refused the last write.
     pub is_blocked: bool,
@@ -124,7 +124,7 @@ impl Sharing {
         self.credit = (self.credit + bytes.div_ceil(2) as i64).min(CREDIT.1);
     }
 
-    /// Subtracts a message from the credit, for a stream whose room the services have asked for.
+    /// Subtracts a message's size from the credit. Only streams with `uses_credit` are charged.
     pub(super) fn spend(&mut self, bytes: usize) {
         self.credit = (self.credit - bytes as i64).max(CREDIT.0);
     }
@@ -148,7 +148,7 @@ impl Connection {
 
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let unsent = self.unsent + self.out.len();
-        // Streams hold the received bytes that have not been returned to the window.
+        // Full streams buffer the part of the window that is neither handled nor still open.
         let window = i64::from(self.options.connection_window - self.recv_unreturned);
         let held = (window - self.recv_window).max(0) as usize;
         let held = held + self.rest.len() + self.tail.len() + self.block.held_bytes();
@@ -185,7 +185,8 @@ impl Connection {
         self.sharing.paused_until.is_some()
     }
 
-    /// Passes large requests to `ask`, until incomplete requests have `incomplete_max` bytes (law 2).
+    /// Calls `ask` for waiting large requests, until the incomplete ones that it was called for
+    /// total `incomplete_max` bytes (law 2).
     pub(crate) fn ask_for_grants(
         &mut self,
         incomplete_max: usize,
@@ -218,8 +219,8 @@ impl Connection {
         self.manages_window(request.slot)
     }
 
-    /// Handles the window of a stream after bytes of its request have arrived. Returns whether the
-    /// request is large: then only a grant enlarges its window (law 1).
+    /// Updates a stream's receive window after bytes of its request have arrived. True if the
+    /// request is large: only a grant then enlarges its window (law 1).
     #[inline]
     pub(super) fn manages_window(&mut self, slot: u32) -> bool {
         let Some(stream) = self.slab.get(slot) else { return false };
@@ -292,7 +293,7 @@ impl Connection {
         }
     }
 
-    /// Returns the memory of a call that is answered or has ended.
+    /// Releases or withdraws the grant of a call that is answered or has ended.
     #[inline]
     pub(super) fn return_grant(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };
@@ -313,7 +314,7 @@ impl Connection {
         }
     }
 
-    /// The bytes that a stream may be given now. If there are none, the stream is parked, and the
+    /// The bytes that the services may send on a stream now. With 0, the stream is parked, and the
     /// services get `Writable` later (law 4).
     pub(crate) fn room_or_park(&mut self, slot: u32) -> usize {
         let (is_free, is_starved) = (self.is_output_free(), self.is_starved());
@@ -338,7 +339,7 @@ impl Connection {
         0
     }
 
-    /// When the window of a parked stream opens, the stream goes on to wait for the connection's output.
+    /// If a parked stream's window has opened, makes the stream wait for the connection's output.
     #[inline]
     pub(super) fn window_opened(&mut self, slot: u32) {
         let Some(stream) = self.slab.get(slot) else { return };

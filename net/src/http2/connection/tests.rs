@@ -15,7 +15,7 @@ impl Names for Slots {
     }
 }
 
-/// A connection whose largest allowed message has as many bytes as are decompressed in one turn.
+/// A connection whose message size limit is `UNPACKED_MAX`, the bytes decompressed in one turn.
 fn connection() -> Connection {
     let options = Http2Options { recv_bytes_max: UNPACKED_MAX, ..Http2Options::default() };
     let mut connection = Connection::new(options, Instant(0));
@@ -37,7 +37,7 @@ fn put(stream: u32, packed: &[u8]) -> Vec<u8> {
 
 /// The HEADERS frame that begins a call.
 fn head(stream: u32, path: &str, more: &[(&str, &str)]) -> Vec<u8> {
-    // `:method: POST` and `:scheme: http` of the static table, then fields written out.
+    // `:method: POST` and `:scheme: http` from the static table, then literal fields.
     let mut block = vec![0x83, 0x86];
     let fields = [(":path", path), ("content-type", "application/grpc"), ("te", "trailers")];
     for (name, value) in fields.iter().chain(more) {

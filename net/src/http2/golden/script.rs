@@ -409,7 +409,7 @@ fn put_settings(words: &[&str], ack: u8, out: &mut Vec<u8>) -> Said<()> {
     put(out, (Kind::Settings, ack), "0", &payload)
 }
 
-/// A request's header block: fields written out, nothing indexed.
+/// A request's header block, with literal fields that are not added to the dynamic table.
 fn request(path: &str, more: &[&str]) -> Vec<u8> {
     // `:method: POST` and `:scheme: http` of the static table.
     let mut block = vec![0x83, 0x86];

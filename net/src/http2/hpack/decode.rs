@@ -39,7 +39,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// The limit of the table's size that the last block has set.
+    /// The size limit of the dynamic table, as of the last block.
     #[cfg(test)]
     pub(super) fn limit(&self) -> usize {
         self.table.limit()
@@ -226,8 +226,8 @@ mod tests {
         ] {
             assert_eq!(fields(&mut Decoder::default(), &hex(block)), Err(error), "{block}");
         }
-        // Two size updates, 0 and 4096: an encoder whose table has shrunk in between sends the
-        // smallest size first.
+        // Two size updates, 0 and 4096. If the table has shrunk and grown again between two blocks,
+        // an encoder sends the smallest size first.
         assert_eq!(fields(&mut Decoder::default(), &hex("20 3f e1 1f 82")).map(|f| f.len()), Ok(1));
     }
 

@@ -22,7 +22,7 @@ const TABLE_BYTES: usize = 4096;
 const CONTENT_TYPE: (&[u8], &[u8]) = (b"content-type", b"application/grpc");
 const STATUS_OK: (&[u8], &[u8]) = (b"grpc-status", b"0");
 
-/// The table size that both repeated fields need. A smaller table is not used at all.
+/// The table size needed for both fields that answers repeat. A smaller table is not used.
 const NEEDED: usize = CONTENT_TYPE.0.len()
     + CONTENT_TYPE.1.len()
     + STATUS_OK.0.len()
@@ -38,10 +38,10 @@ const STATIC_CONTENT_TYPE: usize = 31;
 
 pub(in crate::http2) struct Encoder {
     limit: usize,
-    /// The lowest limit since the last block, if it changed.
+    /// The lowest table size limit since the last block, if the limit has changed.
     lowest: Option<usize>,
     inserted: usize,
-    /// The position of this field in the order of insertion, if the table has it.
+    /// This field's insertion number in the dynamic table, if the table has it.
     content_type: Option<usize>,
     status_ok: Option<usize>,
     scratch: Vec<u8>,
@@ -81,7 +81,7 @@ impl Encoder {
         literal(b"grpc-encoding", b"gzip", out);
     }
 
-    /// An answer without messages to a call whose compression this server does not support.
+    /// Encodes the refusal of a call whose compression this server does not support.
     pub(in crate::http2) fn unknown_encoding(&mut self, status: &GrpcStatus, out: &mut Vec<u8>) {
         self.outcome_only(200, status, out);
         literal(b"grpc-accept-encoding", b"identity,gzip", out);

@@ -80,7 +80,7 @@ pub(in crate::http2) const STATIC: [(&str, &str); 61] = [
     ("www-authenticate", ""),
 ];
 
-/// The size that each entry counts in addition to its bytes.
+/// The overhead that each entry adds to the table's size.
 pub(super) const OVERHEAD: usize = 32;
 
 /// The results of checking a field when it arrived.

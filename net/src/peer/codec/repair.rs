@@ -13,14 +13,14 @@ use super::{ENTRY_BYTES, Fields, put_bytes, put_entry, put_len, put_position, ta
 
 const REVISION_BYTES: usize = 8 + 4;
 
-/// The size of a record without its pair and its predecessor.
+/// The encoded size of a record, without its key-value pair and its previous revision.
 const RECORD_BYTES: usize = REVISION_BYTES + 1 + 4;
 
 const TOMBSTONE: u8 = 1;
 const HAS_PREV: u8 = 2;
 
-/// No real index or term gets this large. The index of a virtual tail (the last entry that a
-/// damaged member may have acknowledged) may.
+/// An upper bound for real indexes and terms. Only the index of a virtual tail (the last entry that
+/// a damaged member may have acknowledged) can reach it.
 const NUMBERS_END: u64 = 1 << 62;
 
 pub(super) fn payload_len(message: &Repair) -> usize {

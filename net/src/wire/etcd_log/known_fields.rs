@@ -16,7 +16,7 @@ use crate::wire::read::TXN_DEPTH_MAX;
 /// Each level of a transaction takes two nested messages, and the innermost operation adds its request.
 const DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
 
-/// The known fields of the message `etcdserverpb.{name}Request`. `None` if the bytes are no message.
+/// Strips unknown fields from an `etcdserverpb.{name}Request`. `None` if `message` is malformed.
 pub(super) fn of(name: &str, message: &[u8]) -> Option<Bytes> {
     let descriptor = POOL.get_message_by_name(&format!("etcdserverpb.{name}Request"))?;
     filtered(&descriptor, message, DEPTH_MAX).map(Bytes::from)

@@ -22,7 +22,7 @@ const KEYS: [&[u8]; 5] = [b"a", b"b", b"b\0", b"c", b"\xff\xfe"];
 
 pub struct Draw {
     pub rng: Rng,
-    /// The store's revision. Drawn revisions are near it.
+    /// The store's revision. Random revisions are chosen near it.
     pub revision: i64,
     /// The hash of all passwords.
     pub password: Secret,

@@ -56,7 +56,7 @@ fn an_entry_of_holdfast_returns_with_the_same_bytes() {
     }
 }
 
-/// Any other request or kind of entry makes every etcd panic at every start.
+/// An unknown request or kind of entry would make every etcd panic at every start.
 #[test]
 fn etcd_gets_only_requests_that_it_knows() {
     let mut requests = BTreeSet::new();
@@ -83,7 +83,7 @@ fn an_entry_without_a_form_in_etcd_is_not_sent() {
     assert!(to_etcd(&own_entry(Identity::SYSTEM, forced)).is_err());
 }
 
-/// The crate `raft` has other numbers for an update and for a new learner.
+/// The crate `raft` numbers member updates and learner additions differently from etcd.
 #[test]
 fn changes_of_members_have_the_numbers_of_etcd() {
     let (id, urls) = (MemberId(7), vec!["http://n7".to_owned()]);

@@ -38,7 +38,7 @@ struct Recording {
     database: Vec<u8>,
 }
 
-/// etcd's state after an entry. The sample can be missing if etcd has proposed the next entry by itself.
+/// etcd's state after an entry. An entry may lack a sample if etcd itself proposed the next one.
 #[derive(Clone, PartialEq, Message)]
 struct Sample {
     #[prost(uint64, tag = "1")]
@@ -51,7 +51,7 @@ struct Sample {
     hash: u32,
     #[prost(string, repeated, tag = "5")]
     tables: Vec<String>,
-    /// The token that a client has got for the entry.
+    /// The auth token that the client received for this entry.
     #[prost(string, optional, tag = "6")]
     token: Option<String>,
 }

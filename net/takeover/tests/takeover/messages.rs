@@ -14,7 +14,7 @@ use crate::{FLAGS, RELEASE, hex};
 const ETCD: MemberId = MemberId(0xf560_13d4_2fb0_796b);
 const OWN: MemberId = MemberId(0x844a_bf02_14ef_e27d);
 
-/// A message from `ETCD` to `OWN`.
+/// Decodes a message from `ETCD` to `OWN`. `rest` has its further fields in hexadecimal.
 fn vector(kind: u8, rest: &str) -> Message {
     let text = format!("08{kind:02x} 10fdc4bfa7a1e0afa58401 18ebf2c1fdc2fa84b0f501 {rest}");
     Message::read(hex(&text)).expect("it is sound")

@@ -43,7 +43,7 @@ fn keepalive_messages_are_skipped() {
     let signs = [
         (Kind::Appends, hex("00")),
         (Kind::Messages, hex("0000000000000002 0808")),
-        // etcd 3.6 writes all zeros.
+        // etcd 3.6 also encodes the fields that are zero.
         (Kind::Messages, hex("0000000000000014 0808 1000 1800 2000 2800 3000 4000 5000 5800 6800")),
     ];
     assert!(signs[..2].iter().all(|(kind, sign)| kind.sign_of_life() == sign));

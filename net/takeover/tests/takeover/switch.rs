@@ -57,7 +57,8 @@ fn import(replayed: &Replica, database: &[u8], release: Release) -> Engine {
     let disk = Arc::new(MemoryDisk::from_image(Default::default()));
     let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(4) };
     let store = Import::new(disk.clone(), identity, EngineOptions::default()).expect("it is empty");
-    // A large database gives many value files. A receiver takes them only in the manifest's order.
+    // Splits the data into many value files, as in a large database. A receiver accepts them only
+    // in the manifest's order.
     let imported =
         Imported::new(&message, release, &database, store.with_files_of(1), disk.clone());
     let mut engine =

@@ -32,7 +32,7 @@ pub struct PrivateKey {
 
 enum Secret {
     Rsa(RsaKeyPair),
-    /// A key that AWS-LC does not take.
+    /// An RSA key that AWS-LC does not accept.
     UnusualRsa(Box<rsa::PrivateKey>),
     /// An ECDSA key, loaded once for each encoding of a signature (DER and fixed size).
     Curve {

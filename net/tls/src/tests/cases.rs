@@ -11,12 +11,12 @@ use crate::keys::Hash;
 /// A certificate chain, and how it is presented in the handshake.
 pub struct Case {
     pub name: String,
-    /// The root comes first, and the holder last.
+    /// The root comes first, and the holder (the leaf certificate) last.
     specs: Vec<Spec>,
     arrangement: Arrangement,
     /// The host name that a client expects when the holder acts as a server.
     pub host: &'static str,
-    /// Further certificates with the name of the holder's issuer. They come before that issuer.
+    /// Other certificates with the same subject as the leaf's issuer. They are sent before it.
     pub sent_namesakes: Vec<Spec>,
     pub trusted_namesakes: Vec<Spec>,
 }
@@ -145,7 +145,7 @@ fn keys() -> Vec<Case> {
     cases
 }
 
-/// Three cases: the change is made in the root, in an intermediate authority, and in the holder.
+/// Three cases, which apply `change` to the root, to an intermediate authority, and to the leaf.
 fn at_each_level(name: &str, change: impl Fn(Spec) -> Spec) -> [Case; 3] {
     [(0, "root"), (1, "intermediate"), (2, "holder")].map(|(level, place)| {
         let mut specs = [Spec::authority(), Spec::authority(), Spec::holder()];

@@ -64,7 +64,7 @@ fn edited(name: impl Into<String>, part: Part, edit: Edit) -> Case {
     of_holder(name, Spec::holder().edited(part, edit))
 }
 
-/// The holder also sends a certificate that its chain does not need.
+/// A case in which the other side also sends a certificate that its chain does not need.
 fn beside(name: impl Into<String>, needless: Spec) -> Case {
     let mut case = of_holder(name, Spec::holder());
     case.sent_namesakes.push(needless);
@@ -287,7 +287,7 @@ fn rows_of_extensions() -> Vec<Case> {
     rows.map(case).into()
 }
 
-/// Extensions that limit an authority, in an authority and in the holder.
+/// Cases that put each extension that limits an authority into an authority, and into the leaf.
 fn limits() -> Vec<Case> {
     let mut cases = Vec::new();
     for (name, id, contents) in [
@@ -401,7 +401,7 @@ fn uris() -> Vec<Case> {
     uris.split('|').map(case).collect()
 }
 
-/// Many authorities have the name of the holder's issuer.
+/// Cases in which many authorities have the same subject as the leaf's issuer.
 fn namesakes() -> Vec<Case> {
     let with_id = |spec: Spec, id: Option<u8>| match id {
         Some(id) => spec.with(Extension::new("2.5.29.14", value(4, [id]))),
@@ -429,7 +429,7 @@ fn namesakes() -> Vec<Case> {
             (0..count).map(|_| with_id(Spec::authority(), of_others)).collect();
         cases.push(case);
     }
-    // Ed25519 gives the same signature each time.
+    // Ed25519 signatures are deterministic, so the copies are identical.
     let copies = vec![Spec { key: key("ed25519"), ..Spec::authority() }; 110];
     let specs = [Spec::authority(), Spec::authority(), Spec::holder()];
     let [mut trusted, mut sent] = ["trusted", "sent"]
@@ -475,7 +475,7 @@ fn subtrees() -> Vec<Case> {
     subtrees.chain(lists).chain([of_holder("holder: empty name constraints", damaged)]).collect()
 }
 
-/// Two cases for a name: the subtrees are permitted in one, and excluded in the other.
+/// Two cases for a name: one permits the subtrees, and the other excludes them.
 fn both_ways(shown: &str, subtrees: &[Vec<u8>], name: &[u8]) -> [Case; 2] {
     [("permits", PERMITTED), ("excludes", EXCLUDED)]
         .map(|(how, tag)| constrained(format!("{how} {shown}"), list(tag, subtrees), name.to_vec()))

@@ -29,8 +29,8 @@ impl Scene {
         Scene { member: member.expect("the files are good"), folder, one, two }
     }
 
-    /// Whether the member talks to the holder of a new certificate. Between members, it must not
-    /// matter which side connects.
+    /// Whether the member accepts a new certificate with this issuer and serial number. Between
+    /// members, the result must not depend on which side connects.
     fn admits(&self, authority: &Authority, serial: u64) -> bool {
         let (folder, (certificate, key)) =
             (Folder::new("other"), authority.make("a", &["a"], serial));
@@ -98,7 +98,7 @@ fn a_half_written_crl_file_only_adds_revocations() {
     assert_eq!(admitted(), [false, true, false]);
     scene.folder.write("list.crl", [&five[..], &six].concat());
     assert_eq!(admitted(), [false, false, true], "a whole file can end a revocation");
-    // A recently changed file may be cut off between two lists, so it ends no revocation yet.
+    // A recently changed file may be cut off between two lists, so it lifts no revocation yet.
     scene.folder.write("list.crl", &five);
     let is_admitted = scene.admits(&scene.one, 6);
     let is_fresh = || files::stamps(&scene.member.options).iter().any(Stamp::is_fresh);

@@ -24,7 +24,7 @@ const MGF1: &[u8] = &oid!(raw 1.2.840.113549.1.1.8);
 #[derive(Clone, Copy)]
 pub(super) struct Algorithm<'a> {
     id: &'a [u8],
-    /// A whole DER value, or empty.
+    /// The parameters as a whole DER value. Empty if there are none.
     parameters: &'a [u8],
     /// The identifier and the parameters in DER.
     both: &'a [u8],
@@ -39,7 +39,7 @@ impl<'a> Algorithm<'a> {
         Some(Algorithm { id, parameters, both: &content[..content.len() - fields.0.len()] })
     }
 
-    /// The scheme of a signature. SHA-1 and MD5 have none, because their signatures can be forged.
+    /// The signature scheme. `None` for SHA-1 and MD5, because their signatures can be forged.
     pub fn scheme(self) -> Option<Scheme> {
         Some(match dotted(self.id).as_str() {
             "1.2.840.113549.1.1.11" => Scheme::RsaPkcs1(Hash::Sha256),
@@ -82,7 +82,7 @@ fn pss_hash(parameters: &[u8]) -> Option<Hash> {
 /// A SubjectPublicKeyInfo.
 pub(super) struct KeyInfo<'a> {
     algorithm: Algorithm<'a>,
-    /// Empty if the bits do not fill whole bytes.
+    /// The key's bytes. Empty if its BIT STRING does not fill whole bytes.
     bytes: &'a [u8],
 }
 
@@ -99,7 +99,7 @@ impl<'a> KeyInfo<'a> {
         PublicKey::of_parts(self.algorithm.both, self.bytes)
     }
 
-    /// Why Go does not take this key from the other side.
+    /// Why Go would refuse this key from the other side, if it would.
     pub fn flaw(&self) -> Option<&'static str> {
         let is_whole = match self.algorithm.id {
             RSA => match self.rsa_bits() {

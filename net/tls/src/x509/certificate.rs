@@ -48,7 +48,7 @@ pub(crate) struct Certificate {
     pub(super) alternatives: Vec<Name>,
     pub(super) constraints: Option<NameConstraints>,
     pub(super) policies: Policies,
-    /// An extension that must not be ignored, but is not understood.
+    /// A critical extension that is not understood, if there is one.
     pub(super) unhandled: Option<String>,
     /// Why Go cannot read the certificate.
     flaw: Option<String>,
@@ -171,13 +171,13 @@ impl Certificate {
         }
     }
 
-    /// Refuses a certificate with an extension that must not be ignored, but is not understood.
+    /// Refuses a certificate with a critical extension that is not understood.
     pub(super) fn check_extensions(&self) -> Result<(), String> {
         let Some(id) = &self.unhandled else { return Ok(()) };
         Err(format!("x509: unhandled critical extension: {id} is unknown or damaged"))
     }
 
-    /// The key, unless Go checks no signature with it.
+    /// The key for verifying signatures. `None` for a key that Go cannot use for that.
     pub fn checking_key(&self) -> Option<&PublicKey> {
         self.key.as_ref().filter(|key| key.rsa_exponent_bits().is_none_or(|bits| bits <= 31))
     }
@@ -195,7 +195,7 @@ impl Certificate {
     }
 }
 
-/// The text in a part of a subject. `None` for the types and the characters that Go refuses.
+/// Decodes an attribute value of a subject. `None` for string types and characters that Go refuses.
 fn text(value: Value<'_>) -> Option<String> {
     let is_allowed: fn(&u8) -> bool = match value.tag {
         UTF8_STRING => |_| true,

@@ -94,7 +94,7 @@ impl NameConstraints {
         Some(NameConstraints { permitted, excluded, has_other_kinds })
     }
 
-    /// `None` if the name has no valid domain.
+    /// Checks a name against the constraints. `None` if the name has no valid domain.
     fn verdict_on(&self, name: &Name) -> Option<Verdict> {
         match name {
             Name::Host(host) => self.verdict_on_domain(HOST, host, None),
@@ -183,7 +183,7 @@ impl Network {
         self.address.len() == address.len() && bytes.all(|((a, b), mask)| (a ^ b) & mask == 0)
     }
 
-    /// An IPv4 address in the form of IPv6 is permitted only by a network in that form.
+    /// An IPv4-mapped IPv6 address is permitted only by a network that is IPv4-mapped, too.
     fn permits(&self, other: &[u8]) -> bool {
         let is_ipv4 = |bytes| address(bytes).is_some_and(|one| one.to_canonical().is_ipv4());
         self.contains(other) && is_ipv4(&self.address) == is_ipv4(other)
@@ -207,7 +207,7 @@ impl Name {
         Some(Some(kind(str::from_utf8(name.content).ok()?.to_owned())))
     }
 
-    /// Whether Go reads this name. It checks the rest of the syntax only below a name constraint.
+    /// Whether Go can parse this name. Go checks the full syntax only if a name constraint applies.
     pub fn is_well_formed(&self) -> bool {
         match self {
             Name::Host(text) | Name::Mail(text) => text.is_ascii(),

@@ -25,7 +25,7 @@ pub struct Value<'a> {
     pub whole: &'a [u8],
 }
 
-/// The bytes that are not read yet. Each method returns `None` if they are damaged.
+/// A cursor over DER bytes. Each method returns `None` if they are malformed.
 #[derive(Clone, Copy, Default)]
 pub struct Reader<'a>(pub &'a [u8]);
 
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
         self.value(tag).map(|value| value.content)
     }
 
-    /// The fields of the next value.
+    /// A reader for the content of the next value, which must have this tag.
     pub fn within(&mut self, tag: u8) -> Option<Reader<'a>> {
         self.content(tag).map(Reader)
     }

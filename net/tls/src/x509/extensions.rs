@@ -54,8 +54,7 @@ impl Certificate {
             );
             let is_skipped = match self.take(id, value) {
                 Some(is_understood) => is_critical && !is_understood,
-                // Otherwise the certificate would look like one without names, which is valid from
-                // any address.
+                // These cannot be skipped: a certificate without names is valid from any address.
                 None if id == ALTERNATIVE_NAMES => {
                     return Err("one of its alternative names is invalid");
                 }
@@ -82,7 +81,7 @@ impl Certificate {
             KEY_USAGE => {
                 let bytes = value.bits()?.1;
                 let [first, second] = [0, 1].map(|at| bytes.get(at).copied().unwrap_or(0));
-                // Nine bits have a meaning. If none of them is set, there is no limit.
+                // The key usage has nine defined bits. If none is set, all usages are allowed.
                 self.may_sign_certificates = first & 0x04 != 0 || (first == 0 && second < 0x80);
             }
             BASIC_CONSTRAINTS => {

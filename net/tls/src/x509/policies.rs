@@ -88,12 +88,12 @@ impl Policies {
     }
 }
 
-/// Reads a number of certificates. A negative one gives `Some(None)`.
+/// Decodes a SkipCerts value (a count of certificates). A negative one gives `Some(None)`.
 pub(super) fn skips(content: &[u8]) -> Option<Option<u32>> {
     der::integer(content).map(|number| u32::try_from(number.min(u32::MAX.into())).ok())
 }
 
-/// Whether a chain fulfils its own policy constraints. The holder comes first. The last certificate
+/// Whether a chain fulfils its own policy constraints. The leaf comes first. The last certificate
 /// is the trusted one, whose policies do not count.
 pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
     let [holder, authorities @ .., _] = chain else { return true };

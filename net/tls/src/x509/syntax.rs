@@ -108,7 +108,7 @@ fn is_scheme(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
 }
 
-/// Checks a host and its port, and removes the escapes. Outside the web, a host may have colons.
+/// Checks a host and its port, and decodes the escapes. Unless `is_web`, the host may have colons.
 fn plain_host(text: &str, is_web: bool) -> Option<String> {
     let is_number = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
     if text.rfind('[').is_some_and(|at| at > 0) {

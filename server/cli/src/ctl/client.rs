@@ -71,8 +71,8 @@ impl Client {
         Client::new(Settings { caller, ..self.settings.from_now() })
     }
 
-    /// Makes a call and prints its answer. If the output format does not exist for this answer, no
-    /// call is made.
+    /// Makes a call and prints its answer. No call is made if the chosen output format does not
+    /// support the answer.
     ///
     /// # Errors
     /// As [`ClusterClient::ask`], or the answer does not have the output format.

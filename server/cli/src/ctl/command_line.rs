@@ -153,8 +153,7 @@ pub fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
     Some((command.action?, flags, operands))
 }
 
-/// The commands from the root to the one that is meant, and the arguments without the names of
-/// these commands.
+/// Returns the path of subcommands that `args` selects, from the root, and the other arguments.
 fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit> {
     let mut path: Vec<&'static Command> = vec![&ROOT];
     let mut rest = args.to_vec();

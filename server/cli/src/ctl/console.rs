@@ -95,6 +95,6 @@ async fn serve(stream: TcpStream, token: &str, members: &Members) {
         .header_read_timeout(PATIENCE)
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    // An error of the connection concerns only its browser.
+    // An error is ignored, because it affects only this browser's connection.
     let _ = connection.await;
 }

@@ -13,8 +13,8 @@ use super::command_line::Invocation;
 
 const PREFIX: &str = "ETCDCTL_";
 
-/// The flags whose defaults `HOLDFAST_DEFAULT_*` replaces. A pod sets these variables for `kubectl
-/// exec`. With `ETCDCTL_*` instead, giving the flag would be an error (law 1).
+/// The flags whose defaults `HOLDFAST_DEFAULT_*` replaces. A pod sets these variables for
+/// `kubectl exec`. `ETCDCTL_*` would not do, because it conflicts with an explicit flag (law 1).
 const DEFAULTED: [&str; 4] = ["endpoints", "cacert", "cert", "key"];
 
 /// Sets flags from the environment. Returns the warnings to print.
@@ -22,7 +22,7 @@ pub fn apply(invocation: &mut Invocation, env: &[Variable]) -> Result<Vec<String
     let mut warnings = Vec::new();
     let inherited = invocation.inherited.clone();
     for (name, value) in env {
-        // All names that have a meaning here are ASCII.
+        // A lossy conversion is safe, because all meaningful names are ASCII.
         let name = String::from_utf8_lossy(name);
         if !name.starts_with(PREFIX) {
             continue;

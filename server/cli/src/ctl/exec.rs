@@ -19,7 +19,7 @@ pub fn command(words: &[Vec<u8>], variables: &[(&str, Vec<u8>)]) -> Command {
     command
 }
 
-/// Go's message for the way in which a program has ended; `None` if it has succeeded.
+/// Go's message for a program's exit status; `None` if the program has succeeded.
 pub fn failure(status: ExitStatus) -> Option<String> {
     let core = if status.core_dumped() { " (core dumped)" } else { "" };
     match (status.code(), status.signal()) {

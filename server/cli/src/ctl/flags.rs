@@ -164,7 +164,7 @@ pub struct Operands {
 }
 
 impl Flags {
-    /// All flags have their defaults.
+    /// Creates a parser for these flags and `--help`, all at their defaults.
     pub fn new(mut vocabulary: Vec<Flag>) -> Flags {
         vocabulary.push(HELP);
         let values = vocabulary.iter().map(|flag| {

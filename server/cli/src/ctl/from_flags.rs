@@ -14,9 +14,9 @@ use crate::ctl::{Session, command_line};
 /// # Errors
 /// A flag is wrong, or a file that it names cannot be used.
 pub async fn client(flags: Vec<Vec<u8>>) -> Result<Client, String> {
-    // The parser needs some command. All commands that connect have these flags.
+    // The parser needs a command, so `get` stands in. All commands that connect accept these flags.
     let mut words = vec![b"get".to_vec(), b"-".to_vec()];
-    // Flags with an empty value are dropped: they count as not given, but the client would refuse some.
+    // Drops flags with an empty value. They mean "not given", but the client would refuse some.
     let has_value =
         |flag: &Vec<u8>| flag.iter().position(|byte| *byte == b'=') != flag.len().checked_sub(1);
     words.extend(flags.into_iter().filter(has_value));

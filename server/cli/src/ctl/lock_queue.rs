@@ -12,7 +12,7 @@ use crate::ctl::client::Client;
 
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// This client has no time limit.
+    /// A client whose calls have no time limit.
     pub client: Client,
     pub key: Vec<u8>,
     place: lock_queue::Place,

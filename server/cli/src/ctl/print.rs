@@ -116,7 +116,6 @@ pub struct Printer {
 }
 
 impl Printer {
-    /// Reads the flags.
     pub fn of(flags: &Flags) -> Result<Printer, Exit> {
         let name = flags.text("write-out");
         let format = Format::ALL.iter().find(|(known, _)| *known == name);

@@ -40,8 +40,8 @@ pub struct Settings {
     pub caller: Caller,
 }
 
-/// Reads the flags whose names begin with `side`. A user without a password counts as no user,
-/// as in etcd's client.
+/// Reads the credentials from the flags whose names begin with the prefix `side`. A user without a
+/// password counts as no user, as in etcd's client.
 fn caller(flags: &Flags, side: &str, prompt: &str) -> Result<Caller, Exit> {
     let bytes = |name: &str| flags.bytes(&format!("{side}{name}"));
     let (user, password, token) = (bytes("user"), bytes("password"), bytes("auth-jwt-token"));
@@ -117,8 +117,7 @@ impl Settings {
         })
     }
 
-    /// Keeps the client URLs that may get the caller's password: if any endpoint uses TLS, only
-    /// those with TLS.
+    /// Keeps only the URLs with TLS if any endpoint uses TLS, so that the password is not sent in clear.
     pub(crate) fn as_secure(&self, mut urls: Vec<String>) -> Vec<String> {
         let has_tls = |url: &String| self.secure.route(url).is_ok_and(|route| route.tls.is_some());
         if self.endpoints.iter().any(has_tls) {
@@ -173,12 +172,12 @@ impl Settings {
     }
 }
 
-/// The time limit of a command. For a command that waits, it covers only the first connection.
-/// etcdctl gives such a command no limit, so a limit of 0 must not end the command at once.
+/// The time limit of a command. For a command that waits, such as `lock`, it covers only the first
+/// connection, and 0 means no limit, because etcdctl sets none.
 fn time_limit(invocation: &Invocation) -> Duration {
     let given = invocation.flags.span("command-timeout").min(LONGEST);
     match invocation.action {
-        // A mirror may be started before its clusters.
+        // No default limit, because a mirror may be started before its clusters are up.
         Action::MakeMirror if !invocation.flags.changed("command-timeout") => LONGEST,
         Action::Lock | Action::Elect | Action::LeaseKeepAlive | Action::MakeMirror
             if given.is_zero() =>
@@ -200,8 +199,8 @@ async fn places(flags: &Flags) -> Result<(Vec<String>, Secure), Exit> {
     let found = found.map_err(|why| Exit::new(Exit::ERROR, why))?;
     match flags.switch("insecure-discovery") {
         true => Ok((found, secure)),
-        // Forged records could name hosts that have certificates of their own. So each certificate
-        // must be for the domain.
+        // Forged DNS records could name an attacker's host that has a valid certificate. So each
+        // certificate must be valid for the domain itself.
         false => Ok((lookup::secure_only(found, domain)?, secure.for_domain(domain))),
     }
 }

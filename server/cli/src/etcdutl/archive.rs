@@ -105,7 +105,7 @@ impl WorkDir {
             format!("cannot make {}: {error}; choose another --work-dir", folder.display())
         })?;
         let interrupted = folder.clone();
-        // An error is ignored: without this thread, only an interrupted run leaves the folder behind.
+        // An error is ignored: without this thread, the folder is left behind only after an interrupt.
         drop(std::thread::Builder::new().spawn(move || remove_when_interrupted(&interrupted)));
         Ok(WorkDir(folder))
     }

@@ -82,9 +82,9 @@ fn look(database: &Database<&File>) -> Result<Found, String> {
     })
 }
 
-/// The storage version; empty for etcd before 3.6. Holdfast writes neither that version nor the
-/// cluster's into a snapshot, because etcd 3.6 refuses the file of a newer version. Every etcd
-/// writes the cluster's version, so a file with neither is Holdfast's.
+/// The storage version to show; empty for etcd before 3.6. Holdfast's snapshots have neither a
+/// storage version nor a cluster version, because etcd 3.6 refuses a newer one. etcd always writes
+/// the cluster version, so a file with neither is Holdfast's.
 fn version(state: State) -> String {
     match (state.storage_version, state.cluster_version) {
         (None, None) => STORAGE_VERSION.to_owned(),

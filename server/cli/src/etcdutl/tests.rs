@@ -68,7 +68,8 @@ fn a_wrong_command_line_is_refused_like_etcdutl_does() {
     }
 }
 
-/// A snapshot file has only one state. Restoring it must not look like a restore to the requested point.
+/// A snapshot file has only one state. Ignoring these flags would make it look as if the requested
+/// point had been restored.
 #[test]
 fn the_flags_for_an_archive_are_refused_with_a_file() {
     for flag in ["--to-time", "--to-revision", "--timeline", "--archive-keys"] {

@@ -111,8 +111,8 @@ async fn refusal(endpoint: &Endpoint, ca: &str) -> Option<String> {
     wrong_certificate(&error)
 }
 
-/// Why a certificate is refused. A wrong host name is no reason, because it is checked when the
-/// connection for a client is made.
+/// Why a certificate is refused. A wrong host name does not count, because the name is checked
+/// later, on each connection that is made for a client.
 fn wrong_certificate(error: &io::Error) -> Option<String> {
     let cause = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     match cause {

@@ -134,7 +134,8 @@ impl Relay {
                     }
                     Method::LeaseGrant => state.ttls.extend(ttl(messages, &frame.bytes)),
                     _ if method.is_stream() => {
-                        // Each read of the JSON gateway over HTTP/1 counts as a message.
+                        // For the JSON gateway over HTTP/1, each read from the socket counts as one
+                        // message.
                         let count = if *stream == 0 { 1 } else { messages.len() };
                         if let Some(kept) = place_of_break(&mut state.breaks_streams_after, count) {
                             messages.truncate(kept);
@@ -180,7 +181,7 @@ fn is_write(method: Method) -> bool {
         .contains(&method)
 }
 
-/// The time to live in the answer to a grant. An answer of the JSON gateway has no gRPC message.
+/// The TTL in a LeaseGrant response: from its gRPC message, or else from the JSON in `bytes`.
 fn ttl(messages: &[Vec<u8>], bytes: &[u8]) -> Option<Duration> {
     let seconds = match messages.first() {
         Some(message) => LeaseGrantResponse::decode(&message[..]).ok()?.ttl,

@@ -71,7 +71,7 @@ pub async fn join(flags: &DiscoveryService, id: MemberId, own: String) -> Result
     let key = format!("{ROOT}/{}/members/{}", flags.token, Hex(id.0));
     let registry = Registry { flags, client, key, own };
     let size = registry.patiently("read the cluster's size", || registry.size()).await?;
-    // A member that comes too late must not register.
+    // Checks first that the cluster is not full, because a surplus member must not register.
     registry.patiently("read the members", || registry.members(size)).await?;
     registry.patiently("register this member", || registry.register()).await?;
     info!(key = registry.key, member = registry.own, "registered with the discovery service");

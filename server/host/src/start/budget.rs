@@ -56,7 +56,7 @@ const CONNECTIONS_MIN: usize = 4096;
 const PERIOD: Duration = Duration::from_millis(100);
 const SLOW_PERIOD: Duration = Duration::from_secs(1);
 
-/// About the most that memory outside the cache grows between two checks at the slow rate.
+/// About the most that memory outside the cache grows in one `SLOW_PERIOD`.
 const SLOW_PERIOD_BYTES: usize = 1 << 30;
 
 /// A warning follows when the budget was exceeded for this many periods in a row.
@@ -98,8 +98,8 @@ impl Budget {
         }
     }
 
-    /// The memory for answers. An answer that cannot be sent in pieces may take half of the budget, or
-    /// all that the operator has given to answers.
+    /// The memory for answers. One that cannot be sent in pieces may take half of the budget, or
+    /// the configured limit for all answers if that is larger.
     pub fn answer_memory(self, limits: &Limits) -> AnswerMemory {
         let all = limits.answer_bytes_max;
         AnswerMemory::with_hold_limit(all, all.max(self.0 / 2))
@@ -146,8 +146,8 @@ impl Budget {
         Ok((cache, PeriodicThread::with_pauses("holdfast-memory", PERIOD, adjust)?))
     }
 
-    /// `answers` is the memory that answers have taken. `exceeded` counts the periods in a row in which
-    /// the budget was exceeded. Returns the pause until the next call.
+    /// Adjusts the cache's limit and the ceiling, and returns the pause until the next call.
+    /// `answers` is the memory of answers. `exceeded` counts consecutive periods over budget.
     fn adjust(
         self,
         cache: &ValueCache,
@@ -180,8 +180,8 @@ impl Budget {
         if self.is_far_above(resident) { SLOW_PERIOD } else { PERIOD }
     }
 
-    /// The resident memory that reduces the clients' share. The index counts with at most half of
-    /// the budget (law 2).
+    /// The resident memory that is deducted from the clients' share. The index is counted only up
+    /// to half of the budget (law 2).
     fn counted(self, resident: usize, index_bytes: usize) -> usize {
         resident.saturating_sub(index_bytes.saturating_sub(self.0 / 2))
     }
@@ -190,8 +190,8 @@ impl Budget {
         (1..self.0 / 8).contains(&resident)
     }
 
-    /// The most bytes of the cache while answers take this many. A large answer reserves its memory
-    /// before that is resident, so the cache can make room in time.
+    /// The cache's maximum size while answers take `answers` bytes. A large answer reserves its
+    /// memory before using it, so the cache can make room in time.
     fn beside(self, answers: usize) -> usize {
         let sixteenth = self.0 / 16;
         (14 * sixteenth).saturating_sub(answers).max(sixteenth)

@@ -15,7 +15,7 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{SetOnce, oneshot, watch};
 
-/// The most bytes on their way in each direction of a connection in memory.
+/// The buffer size for each direction of an in-memory connection.
 const PIPE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +71,7 @@ pub struct Control {
     id: AtomicU64,
     /// 0 without a leader, because no member has that id.
     leader: AtomicU64,
-    /// Whether the start has repaired the log from the archive, before any metric could count that.
+    /// Whether the log was repaired from the archive. This happens before the metrics exist.
     pub(super) has_repaired_log: AtomicBool,
     /// The number of faults that cut the member off from its peers.
     pub(super) isolations: Arc<AtomicUsize>,
@@ -82,7 +82,7 @@ impl Control {
         self.stop.send_modify(|stop| *stop = Some(how).max(*stop));
     }
 
-    /// Waits until the member has become ready. The wait has no end if the member ends before.
+    /// Waits until the member is ready. Never returns if the member ends first.
     pub async fn ready(&self) {
         self.requests.wait().await;
     }
@@ -114,7 +114,7 @@ impl Control {
         work.await
     }
 
-    /// Loses all messages between a ready member and its peers during `work`.
+    /// Drops all messages between a ready member and its peers during `work`.
     #[doc(hidden)]
     pub async fn isolated<T>(&self, work: impl Future<Output = T>) -> T {
         self.isolations.fetch_add(1, Ordering::Relaxed);

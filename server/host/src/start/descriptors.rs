@@ -16,8 +16,8 @@ use tokio::sync::Semaphore;
 
 use crate::edge_threads::{chosen, cores};
 
-/// The standard streams, the event loop, the driver's timer, signals, the directory's lock, io_uring,
-/// and a connection that is being refused.
+/// Descriptors for the standard streams, the event loop, the driver's timer, signals, the
+/// directory's lock, io_uring, and a connection that is being refused.
 const PROCESS: usize = 15;
 
 /// The four open folders, and the disk's reserve for the files that operations open for a moment.
@@ -26,15 +26,15 @@ const DISK: usize = 9;
 /// Two connections for each of six peers.
 const PEERS: usize = 12;
 
-/// The descriptors for the event loop of a further edge. `UPLOADER` has those of the archive or of
-/// the trace exporter: event loop, connections and files.
+/// `EDGE`: the descriptors of each additional edge's event loop. `UPLOADER`: those of the archive
+/// or the trace exporter (event loop, connections and files).
 const EDGE: usize = 3;
 const UPLOADER: usize = 8;
 
 /// The fewest client connections with which a member starts.
 const CLIENTS_MIN: usize = 3;
 
-/// A proxy keeps this many descriptors from its clients, or half of the limit if that is low.
+/// A proxy withholds this many descriptors from clients, but at most half of the limit.
 const LEFT_TO_OTHERS: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Shares {
         }
     }
 
-    /// The most client connections of a proxy, which needs further ones to its members.
+    /// The most client connections of a proxy. It also needs descriptors to reach the members.
     pub fn connections(self) -> usize {
         (self.limit - LEFT_TO_OTHERS.min(self.limit / 2)).min(Semaphore::MAX_PERMITS)
     }
@@ -99,7 +99,7 @@ impl Shares {
 
     /// The descriptors left for clients if the flags need `configured`; `None` if too few are left.
     fn clients_beside(self, configured: usize) -> Option<usize> {
-        // Files of `/proc`, certificates and the resolver's sockets are open for a moment.
+        // A reserve for what is open only briefly: `/proc` files, certificates and DNS sockets.
         let brief = if self.limit < 128 { 0 } else { (self.limit / 64).min(LEFT_TO_OTHERS) };
         let shares = 2 * self.files + self.strangers + self.scrapers + brief;
         let left = self.limit.checked_sub(PROCESS + DISK + PEERS + configured + shares)?;
@@ -107,7 +107,7 @@ impl Shares {
     }
 }
 
-/// Many systems begin with a low limit that a process may raise.
+/// Raises the soft limit of open files, which is low on many systems, to the hard limit.
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses this, the member accepts fewer connections.

@@ -161,7 +161,7 @@ impl Elections {
 /// Logs the end of each compaction. Its duration is known only at the end of a turn.
 #[derive(Default)]
 pub(super) struct Compactions {
-    /// The beginning of the turn in which the present compaction has begun.
+    /// The start time of the turn in which the current compaction began.
     began: Cell<Option<Instant>>,
     has_begun: Cell<bool>,
     /// The compaction that has ended in this turn, and the size of the store.

@@ -98,7 +98,7 @@ pub(super) async fn join_on(
     Ok(MemberIdentity { member, cluster, genesis, members })
 }
 
-/// Begins a new cluster as the flags say, unless a peer knows this member as started.
+/// Founds a new cluster from the flags, unless a peer knows that this member has started before.
 ///
 /// # Errors
 /// The flags disagree, or the member has already been bootstrapped. The texts are etcd's.
@@ -160,7 +160,7 @@ pub(super) fn founder(config: &Config) -> MemberIdentity {
     MemberIdentity { member, cluster, members: Vec::new(), genesis: ids::initial_members(config) }
 }
 
-/// The member that was added with the peer URLs of this one, after this one was removed.
+/// The member that was added with this member's peer URLs after this member was removed.
 fn successor<'a>(config: &Config, roster: &'a MemberList) -> Option<&'a Member> {
     let own = config.initial_cluster.iter().find(|member| member.name == config.name)?;
     let candidates = roster.members.iter().filter(|_| !roster.genesis.is_empty());
@@ -169,8 +169,8 @@ fn successor<'a>(config: &Config, roster: &'a MemberList) -> Option<&'a Member> 
         .find(|known| has_urls(known, own))
 }
 
-/// Refuses a member that has started before, which its published client URLs show. Without its data
-/// it could break the promises of its votes and acknowledgements.
+/// Refuses a member that has started before, as its published client URLs show. Without its data,
+/// it could contradict its earlier votes and acknowledgements.
 fn refuse_started(own: &Member, finding: Finding) -> Result<(), Cause> {
     match own.client_urls.is_empty() {
         true => Ok(()),
@@ -190,10 +190,10 @@ pub(super) fn wrong(text: impl std::fmt::Display) -> Cause {
     FaultKind::Setting.because(text)
 }
 
-/// Whether a peer dials these listeners for a member of this cluster. A member that founds a
-/// cluster alone has no peers to ask. But it may have founded the cluster before, and then lost its
-/// data. If the cluster has grown since, the other members dial this one, so it waits for them
-/// first. The caller skips the wait for members on one machine, which lose their data together.
+/// Whether a peer dials these listeners for a member of this cluster. A sole founder has no peers
+/// to ask, but may have founded the cluster before and lost its data. If the cluster has grown
+/// since, the other members dial the founder, so the founder first waits for them. The caller skips
+/// the wait for members on one machine, which lose their data together.
 async fn is_dialled_by_peers<R: Runtime>(
     listeners: Vec<PeerListener<R>>,
     local: &LocalPeer,

@@ -18,7 +18,7 @@ use tracing::warn;
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs `compare`, which resolves the names in `urls`. It may block.
+/// Runs `compare`, and retries a failure while a host name in `urls` does not resolve. May block.
 ///
 /// # Errors
 /// The error of the last comparison. If a name was never resolved, the message begins with that name.
@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs comparisons of which number `succeeding` succeeds. Returns the result, and how many were made.
+    /// Only comparison number `succeeding` succeeds. Returns the result and the number of comparisons.
     async fn attempts(url: &str, succeeding: u32) -> (Result<(), String>, u32) {
         let count = Cell::new(0);
         let compare = || {

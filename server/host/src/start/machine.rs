@@ -235,7 +235,8 @@ impl RealMachine {
     }
 }
 
-/// A member with data starts on any volume, so that its data can still be read.
+/// Fits the settings to the volumes. Only a new member is refused an unsuitable volume, so that
+/// existing data can still be read.
 fn fit_to_volumes(
     config: &Config,
     boot: &mut BootConfig,
@@ -265,7 +266,7 @@ fn exporter(flags: &TracingFlags) -> Result<Exporter, Fault> {
 }
 
 impl RealDirectory {
-    /// `patience` is the longest wait for a directory that is in use.
+    /// Opens and locks the directory. Waits at most `patience` if it is in use.
     pub(super) fn open(config: &Config, patience: Duration) -> Result<RealDirectory, Failure> {
         let place = config.data_dir.display().to_string();
         let refused = |cause: Cause| cause.at("cannot open the data directory", place.clone());

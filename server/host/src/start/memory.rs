@@ -70,8 +70,8 @@ impl<'a> Mount<'a> {
         fits.then_some(group)
     }
 
-    /// The limits of a group and of its ancestors in this mount. A group outside of the mount is
-    /// the container's own group, under the name that the host gives it.
+    /// The limits of `group` and its ancestors in this mount. A path outside the mount is the
+    /// host's name for the container's own group, so the mount's root is used.
     fn limits(&self, root: &Path, group: &str) -> Vec<u64> {
         let below = Path::new(group).strip_prefix(self.top).unwrap_or(Path::new(""));
         let top = Path::new(self.place);

@@ -52,7 +52,7 @@ const CALL_LIFE: Duration = Duration::from_secs(3);
 /// The pause between two log lines about the wait.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// The most URLs that are asked beside those of the flags, and the most remembered incoming connections.
+/// The most peer URLs to ask besides those in the flags, and the most remembered incoming connections.
 const PEERS_MAX: usize = 64;
 
 /// What the files in the data directory say about this member.
@@ -63,13 +63,14 @@ pub(super) enum Past {
     /// There is a log without a state. Recovery tells whether it is from an interrupted first start.
     Unclear,
     Lost,
-    /// The member was removed. It returns only if the peers dial its address for a later member
-    /// with its name and peer URLs. If that one is an unused learner, it joins as that learner.
-    /// Otherwise it asks to replace it.
+    /// The member was removed. It returns only if the peers dial its address for a successor with
+    /// the same name and peer URLs. If the successor is an unused learner, this process joins as
+    /// that learner. Otherwise it asks to replace the successor.
     Removed,
 }
 
-/// The incoming connections of peers: when each member was last dialled for, and the URLs of the callers.
+/// What incoming connections have shown: when each member id was last dialled, and the dialling
+/// peers' URLs.
 #[derive(Default)]
 struct Calls {
     wanted: BTreeMap<(ClusterId, MemberId), Instant>,
@@ -83,8 +84,8 @@ struct Search<'a, R> {
     calls: RefCell<Calls>,
 }
 
-/// Waits until this member has an identity. Returns `None` in two cases: the member has files, but no peer
-/// that could take it back; or it was removed for good, and its flags say that the cluster is new.
+/// Waits until this member has an identity. Returns `None` if the member has files but no peer that
+/// could take it back, or if it was removed for good and its flags say that the cluster is new.
 ///
 /// # Errors
 /// The member cannot listen at a peer URL.
@@ -182,7 +183,7 @@ impl<R: Runtime> Search<'_, R> {
         }
     }
 
-    /// Whether nothing shows that this process has run as that member.
+    /// Whether this process may never have run as `member`.
     fn may_be_new(&self, survey: &Survey, member: MemberId) -> bool {
         self.past == Past::Empty && !survey.listings.iter().any(|it| it.shows_use_of(member))
     }
@@ -279,7 +280,8 @@ impl<R: Runtime> Search<'_, R> {
 const REMOVED: &str = "this member was removed, so its files are of no use: stop it, or add a \
                        learner with its peer URLs";
 
-/// Whether a peer lists this process as a member that nobody knows as removed. Pending URLs count.
+/// Whether a peer lists this process as a member, and no peer lists that member as removed. Pending
+/// peer URLs match, too.
 fn is_listed(survey: &Survey, config: &Config) -> bool {
     let is_removed = |id| survey.listings.iter().any(|listing| listing.removed.contains(&id));
     let mut members = survey.listings.iter().flat_map(|listing| &listing.members);

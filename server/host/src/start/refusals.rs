@@ -79,7 +79,7 @@ pub(super) async fn run_with_help(
 fn advice(kind: FaultKind, config: &Config, id: Option<MemberId>) -> Option<String> {
     let (name, dir) = (&config.name, &config.data_dir.display().to_string());
     let id = if let FaultKind::AlreadyStarted(_, known) = kind { Some(known) } else { id };
-    // Without any id, `member replace` finds the member by its peer URLs.
+    // If the id is unknown, the name is used: `member replace` then matches by peer URLs.
     let id = &id.map_or(name.clone(), |id| Hex(id.0).to_string());
     let urls: Vec<String> =
         config.initial_advertise_peer.iter().map(|url| url.to_string()).collect();

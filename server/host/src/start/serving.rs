@@ -30,7 +30,7 @@ const SAVE: Duration = Duration::from_secs(5);
 /// The longest wait for the small write that records the end of the log. A full disk may refuse it.
 const NOTE_LOG_END: Duration = Duration::from_secs(1);
 
-/// The edges of a member beside the one on the driver's thread.
+/// A member's edges other than the one on the driver's thread.
 #[expect(async_fn_in_trait, reason = "the future stays on the driver's thread")]
 pub trait FurtherEdges {
     fn stop(&self);
@@ -109,8 +109,8 @@ fn serve_owner<R: Runtime>(member: &Member<R>, control: Arc<Control>) {
     });
 }
 
-/// Stops a member in this order: it accepts no more clients and hands over the leadership, the open
-/// calls end, the applied state is saved, the end of the log is noted, and lost files of the log are replaced.
+/// Stops a member in this order: stop accepting clients, hand over the leadership, let open calls
+/// end, save the applied state, record the end of the log, and replace lost log files.
 async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     let wait_until = async |patience: Duration, done: &dyn Fn() -> bool| {
         let end = member.runtime.now() + patience;

@@ -97,8 +97,8 @@ pub(super) fn on_start_thread<T: Send + 'static>(
     ))
 }
 
-/// Runs a member on `disk` until an order or a fault ends it. `flags` has the address from which it
-/// dials its peers, and its certificates for the client URLs of etcds.
+/// Runs a member on `disk` until an order or a fault ends it. `flags` supplies the source address
+/// for dialling peers, and the certificates for the client URLs of etcd members.
 pub(super) async fn run_until_stopped(
     disk: Arc<FileDisk>,
     config: ProcessConfig,

@@ -60,13 +60,13 @@ pub struct Signer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
-    /// HMAC, with the bits of its hash.
+    /// HMAC, with the hash size in bits.
     Hs(u16),
-    /// RSA with PKCS#1 1.5, and the bits of its hash.
+    /// RSA with PKCS#1 1.5, with the hash size in bits.
     Rs(u16),
-    /// RSA with PSS, and the bits of its hash.
+    /// RSA with PSS, with the hash size in bits.
     Ps(u16),
-    /// ECDSA, with the bits of its hash: 512 means the curve P-521.
+    /// ECDSA, with the hash size in bits. 512 means the curve P-521.
     Es(u16),
     EdDsa,
 }
@@ -197,8 +197,7 @@ fn claims(body: &Value) -> Option<Read> {
     let expires = time("exp")?;
     let said = Claims {
         user: Bytes::copy_from_slice(body.get("username")?.as_str()?.as_bytes()),
-        // A negative number counts as 0. The largest number is reserved for calls of the cluster
-        // itself.
+        // A negative revision counts as 0. `u64::MAX` is reserved for the cluster's own calls.
         revision: (body.get("revision")?.as_f64()? as u64).min(u64::MAX - 1),
         expires: expires.unwrap_or(0.0) as u64,
     };

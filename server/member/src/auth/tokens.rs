@@ -122,7 +122,7 @@ pub fn draw(vault: &mut dyn Vault) -> String {
     while token.len() < LETTERS {
         let mut byte = [0];
         vault.draw(&mut byte);
-        // Bytes above the largest multiple of 52 are skipped, because they would make the first
+        // Bytes in the last, incomplete group of 52 are skipped, because they would make the first
         // letters likelier.
         if usize::from(byte[0]) < 256 / ALPHABET.len() * ALPHABET.len() {
             token.push(char::from(ALPHABET[usize::from(byte[0]) % ALPHABET.len()]));

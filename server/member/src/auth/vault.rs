@@ -60,14 +60,14 @@ pub enum Done {
 #[doc(hidden)]
 pub use {InlineVault as InlineCrypto, ThreadVault as CryptoThread, Vault as CryptoWorker};
 
-/// A source of random bytes and time that also does slow work in the background.
+/// Supplies random bytes and the time, and does slow work in the background.
 pub trait Vault {
     /// Fills `bytes` with random data that nobody can guess.
     fn draw(&mut self, bytes: &mut [u8]);
 
     fn unix_seconds(&self) -> u64;
 
-    /// Starts a job under a number.
+    /// Starts a job. `number` identifies its result.
     fn submit(&mut self, now: Instant, number: u64, work: Work);
 
     /// Discards the result of a job. The job is skipped if it has not begun.
@@ -109,10 +109,10 @@ pub fn hash(password: &Secret, cost: u32, salt: [u8; 16]) -> Secret {
 
 pub struct ThreadVault {
     random: SystemRandom,
-    /// The numbers of work that was forgotten before its result was taken.
+    /// The numbers of jobs that were forgotten before their results were taken.
     forgotten: Arc<Mutex<BTreeSet<u64>>>,
     done: Receiver<(u64, Done)>,
-    /// This field must be dropped last, because the thread abandons its backlog when `done` is dropped.
+    /// Must be dropped after `done`: dropping `done` makes the thread abandon its backlog.
     thread: OnDemandThread<(u64, Work)>,
 }
 

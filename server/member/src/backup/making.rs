@@ -65,7 +65,7 @@ enum Stage {
 }
 
 impl Making {
-    /// A snapshot of this state, which is held until it is sent.
+    /// Begins a snapshot file, and holds the state until the file is sent.
     ///
     /// # Errors
     /// The state does not fit into the format.
@@ -74,7 +74,7 @@ impl Making {
         Making::with_content(snapshot, &content)
     }
 
-    /// Like [`Making::new`], with this content beside the keys.
+    /// Like [`Making::new`], but the caller supplies the content other than the keys.
     pub(crate) fn with_content(
         snapshot: Snapshot,
         content: &holdfast_etcdfile::State,
@@ -108,7 +108,7 @@ impl Making {
         self.now = now;
     }
 
-    /// How long [`Making::next`] has nothing to do, because it waits for a repair.
+    /// The time until [`Making::next`] retries after damage. Zero if it awaits no repair.
     #[doc(hidden)]
     pub fn pause(&self) -> Duration {
         self.retry_at.max(self.now).since(self.now)

@@ -25,7 +25,7 @@ use holdfast_storage::disk::DiskSpace;
 use super::Driver;
 use super::fetches::Asker;
 
-/// On a small file system the archive may still keep this much of the log (law 2).
+/// The least log that the archive may retain, if a small file system has room for it (law 2).
 const SHARE_BYTES_MIN: u64 = 256 << 20;
 
 #[derive(Default)]
@@ -59,13 +59,13 @@ impl Driver {
         self.fetch(Asker::Archive, indexes, read);
     }
 
-    /// The entries for [`Driver::read_log`], or their damage. There are none if the log has dropped
-    /// the first one.
+    /// The result of [`Driver::read_log`]: the entries, or the damage found. The list is empty if
+    /// the first entry was purged.
     pub(crate) fn take_read(&mut self) -> Option<Result<Vec<Entry>, Fault>> {
         self.archiving.read.take()
     }
 
-    /// Asks for a read index. [`Driver::take_confirmed`] tells when it is applied.
+    /// Requests a read index. [`Driver::take_confirmed`] tells when that index is applied.
     pub(crate) fn confirm(&mut self) {
         self.known.push_back(Input::Confirm);
     }
@@ -92,7 +92,8 @@ impl Driver {
         self.continue_purge();
     }
 
-    /// Continues the delayed purge, as far as the archive has caught up. On a full disk, purges all of it.
+    /// Continues the delayed purge as far as the archive has caught up. On a full disk, completes
+    /// it regardless.
     pub(super) fn continue_purge(&mut self) {
         let Some(DelayedPurge { ordered, least }) = self.archiving.delayed else { return };
         match self.archiving.hold.map(|(archived, _)| archived.max(least)) {

@@ -76,7 +76,7 @@ impl Driver {
                 self.step(now, Input::Fetched { number, entries });
             }
             (Asker::Core { number }, Err(fault)) => {
-                // The state includes these entries, so a snapshot can replace them.
+                // The damaged entries are already applied, so the follower can get a snapshot instead.
                 let warning = format!("a follower gets a snapshot instead of entries: {fault}");
                 self.output.warnings.push(warning);
                 self.step(now, Input::Unreadable { number, upto });

@@ -45,7 +45,7 @@ impl PeerFormats {
         self.told.insert(peer, if hello.reads_changes { Formats::Newest } else { Formats::First });
     }
 
-    /// The formats to write; `None` if they stay as they are.
+    /// The formats that all members can read. `None` if unknown: the current ones then stay.
     pub(super) fn common(&self) -> Option<Formats> {
         let mut told = self.peers.as_ref()?.iter().map(|peer| self.told.get(peer));
         if told.clone().any(|formats| formats == Some(&Formats::First)) {

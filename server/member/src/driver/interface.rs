@@ -29,8 +29,8 @@ use holdfast_core::node::fact::Fact;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use holdfast_storage::snapshot::Snapshot;
 
-/// Something that has happened since the last turn, and starts the next one. Other inputs of the
-/// core need no variant here: they go through [`Driver::step`](super::Driver::step).
+/// An event that occurred since the last turn, and triggers the next one. The core's other inputs
+/// need no variant here: they go through [`Driver::step`](super::Driver::step).
 #[derive(Debug)]
 pub enum DriverInput {
     Request(Request),
@@ -56,7 +56,7 @@ pub enum DriverInput {
     Ended {
         peer: MemberId,
     },
-    /// Bytes of a long message from a peer are arriving. Its later messages wait behind that one.
+    /// A long message from a peer is still arriving. The peer's later messages wait behind it.
     Arriving {
         peer: MemberId,
     },
@@ -73,7 +73,7 @@ pub enum DriverInput {
         peer: MemberId,
         why: PeerRefusal,
     },
-    /// The cluster refuses this member for good, and the caller is certain of that.
+    /// The cluster refuses this member for good. The caller has already made sure of that.
     Expelled(PeerRefusal),
 }
 
@@ -92,8 +92,8 @@ pub enum DriverOrder {
 pub struct Publication {
     /// The snapshot, with all changes up to its mark.
     pub snapshot: Snapshot,
-    /// The changes of keys in revision order. May be empty although keys have changed. Then
-    /// watchers read the store.
+    /// The key changes in revision order. If this is empty although keys have changed, watchers
+    /// read the changes from the store.
     pub events: Vec<Event>,
     /// The changes of simple tokens in the order of the log.
     pub tokens: Vec<TokenChange>,
@@ -120,7 +120,7 @@ pub struct TurnOutput {
     pub warnings: Vec<String>,
     /// What happened, for logs, metrics and checkers.
     pub facts: Vec<Fact>,
-    /// The applied entries, each with the revision after it. Empty on a member without an archive.
+    /// The applied entries, each with the store's revision after it. Empty without an archive.
     pub applied: Vec<(Entry, Revision)>,
     pub status: Status,
 }

@@ -29,19 +29,19 @@ use holdfast_storage::wal::{FileCheck, Salvage};
 
 use super::{Driver, RETRY};
 
-/// The token of this file's disk operations.
+/// The token of this module's disk operations.
 pub(super) const TOKEN: Token = Token { owner: Owner::Check, number: u64::MAX };
 
 /// The time between two checks of the files.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 /// The time between two checks of the folders. Writes are still acknowledged for this long after a folder
-/// has lost its path. It is less than [`RETRY`], so that an idle driver checks whenever it wakes.
+/// is moved or replaced. It is less than [`RETRY`], so an idle driver checks whenever it wakes.
 const FOLDER_PAUSE: Duration = Duration::from_millis(400);
 
 pub(super) struct LogCare {
-    /// The virtual tail (last lost entry) that a start would find on the disk. The default position
-    /// means that the files name a tail that the log has already reached.
+    /// The virtual tail (last lost entry) that a restart would find on the disk.
+    /// `Position::default()` means that the files record a tail that the log has already reached.
     saved: Option<Position>,
     /// The wanted content of `data/peers`.
     peers: KnownPeers,
@@ -52,7 +52,7 @@ pub(super) struct LogCare {
     next_attempt: Instant,
     next_check: Instant,
     next_look: Instant,
-    /// Why the paths did not lead to the member's folders at the last check, if so.
+    /// Why a path no longer led to the member's folder at the last check. `None` if all did.
     misplacement: Option<String>,
     /// The disk operations that wait while a folder is misplaced (law 2). Their owners limit their number.
     held: Vec<(Token, DiskOp)>,
@@ -110,8 +110,8 @@ impl LogCare {
         self.misplacement.is_some()
     }
 
-    /// Whether this check of the files, or a later one, has found a loss or has skipped the file
-    /// `wal/end`. `None` until this check has ended.
+    /// Whether file check number `check`, or a later one, found a loss or skipped `wal/end`. `None`
+    /// until check `check` has ended.
     pub(super) fn leaves_doubt(&self, check: u64) -> Option<bool> {
         (self.ended >= check).then_some(self.in_doubt >= check)
     }
@@ -209,7 +209,7 @@ impl Driver {
                 }
                 if self.log_care.misplacement != misplacement {
                     self.log_care.misplacement.clone_from(&misplacement);
-                    // The held operations are held again if a folder is still misplaced.
+                    // Releases the held operations. They are held again if a folder is still misplaced.
                     self.ops.splice(..0, self.log_care.held.drain(..));
                     self.step(now, Input::Folder { misplacement });
                 }

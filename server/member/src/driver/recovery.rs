@@ -153,8 +153,9 @@ pub fn has_lost_identity(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::LostVote | FaultKind::LostBirth)
 }
 
-/// The log of a member without a superblock: a new one, or that of an interrupted first start. A used log
-/// is refused: the member has then lost its superblock, and a new superblock would make the log useless.
+/// Creates the log of a member without a superblock, or reopens that of an interrupted first start.
+/// A used log is refused: it shows that the superblock was lost, and a new superblock would make
+/// the log useless.
 fn first_log(
     disk: &dyn Disk,
     identity: WalIdentity,

@@ -34,8 +34,8 @@ pub(super) struct Repairs {
     found: Vec<Fact>,
     /// Recovery has found that entries were lost, and the log has not regained them yet.
     has_lost_entries: bool,
-    /// The last damaged entry of the log, and the damaged places. Both stay until a checkpoint
-    /// covers them.
+    /// The last damaged log entry, and the damaged places. Both are kept until a checkpoint covers
+    /// that entry.
     log: (Index, Vec<String>),
     /// The last report: the number of damaged places, whether values were missing, and whether any
     /// data were missing.
@@ -80,7 +80,7 @@ impl Repairs {
         Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass, end_of_copy }
     }
 
-    /// Whether a start would still find a loss in the log.
+    /// Whether a restart would still find entries of the log lost.
     pub(super) fn has_damaged_log(&self) -> bool {
         !self.log.1.is_empty()
     }
@@ -166,7 +166,7 @@ impl Driver {
 
     pub(super) fn tick_repairs(&mut self, now: Instant) {
         let (upto, places) = &mut self.repairs.log;
-        // A leader may have replaced the damaged entries by fewer ones.
+        // A leader may have overwritten the damaged entries with a shorter log.
         *upto = self.wal.last().index.min(*upto);
         let saved = self.engine.checkpoint().0.at.index;
         if !places.is_empty() && saved >= *upto && !self.wal.has_whole_end() {
@@ -224,8 +224,8 @@ impl Driver {
         }
     }
 
-    /// Handles the end of the scrubber's read of the log. `entries` is empty if they are damaged or
-    /// dropped.
+    /// Takes the result of the scrubber's log read. `entries` is empty if the entries are damaged
+    /// or purged.
     pub(super) fn log_scrubbed(&mut self, entries: &[Entry]) {
         if let Pass::Log { next, is_reading, .. } = &mut self.repairs.pass {
             *next = entries.last().map_or(*next, |entry| entry.at.index).next();

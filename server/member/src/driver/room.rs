@@ -46,11 +46,11 @@ impl Driver {
         declines
     }
 
-    /// The snapshot of `from` needs `needed` more bytes on the disk, and `free` bytes are free.
+    /// Handles a snapshot from `from` that needs `needed` more bytes while only `free` are free.
     pub(super) fn lacks_room(&mut self, now: Instant, from: MemberId, needed: u64, free: u64) {
         // Only a checkpoint shortens the log, and a member without a state makes none. So the
-        // entries that the snapshot includes are dropped here, but only if that makes enough room:
-        // a salvage could use them.
+        // entries up to its last checkpoint are purged here, but only if that makes enough room,
+        // because a salvage could use them.
         let upto = self.archived_upto(self.engine.checkpoint().0.at.index);
         let freed = if self.disk.is_log_apart() { 0 } else { self.wal.freed_by_purge(upto) };
         if self.node.lacks_state() && free < needed && needed <= free.saturating_add(freed) {

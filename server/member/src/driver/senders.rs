@@ -75,8 +75,8 @@ impl Senders {
         (self.members.contains(&from) || is_open(&message)).then_some(message)
     }
 
-    /// Removes the entries from an answer to a peer that is not a member (law 3). The answer ends
-    /// the peer's series of requests, so that the peer can go on to ask a member for its state.
+    /// Removes the entries from an answer to a non-member (law 3). The empty answer ends that
+    /// peer's requests for entries, so that it can ask a member for a snapshot instead.
     #[inline]
     pub fn withhold(&self, to: MemberId, message: &mut Message) {
         if let Message::Repair(Repair::Entries { answer, .. }) = message
@@ -86,7 +86,7 @@ impl Senders {
         }
     }
 
-    /// The warning about a dropped message, unless there was one lately.
+    /// The warning about a dropped message, unless one was issued recently.
     pub fn warning(&mut self, now: Instant, from: MemberId) -> Option<String> {
         (now >= self.next_warning).then(|| {
             self.next_warning = now + WARNING_PAUSE;

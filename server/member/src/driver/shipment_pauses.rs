@@ -18,12 +18,12 @@ const FREE_FAILURES: u32 = 2;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// For each peer the failures in a row, and when the last one is to be reported.
+/// For each peer: its consecutive failures, and when to report the last one to Raft.
 #[derive(Default)]
 pub(super) struct ShipmentPauses(BTreeMap<MemberId, (u32, Option<Instant>)>);
 
 impl ShipmentPauses {
-    /// A transfer begins. The failure of an earlier one does not matter to Raft any more.
+    /// Notes that a transfer begins, and drops the pending report of an earlier failure.
     pub(super) fn begun(&mut self, to: MemberId) {
         self.0.entry(to).and_modify(|(_, due)| *due = None);
     }

@@ -20,13 +20,13 @@ pub enum LogEnd {
     Wanted,
     /// The file `wal/end` is being written, to record this batch as the end of the log.
     Noting(u64),
-    /// The step waits for the check with this number, or for the repair of what that check has found.
+    /// Waits for the file check with this number, or for the repair of the damage it found.
     Checking(u64),
     Noted,
 }
 
 impl LogEnd {
-    /// Call this after each turn.
+    /// Returns the next state of this step. Call it after each turn.
     #[doc(hidden)]
     pub fn advanced(self, driver: &mut Driver, now: Instant) -> LogEnd {
         let is_at_rest = driver.wal.is_witness_at_rest();

@@ -32,7 +32,7 @@ pub struct Shipment {
 #[derive(Default)]
 pub(super) struct EtcdShipments {
     wanted: Vec<Shipment>,
-    /// The last entry of each peer's snapshot, and until when the log keeps the later ones.
+    /// For each peer: the last index in its snapshot, and until when the log keeps later entries.
     kept: BTreeMap<MemberId, (Index, Instant)>,
 }
 
@@ -55,7 +55,7 @@ impl Driver {
 
     pub(super) fn ship_to_etcd(&mut self, now: Instant, to: MemberId, term: Term) {
         let state = self.engine.snapshot();
-        // A snapshot of an earlier term may still be under way.
+        // An earlier term's snapshot may still be under way. Its older index is then kept.
         if self.etcd_shipments.kept.get(&to).is_none_or(|(_, until)| *until != Instant::NEVER) {
             self.etcd_shipments.kept.insert(to, (state.mark().applied.index, Instant::NEVER));
         }

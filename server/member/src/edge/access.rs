@@ -29,7 +29,7 @@ use crate::auth::vault::Vault;
 use crate::auth::verified::VerifiedTokens;
 use crate::auth::{AuthOptions, Credential, SIMPLE_TTL, TokenOptions};
 
-/// The most tokens of logins at a fenced member.
+/// The most tokens that a fenced member keeps for its local logins.
 const RESCUERS_MAX: usize = 64;
 /// The most bytes of a user's name in reports.
 const NAME_BYTES_MAX: usize = 128;
@@ -80,7 +80,7 @@ impl Access {
         self.now = self.now.max(now);
     }
 
-    /// Takes a new state, with the changes of tokens.
+    /// Updates the auth data from a newly published state, and applies its token changes.
     pub(super) fn published(&mut self, view: &dyn View, changes: &[TokenChange], restored: bool) {
         let before = self.guard.state();
         self.guard.refresh(view);
@@ -132,8 +132,8 @@ impl Access {
         }
     }
 
-    /// The caller's name for reports, if it is known without a check. A certificate gives a name
-    /// even while authentication is off.
+    /// The caller's name for reports, if it is known without verifying a token. A certificate gives
+    /// a name even while authentication is off.
     pub(super) fn name_of(&self, by: &Credential) -> Bytes {
         let name = match (by, &self.tokens) {
             (Credential::Certificate(name), _) => Some(name.as_bytes()),
@@ -146,7 +146,7 @@ impl Access {
         name.unwrap_or_default().iter().take(NAME_BYTES_MAX).copied().collect()
     }
 
-    /// Checks whether the caller may do this, by the tables of `view`, the state last published.
+    /// Checks the caller's permission for the act against `view`, the last published state.
     ///
     /// # Errors
     /// The token is invalid, or the guard refuses.
@@ -174,8 +174,8 @@ impl Access {
         if is_old { Err(Rejection::AuthOldRevision) } else { Ok(()) }
     }
 
-    /// The checker for each key that the caller is about to be shown. `None` if it may see all
-    /// keys.
+    /// Returns a permission checker for the keys in the caller's answer. `None` if the caller may
+    /// see all keys.
     ///
     /// # Errors
     /// As for [`Access::permit`]. The caller must at least be identified.

@@ -83,7 +83,7 @@ pub(super) struct Calls {
     passwords: PasswordJobs,
     pub reads: Reads,
     answers: Answers,
-    /// Calls that are cancelled, but not removed from the other parts yet.
+    /// Cancelled calls that are not yet removed from the other fields.
     cancelled: BTreeSet<StreamId>,
 }
 
@@ -126,7 +126,8 @@ impl Calls {
         self.reads.exchange_loads(hub, source);
     }
 
-    /// Begins the hash of a compaction from `before` to `revision`, which `source` has published.
+    /// Starts hashing for a compaction from `before` to `revision`. `source` is the state published
+    /// with it.
     pub fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
         self.reads.compacted(revision, before, source);
     }
@@ -149,7 +150,7 @@ impl Calls {
         self.admission.observe(now, status);
     }
 
-    /// Whether a call waits until an entry is applied, or a checkpoint has ended.
+    /// Whether a call waits for an entry to be applied, or a write waits for admission.
     pub fn awaits_state(&self) -> bool {
         self.waits.awaits_entry() || self.admission.has_waiting()
     }

@@ -74,8 +74,7 @@ pub(super) struct Inspection {
     warnings: Vec<String>,
     concluded: Option<Result<(), String>>,
     wants_initial: bool,
-    /// When hashing resumes after damage, and how many times this member's own hash has waited for
-    /// a repair.
+    /// When hashing resumes after damage, and how often this member's own hash has paused for a repair.
     pause: (Instant, u32),
 }
 
@@ -94,7 +93,8 @@ enum Purpose {
 
 const WARNINGS_MAX: usize = 16;
 
-/// The member's own hash waits for the repair of a value, because a start may depend on the hash.
+/// The pause between retries of this member's own hash after damage. The hash waits for the repair,
+/// because the start may depend on it.
 const REPAIR_PAUSE: Duration = Duration::from_millis(100);
 const PAUSES_MAX: u32 = 300;
 
@@ -164,8 +164,8 @@ impl Inspection {
             inspector.begin_initial();
         }
         if now >= inspector.deadline() {
-            // The rules are checked, too, because the initial check may begin before the first
-            // status arrives.
+            // The status may still be the default during the initial check, so the state's rules
+            // count, too.
             let checks =
                 state.status().may_accuse || Rules::of(state.snapshot()) == Rules::Holdfast;
             let members = if checks { machine::members(state.snapshot()) } else { Vec::new() };
@@ -287,7 +287,7 @@ impl Inspection {
             return Some(HashOutcome::Hash(hash));
         }
         let snapshot = state.snapshot().clone();
-        // The revision comes from a peer, and 0 would mean the newest.
+        // A peer may send revision 0, which `HashKv` would take to mean the newest.
         match HashKv::new(&snapshot, ask.revision.0.max(1)) {
             Ok(hash) => {
                 self.answering.insert(by, ask.number);
@@ -314,7 +314,7 @@ impl Inspection {
         {
             let whole = budget;
             let done = job.hash.step(&job.snapshot, &mut budget);
-            // Each step costs at least one key, so the loop ends.
+            // Charges at least one key for each step, so that the loop ends.
             budget.spend((budget == whole).into(), 0);
             let hash = match done {
                 Ok(false) => {
@@ -328,10 +328,12 @@ impl Inspection {
                         && self.pause.1 < PAUSES_MAX =>
                 {
                     self.pause = (now + REPAIR_PAUSE, self.pause.1 + 1);
-                    // A repair from a peer may lack old revisions that only an older snapshot can read.
+                    // After a compaction, a peer's repair may lack old revisions that the job's
+                    // snapshot needs.
                     let history =
                         |of: &Snapshot| (of.mark().compacted, machine::compaction_cursor(of));
-                    // A file that was replaced may stay unreadable for the snapshots that still have it.
+                    // A replaced file may stay unreadable for older snapshots. In both cases, start
+                    // again.
                     if history(state.snapshot()) != history(&job.snapshot)
                         || !state.snapshot().has_files_of(&job.snapshot)
                     {

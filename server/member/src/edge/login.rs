@@ -50,7 +50,8 @@ pub(super) struct Login {
 
 impl Login {
     pub(super) fn new(call: StreamId, name: String, password: Secret, deadline: Instant) -> Login {
-        // bcrypt ignores the rest, and a waiting login must not keep a large request in memory.
+        // Truncates the password: bcrypt ignores the rest, and a waiting login must not pin a large
+        // request.
         let kept = &password.0[..password.0.len().min(2 * PASSWORD_BYTES_MAX)];
         Login { call, name, password: Secret(Bytes::copy_from_slice(kept)), deadline }
     }
@@ -60,7 +61,7 @@ impl Login {
 #[derive(Clone, Debug)]
 pub(super) struct Checked {
     login: Login,
-    /// The hash that the password was compared with, and its auth revision.
+    /// The hash that the password was compared with, and the auth revision at which it was read.
     hash: Secret,
     revision: u64,
     signer: Option<Signer>,
@@ -183,8 +184,7 @@ impl PasswordHandler<'_> {
         None
     }
 
-    /// Takes the driver's reply to a login. Returns the reply if it can answer the call, as for a
-    /// simple token.
+    /// Takes the driver's reply to a login. Returns it if it is the final answer, as with a simple token.
     pub(super) fn logged_in(
         &mut self,
         checked: Checked,
@@ -229,7 +229,7 @@ impl PasswordHandler<'_> {
             Ok(Issue::Signed(signer)) => (Secret::default(), Some(signer)),
             Err(rejection) => return self.answers.refuse(checked.login.call, rejection),
         };
-        // The call of a cancelled login must get no answer (law 4).
+        // A cancelled login must not be answered, so it skips the local login (law 4).
         if self.state.status().offers_rescue && !checked.is_cancelled {
             return self.log_in_without_log(checked);
         }

@@ -26,8 +26,8 @@ pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
     StatusAnswer { status, db_size: stored, db_size_in_use: stored, quota, errors }
 }
 
-/// The size of the store in Status and in the metrics. An empty store reports the least size of a
-/// record, because scripts divide by the size and JSON omits a 0. The quota uses `stored_bytes`.
+/// The size of the store in Status and in the metrics. An empty store reports one record's
+/// overhead, because scripts divide by the size and JSON omits a 0. The quota uses `stored_bytes`.
 #[doc(hidden)]
 pub fn reported_size(stored_bytes: u64) -> u64 {
     stored_bytes.max(machine::RECORD_OVERHEAD)

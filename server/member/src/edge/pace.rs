@@ -19,17 +19,17 @@ use std::time::Duration;
 
 use holdfast_core::time::Instant;
 
-/// The share of its time that the edge's thread may be busy while streams run at full speed.
+/// Streams run at full speed while the edge's thread is busy for at most this share of the time.
 const BUSY_PERCENT_MAX: u128 = 75;
 
 /// The shortest time over which the busy share of the edge's thread is measured.
 const WINDOW: Duration = Duration::from_millis(40);
 
-/// The longest rest: as a time, and in percent of the time that the piece has taken.
+/// The longest pause after a piece: absolute, and in percent of the piece's duration.
 const REST_MAX: Duration = Duration::from_millis(20);
 const REST_PERCENT_MAX: u64 = 300;
 
-/// The rest after a piece, in percent of the time that the piece has taken. Clones share it.
+/// The pause after a piece, in percent of the piece's duration. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rest(Arc<AtomicU64>);
 
@@ -39,7 +39,7 @@ impl Rest {
         (piece * self.0.load(Ordering::Relaxed) as u32 / 100).min(REST_MAX)
     }
 
-    /// Adjusts the rest, given that the edge's thread was busy for `busy` out of `time`.
+    /// Adjusts the pause, given that the edge's thread was busy for `busy` out of `time`.
     fn adjust(&self, busy: Duration, time: Duration) {
         let percent = self.0.load(Ordering::Relaxed);
         let percent = match busy.as_nanos() * 100 > time.as_nanos() * BUSY_PERCENT_MAX {

@@ -116,7 +116,7 @@ impl Reading {
         };
         let whole = *piece;
         let done = work.step(&self.source.snapshot, piece);
-        // Each step costs at least one key, so the loops of a turn end.
+        // Charges at least one key for each step, so that the loops of a turn end.
         piece.spend((*piece == whole).into(), 0);
         self.state = match done {
             Ok(false) => match work.starved() {
@@ -159,7 +159,7 @@ pub trait Readers {
     /// Returns the reads that have ended or must wait for memory.
     fn reap(&mut self, now: Instant, back: &mut Vec<Box<Reading>>);
 
-    /// When there may be reads to reap without a wake-up of the edge.
+    /// When to call `reap` next, if no wake-up announces finished reads.
     fn deadline(&self) -> Instant {
         Instant::NEVER
     }
@@ -168,8 +168,8 @@ pub trait Readers {
 /// The most keys of a piece. A piece takes at most a millisecond, unless it reads from the disk.
 const PIECE_KEYS: usize = 4096;
 
-/// Bytes of a piece. The read asks for memory between pieces, so each read may exceed its memory by
-/// this much.
+/// The most bytes of a piece. A read reserves memory only between pieces, so it may exceed its
+/// reservation by this much.
 const PIECE_BYTES: usize = 128 << 10;
 
 pub struct ThreadReaders {

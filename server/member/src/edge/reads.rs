@@ -138,9 +138,9 @@ pub(super) struct Reads {
     waiting_for_repair: Vec<Reading>,
     retry_at: Instant,
     memory: AnswerMemory,
-    /// Only keeps the buffers of pieces for reuse (law 8).
+    /// An unlimited pool that only recycles the buffers of pieces (law 8).
     piece_memory: AnswerMemory,
-    /// Which calls can get their answers in pieces, and from which length on (law 8).
+    /// Which calls accept their answers in pieces, and the longest answer that is sent whole (law 8).
     pub(super) takes_pieces: fn(StreamId) -> bool,
     whole_bytes_max: usize,
     /// The snapshots of long answers, and the pieces that were read, until the services take them.
@@ -252,8 +252,7 @@ impl Reads {
         }
     }
 
-    /// Takes the positions of values in the answer of a write. They are read from the snapshot
-    /// published with it.
+    /// Reads the values for a write's answer, by their positions, from the snapshot published with it.
     pub(super) fn resolve(
         &mut self,
         call: StreamId,
@@ -307,7 +306,8 @@ impl Reads {
         self.readers.submit(self.now, Box::new(reading));
     }
 
-    /// Begins the hash of a compaction from `before` to `revision`, which `source` has published.
+    /// Starts hashing for a compaction from `before` to `revision`. `source` is the state published
+    /// with it.
     pub(super) fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
         self.hasher.begin(self.now, source.snapshot.clone(), revision, before);
     }
@@ -347,7 +347,7 @@ impl Reads {
             self.memory.free_buffers();
             self.piece_memory.free_buffers();
             self.queued.shrink_to_fit();
-            // Answers that are not sent yet will return their buffers.
+            // Unsent answers return their buffers later, so another pass is needed.
             let has_more = self.lists.age() || self.memory.used() + self.piece_memory.used() > 0;
             self.ages_at = if has_more { self.now + self.ageing_period } else { Instant::NEVER };
         }
@@ -458,7 +458,7 @@ impl Reads {
         }
     }
 
-    /// Begins a read. The caller's permissions are those of the state that it reads.
+    /// Begins a read. The caller's permissions are checked against the state that is read.
     fn begin(
         &mut self,
         pending: PendingRead,
@@ -584,7 +584,7 @@ impl Reads {
         source: &Source,
         answers: &mut Answers,
     ) {
-        // The revision 0 stands for the newest, also after a compaction to 0.
+        // Revision 0 means the newest revision, even after a compaction to 0.
         let compaction = Some(Revision(revision)).filter(|_| revision != 0);
         let unfinished = compaction.and_then(|at| self.compaction_hashes.begin_again(at));
         if let Some(hash) = compaction.and_then(|at| self.compaction_hashes.find_for(at, audience))
@@ -648,7 +648,8 @@ impl Reads {
                 answers.answer(reading.call, reading.source.header, body);
             }
             State::PieceRead(piece) => self.pieces.push((reading.call, *piece)),
-            // The caller of an applied write must not think that the write was refused (law 5).
+            // An applied write gets a timeout here, so that its caller does not think it was
+            // refused (law 5).
             State::Failed(ReadError::Rejection(Rejection::NoAnswerMemory)) => {
                 answers.refuse(reading.call, reading.late);
             }
@@ -667,7 +668,7 @@ impl Reads {
         self.waiting_for_memory.insert(ticket, reading);
     }
 
-    /// Call this before a read begins to wait.
+    /// Schedules the next retry, unless reads already wait. Call it before a read begins to wait.
     fn plan_retry(&mut self) {
         if !self.has_waiting() {
             self.retry_at = self.now + RETRY_PERIOD;
@@ -684,8 +685,7 @@ const POINTS: usize = 64;
 /// How often reads that wait for memory or for a repair are tried when nothing else happens.
 const RETRY_PERIOD: Duration = Duration::from_millis(10);
 
-/// Checks whether the caller may do this read. Returns a reader if each key must be checked during
-/// the read.
+/// Checks whether the caller may do this read. Returns a `KeyReader` if each key must be checked, too.
 fn permitted(
     by: &Credential,
     read: &Read,

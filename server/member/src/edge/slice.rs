@@ -44,14 +44,14 @@ impl Slice {
         self.reads = Slice::with_rest(self.reads, self.whole.divided(4));
     }
 
-    /// Begins the share of the watches, and that of the next turn's new reads.
+    /// Allots the budget of the watches, and that of the next turn's new reads.
     pub(super) fn end_reads(&mut self) {
         self.watches = Slice::with_rest(self.reads, self.whole.divided(4));
         self.reads = self.whole.divided(2);
     }
 
-    /// A share plus the unused rest of the previous share. If the previous share was overspent,
-    /// nothing is deducted, so that each group can still read a key.
+    /// Adds the unused rest of the previous share to `share`. An overspent share is not deducted,
+    /// so that each group can still read a key.
     fn with_rest(rest: Budget, share: Budget) -> Budget {
         if rest.is_spent() { share } else { share.plus(rest) }
     }

@@ -22,7 +22,7 @@ pub(super) struct MemberState {
 }
 
 impl MemberState {
-    /// Whose hashes this member's must match, because clients compare the hashes of all members.
+    /// Whether hashes must match etcd's or only Holdfast's. Clients compare the hashes of all members.
     pub fn audience(&self) -> Audience {
         if self.status().is_beside_etcd { Audience::Etcd } else { Audience::Holdfast }
     }

@@ -54,7 +54,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// An edge with `keys` keys that may read `slice` keys in a turn.
+    /// An edge that stores `keys` keys, and may read `slice` keys in a turn.
     fn new(keys: usize, slice: usize) -> Rig {
         Rig::with_limits(keys, Limits { edge_slice_keys: slice, ..Limits::default() })
     }

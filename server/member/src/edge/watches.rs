@@ -116,13 +116,13 @@ impl Watches {
         }
     }
 
-    /// Answers a request for a watcher as created and cancelled.
+    /// Refuses a new watcher with a response that is marked as both created and cancelled.
     pub fn refuse(&mut self, stream: WatchStreamId, rejection: Rejection, snapshot: &Snapshot) {
         self.hub.refuse(stream, &cancel_reason(rejection), snapshot);
     }
 
-    /// Takes the events between the `previous` snapshot and the newest. Returns the previous pairs
-    /// that watchers need from the disk.
+    /// Passes on the events between `previous` and the newest snapshot. Returns the previous pairs
+    /// that must be loaded from the disk for watchers.
     pub fn published(
         &mut self,
         events: Vec<Event>,
@@ -166,7 +166,7 @@ pub(super) const DAMAGED: &str = "rpc error: code = DataLoss desc = etcdserver: 
                        damaged on the member's disk, and not repaired yet: watch on another member, \
                        or from a later revision";
 
-/// A status as gRPC for Go prints it: the text that etcd sends to a watcher.
+/// Formats a rejection as gRPC for Go prints a status. etcd sends that text to a watcher.
 fn cancel_reason(rejection: Rejection) -> String {
     let status = wire::status_of(rejection);
     format!("rpc error: code = {:?} desc = {}", status.code, status.message)

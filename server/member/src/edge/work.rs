@@ -36,7 +36,7 @@ use super::maintenance::hashes::HashSlice;
 #[expect(clippy::large_enum_variant, reason = "a box would cost each get an allocation")]
 pub(super) enum ReadWork {
     Range(RangeScan),
-    /// The values of a write's answer, or a read-only transaction.
+    /// Reads the values for a write's answer, or runs a read-only transaction.
     Resolution(Box<Resolution>),
     /// The next piece of a long message.
     Piece(Box<PieceWork>),
@@ -85,8 +85,7 @@ impl fmt::Debug for PieceWork {
 /// The leader's order is from another moment, so it may lack some of them or have others.
 #[derive(Debug)]
 pub(super) enum LeasesLeft {
-    /// The lease ids in the leader's order, how many of them were looked up, and the ids that are
-    /// in the answer.
+    /// The lease ids in the leader's order, the number already looked up, and the ids already answered.
     InOrder(Arc<[LeaseId]>, usize, HashSet<LeaseId>),
     /// The snapshot's leases from the given id on, except for those in the set.
     ById(LeaseId, HashSet<LeaseId>),

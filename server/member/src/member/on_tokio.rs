@@ -50,7 +50,7 @@ pub fn serve_clients(
     Box::pin(member.serve_clients(handler, spread))
 }
 
-/// Makes the edge of a further thread. The future runs it.
+/// Creates a further edge. The returned future runs it.
 pub fn further_edge(
     seed: EdgeSeed,
     runtime: TokioRuntime,

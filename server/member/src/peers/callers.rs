@@ -29,8 +29,8 @@ use super::{Peers, Queue};
 /// The process at the other end of an accepted connection.
 pub(super) struct Caller {
     pub hello: PeerHello,
-    /// Why this member must not send messages over this connection: the peer runs an earlier release,
-    /// the peer may be a clone, or the connection lacks the TLS that the peer's URLs demand.
+    /// Why this member must not send over this connection, if so: the peer runs an earlier release,
+    /// may be a clone, or has connected without the TLS that its URLs demand.
     lack: Option<&'static str>,
     /// The addresses in the caller's Hello.
     named: Vec<String>,

@@ -12,14 +12,14 @@ const PROVEN: Refusal = Refusal::Twin { is_proven: true };
 
 #[derive(Default)]
 pub(super) struct Clones {
-    /// The incarnation and the URLs of the last suspected clone. They are recorded early, because a
-    /// clone advertises the real peer's URLs once any member has refused it as a proven clone.
+    /// The incarnation and URLs of the last suspected clone. They are recorded before the proof,
+    /// because a clone advertises the real peer's URLs once any member has refused it as proven.
     suspect: Option<(Incarnation, Vec<String>)>,
     proven_urls: Option<Vec<String>>,
 }
 
 impl Clones {
-    /// Returns the reason to refuse a process. `unlisted` has its URLs if the member list has none of them.
+    /// The reason to refuse a process, if any. `unlisted` is its URLs if none is in the member list.
     pub(super) fn refusal_of(
         &mut self,
         objection: Option<Refusal>,

@@ -32,16 +32,16 @@ use super::talk::{End, Talk};
 use super::{Peers, Queue, RETRY};
 use crate::driver::DriverInput;
 
-/// Milliseconds before each of the first attempts after a connection was lost. While a process
-/// ends, its port may take connections for a moment longer.
+/// The pauses in milliseconds before the first redials after a connection is lost. Several are
+/// needed, because an exiting process may accept connections for a moment longer.
 const RETRY_SOON_MS: [u64; 6] = [0, 1, 4, 10, 20, 40];
 
 /// The timeout of an unanswered dial while a connection dialled by the peer is available. Also the
 /// longest wait for the peer to redial.
 const HURRY: Duration = Duration::from_secs(1);
 
-/// How many rounds of dials must fail before the peer's own connection is used. The first round may have
-/// begun before the peer dialled, or may have used a source address that the certificate lacks.
+/// How many rounds of dials must fail before a connection dialled by the peer is used. The first round
+/// may have begun before the peer dialled, or used a source address that the certificate lacks.
 const MISSES: u8 = 2;
 
 pub(super) struct Dialler<R> {
@@ -49,7 +49,7 @@ pub(super) struct Dialler<R> {
     runtime: R,
     peer: MemberId,
     queue: Rc<Queue>,
-    /// The address at which the peer was lost, until the end of its process is reported.
+    /// The address of the lost connection. It is kept until the peer's process is reported as ended.
     lost: Option<String>,
     /// When the last dialled connection was lost.
     lost_at: Option<Instant>,
@@ -156,8 +156,8 @@ impl<R: Runtime> Dialler<R> {
         Ok(())
     }
 
-    /// Returns when an unanswered dial should be given up in favour of a connection that the peer has
-    /// dialled. If that connection is from an unknown process, a whole round of dials must fail first.
+    /// Returns when an unanswered dial should be abandoned for a connection that the peer has dialled. If
+    /// that connection is from a new process of the peer, a whole round of dials must fail first.
     async fn lose_patience(&self) {
         let is_known =
             |caller: &Caller| self.queue.last_run.get() == Some(caller.hello.incarnation);
@@ -170,9 +170,9 @@ impl<R: Runtime> Dialler<R> {
         }
     }
 
-    /// The newest connection that the peer has dialled, preferring those that may carry messages.
-    /// Connections of a dead process may stay open for a while, so only those count that have
-    /// received bytes since the last connection loss.
+    /// The newest connection that the peer has dialled, preferring those that may carry messages. A
+    /// dead process's connections may stay open for a while, so a connection counts only if it
+    /// received bytes more than `RETRY` after the last connection loss.
     fn caller(&self) -> Option<Rc<Caller>> {
         let (callers, admission) = (self.queue.callers.borrow(), self.peers.admission.borrow());
         let living = callers.iter().filter(|caller| {
@@ -182,8 +182,8 @@ impl<R: Runtime> Dialler<R> {
         living.max_by_key(|caller| caller.obstacle(&self.queue).is_none()).cloned()
     }
 
-    /// After a failed round of dials, sends over the peer's own connection until it ends, if enough
-    /// rounds have failed (law 1).
+    /// If enough rounds of dials have failed, sends over a connection that the peer has dialled,
+    /// until that connection ends (law 1).
     async fn fall_back(&mut self) {
         let caller = self.caller();
         self.has_failed = true;

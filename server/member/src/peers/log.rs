@@ -23,8 +23,8 @@ use tracing::{info, warn};
 use super::{Peers, Queue, SILENCE};
 use crate::identity::Hex;
 
-/// Warnings about accepted connections are limited to one a second. A burst may use up this much
-/// time in advance.
+/// Warnings about accepted connections are limited to one a second. A burst may borrow this much of
+/// the future budget.
 const COMPLAINTS_BURST: Duration = Duration::from_secs(10);
 
 /// Most reasons that are remembered for one peer. The oldest one is forgotten first.

@@ -18,7 +18,8 @@ use holdfast_net::peer::{Link, LinkEvent};
 use super::Peers;
 use crate::driver::DriverInput;
 
-/// Twice the period of pings, so that a fast connection gets only answers to its pings.
+/// The longest time without output while bytes arrive. It is twice the ping interval, so a fast
+/// connection carries no unsolicited pongs.
 const PONG_EVERY: Duration = Duration::from_secs(2);
 
 const NOTICE_EVERY: Duration = Duration::from_millis(20);

@@ -105,7 +105,7 @@ impl Peers {
         self.queues.borrow().keys().any(|peer| self.etcd_for(*peer).is_some())
     }
 
-    /// The links that reach a peer, if it may be an etcd.
+    /// The etcd links to use for a peer, if that peer may be an etcd.
     pub(super) fn etcd_for(&self, peer: MemberId) -> Option<&dyn EtcdLinks> {
         let is_own = || {
             self.queues
@@ -142,7 +142,7 @@ impl Peers {
         })
     }
 
-    /// Whether the other end has dialled, and is a clone: a second process under a member's id.
+    /// Whether the other end dialled this connection and is a clone: a second process with a member's id.
     pub(super) fn is_clone(&self, link: &Link) -> bool {
         let caller = link.peer().filter(|_| link.role() == Role::Acceptor);
         caller.is_some_and(|peer| self.admission.borrow().is_clone(peer, link.peer_run()))

@@ -72,7 +72,7 @@ impl Peers {
         addresses.flatten().map(|own| own.ip()).find(|_| is_secure(place))
     }
 
-    /// Connects to an address, with TLS if it wants that. Warns if TLS fails.
+    /// Connects to an address, with TLS if it is `https`. Warns if TLS fails.
     ///
     /// # Errors
     /// There is no connection.
@@ -118,7 +118,7 @@ impl Peers {
 pub(super) enum Security {
     Plain,
     Encrypted,
-    /// The other end has also shown a peer certificate.
+    /// Encrypted, and the other end has shown a peer certificate.
     Certified,
 }
 

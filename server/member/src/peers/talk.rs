@@ -136,8 +136,8 @@ impl<'a, R: Runtime> Talk<'a, R> {
             self.asked.get_or_insert(now);
         }
         if bytes >= WRITE_BYTES && self.asked.is_some() {
-            // The answer to a ping comes after everything that the socket has buffered.
-            // Progress of the write also shows that the peer is alive.
+            // Restarts the ping timeout: the ping may be stuck behind buffered data, and a write
+            // that makes progress also shows that the peer is alive.
             self.asked = Some(self.runtime.now());
         }
     }
@@ -161,7 +161,8 @@ impl<'a, R: Runtime> Talk<'a, R> {
             Ok(read) => read,
             Err(error) => {
                 if error.kind() == io::ErrorKind::InvalidData {
-                    // In TLS 1.3, the refusal of this member's certificate follows the handshake.
+                    // In TLS 1.3, a rejection of this member's certificate arrives only after the
+                    // handshake.
                     peers.complain(peer, &format!("no TLS: {error}"));
                 }
                 return Err(end_of(&error));

@@ -104,9 +104,9 @@ impl PeerTally {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shipped {
-    /// Its last entry.
+    /// The index of the snapshot's last entry.
     pub index: Index,
-    /// The sum of its files' lengths.
+    /// The total length of the snapshot's files.
     pub bytes: u64,
     pub took: Duration,
 }
@@ -141,7 +141,8 @@ impl Shipments {
         self.open.get().is_some()
     }
 
-    /// Begins a snapshot. An offer may be repeated. Another offer replaces the current snapshot.
+    /// Records an offered snapshot. A repeated offer is ignored, and a different one counts the
+    /// current snapshot as failed.
     fn begin(&self, now: Instant, number: u64, files: usize, what: Shipped) {
         match self.open.get() {
             Some((open, ..)) if open == number => return,

@@ -243,7 +243,7 @@ fn unidentified_connections_time_out_and_are_limited_in_number() {
             tokio::task::spawn_local(async move { one.listen_to(&own, far).await });
             held.push(near);
             if number % 2 == 0 {
-                // An incomplete greeting, sent byte by byte, does not count as one.
+                // An incomplete greeting that trickles in byte by byte does not keep the connection open.
                 let mut near = held.pop().expect("it was pushed just now");
                 let own = pipes.clone();
                 tokio::task::spawn_local(async move {

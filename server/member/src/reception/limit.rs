@@ -28,7 +28,7 @@ const NO_DESCRIPTOR: &str = "no file descriptor is left";
 
 #[derive(Clone)]
 pub struct ConnectionLimit {
-    /// Who connects, for the log.
+    /// The kind of connections, for the log.
     kind: &'static str,
     disk: Option<Arc<dyn Disk>>,
     places: Arc<Semaphore>,
@@ -64,7 +64,7 @@ impl ConnectionLimit {
                     Err(_) => AT_LIMIT,
                 },
                 Err(error) => {
-                    // Even a connection that will be closed needs a descriptor.
+                    // Accepting a connection needs a descriptor, even if it is closed at once.
                     let is_short = lacks_descriptors(&error);
                     if is_short && disk.is_some_and(|disk| disk.lend_descriptor()) {
                         continue;

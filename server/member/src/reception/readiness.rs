@@ -9,7 +9,7 @@ use std::rc::Rc;
 use holdfast_core::api::status::Status;
 use tokio::sync::Notify;
 
-/// Whether a member serves the calls of clients. All clones share the answer.
+/// Whether a member serves client calls. All clones share this state.
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     is_ready: Rc<Cell<bool>>,
@@ -33,8 +33,8 @@ impl Readiness {
     }
 
     /// Updates the readiness from the status after a turn. A member that is fenced or cannot follow
-    /// the log answers calls with a refusal, so that its operator learns the reason. But clients
-    /// should not choose that member.
+    /// the log stops greeting new connections, so that clients choose another member. It still
+    /// answers calls with a refusal, so that its operator learns the reason.
     pub fn follow(&self, status: &Status) {
         let is_withdrawn = status.refusal().is_some();
         if self.is_withdrawn.replace(is_withdrawn) != is_withdrawn {

@@ -21,7 +21,7 @@ pub struct Applier<'a, S> {
 }
 
 impl<'a, S: Store> Applier<'a, S> {
-    /// `at` is the entry that the requests count as.
+    /// `at` is the log position assigned to all requests.
     pub fn new(limits: &Limits, at: Position, store: &'a mut S) -> Applier<'a, S> {
         let machine = Machine::load(limits, store);
         Applier { at, machine, store, applied: Applied::default() }

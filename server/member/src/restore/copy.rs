@@ -14,7 +14,7 @@ use holdfast_core::store::{Store, View};
 
 use super::{NewState, Progress, REPORT_EACH, dump, fault_of, text};
 
-/// Copies everything except alarms and members. Returns the number of records of keys.
+/// Copies everything except alarms and members. Returns the number of key records.
 pub fn import(
     from: &dyn View,
     new_state: &NewState<'_>,

@@ -17,8 +17,7 @@ use holdfast_etcdfile::{Database, State, database_bytes};
 
 use super::{NewState, Progress, REPORT_EACH, fault_of, text};
 
-/// Imports everything in the database except alarms and members. Returns the number of records of
-/// keys.
+/// Imports everything in the database except alarms and members. Returns the number of key records.
 #[doc(hidden)]
 pub fn import<S: ReadAt>(
     database: &Database<S>,

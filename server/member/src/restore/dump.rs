@@ -32,7 +32,7 @@ use super::{NewState, Progress, REPORT_EACH, fault_of};
 const MAGIC: &[u8; 8] = b"HOLDFAST";
 const VERSION: u32 = 1;
 
-/// No record or row of the format is longer: a request has at most 2 GiB.
+/// The limit on the length of a record or row, because a request has at most 2 GiB.
 const LENGTH_MAX: u32 = i32::MAX as u32;
 
 /// Whether a file has the format dump 1, by its first bytes.

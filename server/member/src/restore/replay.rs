@@ -40,8 +40,8 @@ pub struct Logs<'a> {
 
 impl Logs<'_> {
     /// Applies the log to the state restored from the snapshot. Returns the last applied entry and
-    /// its time. Without `is_strict`, entries of another history are applied, too, and the result
-    /// has the revision before the first such entry.
+    /// its time. Without `is_strict`, entries from a diverged history are applied, too, and the
+    /// third result is the revision before the first such entry.
     pub fn replay(
         &self,
         (limits, at, is_strict): (&Limits, Position, bool),
@@ -112,7 +112,7 @@ pub enum Until {
     Entry(Index),
     /// Right after this revision.
     Revision(Revision),
-    /// Before the first entry that its log object dates later. If clocks may have jumped, find the
+    /// Before the first entry whose archived time is later than this. If clocks may have jumped, find the
     /// entry with [`Inventory::locate`](holdfast_archive::inventory::Inventory::locate) instead.
     Time(Time),
 }
@@ -121,14 +121,14 @@ pub struct LogReplay {
     until: Until,
     /// The last entry that is applied, or that the snapshot contains.
     last: Position,
-    /// The time of the entry `last`, if that is from the log.
+    /// The time of the entry `last`. `None` until an entry of the log is applied.
     time: Option<Time>,
     /// Leases that the log has granted, with the indexes of those entries in the old log.
     granted: BTreeMap<LeaseId, Index>,
     chain: Option<Chain>,
-    /// Whether an entry of another history is an error.
+    /// Whether an entry from a diverged history is an error.
     is_strict: bool,
-    /// The revision before the first entry of another history.
+    /// The revision before the first entry from a diverged history.
     forked_after: Option<Revision>,
 }
 
@@ -182,8 +182,8 @@ impl LogReplay {
                     self.found_other_history(applier.store())?;
                 }
                 self.last = at;
-                // Prefer the time inside the entry. Earlier releases archived the time at which
-                // they applied it.
+                // Prefer the time inside the entry. In archives of earlier releases, `dated.time`
+                // is the time at which the entry was applied.
                 self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
                 let applied = self.apply_entry(dated, applier);
                 if applied.map_err(|why| format!("entry {at} cannot be applied: {why}"))? {
@@ -269,9 +269,9 @@ impl LogReplay {
         Some(op)
     }
 
-    /// The index of the entry that granted a lease in the new state. `None` if the lease is gone,
-    /// or if its grant in the old log is not the entry `granted`. For a lease from the snapshot,
-    /// the old entry is unknown, so any `granted` is accepted.
+    /// The lease's grant index in the new state. `None` if the lease is gone, or if the old log
+    /// granted it at another index than `granted`. The old index of a lease from the snapshot is
+    /// unknown, so any `granted` matches.
     fn granted_here(&self, id: LeaseId, granted: Index, store: &impl Store) -> Option<Index> {
         let is_same = self.granted.get(&id).is_none_or(|known| *known == granted);
         machine::lease_granted(store, id).filter(|_| is_same)

@@ -36,9 +36,9 @@ pub(super) struct Backups {
 
 struct Sending {
     backup: Backup,
-    /// The compacted revision of its snapshot.
+    /// The compacted revision of the backup's snapshot.
     compacted: Revision,
-    /// When its stream has last had room.
+    /// When the backup's stream last had room.
     moved_at: Instant,
 }
 
@@ -56,7 +56,7 @@ impl Backups {
         self.owners.insert(check, stream);
     }
 
-    /// The client's call whose permission an internal call checks.
+    /// The client's call for which the internal `call` checks the permission.
     pub fn owner(&self, call: StreamId) -> Option<StreamId> {
         self.owners.get(&call).copied()
     }

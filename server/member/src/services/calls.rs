@@ -39,8 +39,8 @@ impl OpenCall {
     }
 }
 
-/// The bytes that a request adds to [`OpenCalls::request_bytes`]. A short request adds none, so that a
-/// flood of long ones cannot shut it out.
+/// The bytes that a request adds to [`OpenCalls::request_bytes`]. A short request adds none, so it
+/// is still accepted during a flood of long ones.
 pub(super) fn counted_bytes(method: Method, bytes: usize) -> u64 {
     let counts = bytes > SHORT_BYTES && matches!(method, Method::Range | Method::Txn);
     if counts { bytes as u64 } else { 0 }
@@ -152,7 +152,7 @@ impl OpenCalls {
         self.full.contains(&stream)
     }
 
-    /// The bytes that a stream should be given now. With 0 it is full.
+    /// How many bytes the stream can take now. 0 means that it is full.
     pub fn room(&mut self, stream: StreamId) -> usize {
         let room = if self.is_full(stream) { 0 } else { self.streams.room(stream) };
         if room == 0 {

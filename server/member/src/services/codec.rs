@@ -12,7 +12,7 @@ use holdfast_net::wire::{self, Origin, WireLimits};
 
 use super::multi_step::{MultiStepCall, Step};
 
-/// The bounds of requests, and the ids and the buffer for responses.
+/// Holds the request limits, the ids for response headers, and the response buffer.
 pub(super) struct Codec {
     origin: Origin,
     limits: WireLimits,

@@ -94,7 +94,8 @@ impl CallContext {
         if let Some(query) = query.filter(|query| touched(query).is_some()) {
             // The edge may have been idle, and the caller's token may have expired meanwhile.
             self.edge.tick(self.now());
-            // Unlike the report, the metrics name no certificates while authentication is off.
+            // While authentication is off, the load report shows certificate names, but the metrics
+            // do not.
             self.load.usage.add_sample(query, &self.edge.user(by), requests);
         }
         self.count(stream, self.edge.name_of(by), subject_of(method, query), traffic);
@@ -162,7 +163,7 @@ impl CallContext {
         weight: Option<u64>,
     ) {
         let CallState::Unary(request) = &call.state else { return };
-        // The small answer to a large write is negligible, and its request is not kept.
+        // Skips the small answer to a large write: it is negligible, and the request was not kept whole.
         if let Some(Ok(bytes)) = outcome
             && (request.len <= request.prefix.len().max(bytes) || request.prefix.is_empty())
             && let Some(weight) = weight
@@ -215,8 +216,8 @@ impl CallContext {
         self.load.period.traffic.add(client, subject, &Traffic { port, ..traffic });
     }
 
-    /// Estimates how far each watch stream has come. The edge knows only the oldest revision that any
-    /// stream needs. A stream has reached at least that revision, and at least that of its last response.
+    /// Estimates each watch stream's position. The edge knows only the oldest revision that any
+    /// stream needs. A stream has reached at least that revision, and that of its last response.
     fn watch_positions(&mut self) -> Vec<WatchPosition> {
         let (now, newest) = (self.now(), self.edge.snapshot().mark().revision);
         let mut active = Vec::new();

@@ -114,7 +114,7 @@ enum Item {
     Revision(Source, Box<WatchResponse>, Term),
 }
 
-/// Unread content, and a state that has it.
+/// Content that is not read yet, and a state from which it can be read.
 struct Source {
     unread: Unread,
     view: SharedView,
@@ -170,8 +170,7 @@ impl LongMessages {
         is_reading
     }
 
-    /// Ends the stream's current read, and queues the stream for its next one. Returns false if it
-    /// was not reading.
+    /// Ends the stream's current read, and queues the stream for the next. False if it was not reading.
     fn end_read(&mut self, stream: StreamId) -> bool {
         let Some(outflow) = self.streams.get_mut(&stream) else { return false };
         let State::Reading(lane) = outflow.state else { return false };
@@ -235,7 +234,7 @@ impl CallContext {
         }
     }
 
-    /// Tells the connection how much memory a stream's watchers and waiting bytes have (law 5).
+    /// Tells the connection how much memory a stream's watchers and queued messages hold (law 5).
     pub fn count_held(&self, stream: StreamId) {
         let waiting = self.long.streams.get(&stream).map_or(0, Outflow::held_bytes);
         let watchers = self.edge.watch_bytes(WatchStreamId(stream.0));

@@ -91,8 +91,8 @@ struct Proclaim {
     value: Bytes,
 }
 
-/// The error for a call that is aborted after it has begun. Clients retry a call that a member has refused
-/// as `Fenced` or `Withdrawn`. This call may have written already, so it gets another error.
+/// The error for a call that is aborted after it has begun. Clients retry a call that is refused as
+/// `Fenced` or `Withdrawn`. An aborted call may already have written, so it gets a different error.
 pub(super) fn cut_short(why: Rejection) -> Rejection {
     match why {
         Rejection::Fenced | Rejection::Withdrawn => Rejection::Stopped,
@@ -273,7 +273,7 @@ fn read<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
     holdfast_net::wire::decode_request(message)
 }
 
-/// Refuses an empty key, which the inner request would refuse before anything else.
+/// Refuses an empty key, as the inner request would do before any other check.
 fn check_key(key: &[u8]) -> Result<(), GrpcStatus> {
     if key.is_empty() {
         let message = Rejection::EmptyKey.text().into();

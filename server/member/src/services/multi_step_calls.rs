@@ -39,7 +39,7 @@ pub(super) struct MultiStepCalls {
 
 struct Running {
     call: MultiStepCall,
-    /// The credential for all its requests.
+    /// The credential for all requests of the call.
     by: Credential,
     subject: Subject,
     query: Option<StreamId>,

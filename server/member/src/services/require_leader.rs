@@ -16,7 +16,7 @@ const LEADERLESS_TIMEOUTS: u32 = 3;
 
 pub(super) struct RequireLeader {
     streams: BTreeSet<StreamId>,
-    /// When the streams end. `None` while there is a leader.
+    /// When the streams will be ended. `None` while there is a leader.
     ends_at: Option<Instant>,
     election_timeout: Duration,
 }

@@ -31,9 +31,9 @@ pub(super) struct LoggedRequest {
     /// The length of the whole message.
     pub len: usize,
     pub only_reads: bool,
-    /// Whether a Status call asks for the report of a take-over.
+    /// Whether a Status call asks for the takeover report.
     wants_report: bool,
-    /// Whether a Status call asks for the report of the load.
+    /// Whether a Status call asks for the load report.
     wants_load: bool,
     pub by: Credential,
 }
@@ -118,8 +118,8 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
             context.send(stream, message, true);
         }
         Err(rejection) => {
-            // A member that cannot follow the log knows no new tokens. So it reports its own state,
-            // and not an invalid token.
+            // A member that cannot follow the log knows no new tokens. So it reports why it refuses
+            // clients, instead of calling the token invalid.
             let status = context.edge.status();
             let is_outdated =
                 rejection == Rejection::InvalidAuthToken && status.withdrawal.is_some();
@@ -143,9 +143,9 @@ fn lack_of_memory(call: &OpenCall) -> Rejection {
     }
 }
 
-/// Whether an answer of this size is refused, because its connection has exceeded its share of
-/// memory. Short answers are exempt: they take no more memory than their open calls. Large ones
-/// are, too: they have already reserved memory.
+/// Whether an answer of this size is refused because its connection is above its share of memory.
+/// Short answers are exempt, as they take no more memory than their open calls. Large answers are
+/// exempt, as they have already reserved memory.
 fn is_dropped(stream: StreamId, bytes: usize, context: &CallContext) -> bool {
     (1 << 10..=ALLOWANCE_BYTES).contains(&bytes) && context.calls.streams().is_above_share(stream)
 }
@@ -167,8 +167,8 @@ fn extended(status: &Payload, addition: &impl Message) -> Payload {
     status.pieces().flatten().copied().chain(addition).collect::<Bytes>().into()
 }
 
-/// The part of a KV request that is kept for the log until its call is over. A large message is not
-/// kept as a whole: it would take its memory twice while the log is written.
+/// The part of a KV request that is kept for the slow-call log until the call ends. A large message
+/// is cut, because it would otherwise be in memory twice while the Raft log is written.
 fn logged_prefix(method: Method, message: Bytes) -> Bytes {
     match message.len() {
         _ if !method.request_ends_with_call() => Bytes::new(),

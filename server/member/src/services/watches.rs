@@ -29,9 +29,9 @@ pub(super) struct WatchStreams {
 }
 
 pub(super) struct WatchStream {
-    /// The credential for all its requests.
+    /// The credential for all requests of the stream.
     pub by: Credential,
-    /// The prefix of a recent event.
+    /// The key prefix of a recent event, for the load report.
     pub prefix: Option<Box<[u8]>>,
     /// The stream is known to have received its events up to this revision.
     pub revision: Revision,

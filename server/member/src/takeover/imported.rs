@@ -86,7 +86,8 @@ impl Imported {
         Transfer::Offer { number, meta: self.meta.clone(), term: self.term, files }
     }
 
-    /// Whether a request for file number `file` shows that the member has received and verified all files.
+    /// Whether `file` is past the last file. A request for it shows that the member has received
+    /// and verified all files.
     pub fn is_complete(&self, file: u32) -> bool {
         file as usize >= self.files.len()
     }
@@ -103,8 +104,8 @@ impl Imported {
     }
 }
 
-/// Checks that the database matches its message in members and last entry. Returns the snapshot's
-/// description and members.
+/// Checks that the database and its Raft message agree on the members and the last entry. Returns
+/// the snapshot's description and members.
 fn described(
     message: &raftpb::Message,
     content: &State,

@@ -38,13 +38,13 @@ pub struct Delays {
 pub struct WaitingFlow {
     /// The address, if the connection has one.
     pub client: Option<IpAddr>,
-    /// The first two folders of the keys.
+    /// The first two path segments of the keys.
     pub prefix: Bytes,
     pub writes: usize,
 }
 
 impl Delays {
-    /// The same counters, with the largest of these flows.
+    /// A copy of the counters, with those of `flows` that have the most waiting writes.
     pub(crate) fn with_flows(&self, flows: impl Iterator<Item = WaitingFlow>) -> Delays {
         let mut sums: BTreeMap<_, usize> = BTreeMap::new();
         for WaitingFlow { client, prefix, writes } in flows {
@@ -69,7 +69,7 @@ impl Delays {
         sum.with_flows(self.flows.into_iter().chain(other.flows))
     }
 
-    /// Appends the series that name no key.
+    /// Appends the series whose labels contain no key names.
     pub fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Delays of clients that protect other clients, by their reason.";
         let mut family = exposition.counter("holdfast_delays_total", help);
@@ -95,7 +95,7 @@ impl Delays {
 
     /// Appends the series of the flows that wait.
     pub fn render_flows(&self, exposition: &mut Exposition<'_>) {
-        // Long prefixes may have the same label.
+        // Sums by label, because long prefixes are truncated and may then share one.
         let mut sums: BTreeMap<String, usize> = BTreeMap::new();
         for WaitingFlow { client, prefix, writes } in &self.flows {
             let client = client.map(|client| client.to_string()).unwrap_or_default();

@@ -24,10 +24,10 @@ use holdfast_net::proto::etcdserverpb::ResponseHeader;
 
 use super::delays::Delays;
 
-/// Messages of this size are always counted, because one rare large list can cost more than all
-/// sampled calls.
+/// Messages of at least this size are always counted, because one rare large list can cost more
+/// than all sampled calls.
 const LARGE_BYTES: usize = 32 << 10;
-/// The mean distance between two samples is the number of the period's messages, divided by this.
+/// The mean gap between samples is the number of messages so far in the period, divided by this.
 const MESSAGES_PER_STEP: u64 = 128;
 const DISTANCE_MAX: u64 = 256;
 /// A table adds no new subjects once it has `SUBJECT_ROWS_MAX` rows, and no new clients once it has
@@ -37,7 +37,7 @@ const CLIENT_ROWS_MAX: usize = 512;
 
 type MakeReport = dyn Fn(&dyn View) -> Bytes + Send + Sync;
 
-/// The source of the report. All edges of a member share it.
+/// The function that makes the load report. All edges of a member share it.
 #[derive(Clone, Default)]
 pub struct SharedReport(Arc<OnceLock<Box<MakeReport>>>);
 
@@ -89,11 +89,11 @@ pub struct Client {
 /// What a message concerns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// The first two folders of its key.
+    /// The first two path segments of the message's key.
     Prefix(Bytes),
     /// The path of a method, for a message without a key.
     Method(&'static str),
-    /// The table was full.
+    /// Any subject that did not fit into the full table.
     Other,
 }
 
@@ -158,18 +158,18 @@ pub struct ConsensusTimes {
     pub replied: Instant,
 }
 
-/// How far a watch stream has come.
+/// The progress of a watch stream.
 #[derive(Clone, Debug)]
 pub struct WatchPosition {
     pub remote: Option<SocketAddr>,
     pub user: Bytes,
-    /// The prefix of a recent event.
+    /// The key prefix of a recent event.
     pub prefix: Box<[u8]>,
     /// The stream needs no revision before this one.
     pub needed: Revision,
     /// When it got its last response.
     pub sent_at: Instant,
-    /// Whether the client takes no more messages now.
+    /// Whether the client currently accepts no more messages.
     pub is_blocked: bool,
 }
 
@@ -192,7 +192,7 @@ impl Sampler {
         (self.seen, self.distance, self.left) = (0, 1, 1);
     }
 
-    /// The number of messages that a message of this size stands for, if it is to be counted.
+    /// How many messages this one stands for, if it is sampled. `bytes` is its size.
     #[inline]
     pub fn weight(&mut self, bytes: usize) -> Option<u64> {
         if bytes >= LARGE_BYTES {

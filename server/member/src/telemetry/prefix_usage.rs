@@ -42,7 +42,7 @@ pub struct PrefixUsage {
 }
 
 impl PrefixUsage {
-    /// An empty table. The table draws no samples, so it needs no seed.
+    /// An empty table. The seed is ignored, because the table does no sampling itself.
     pub fn new(_seed: u64) -> PrefixUsage {
         PrefixUsage::default()
     }
@@ -94,7 +94,7 @@ impl PrefixUsage {
     }
 }
 
-/// The first key of a request. If the request writes, also the number of bytes.
+/// The first key of a request, and for a write also the number of bytes written.
 pub(crate) fn touched(query: &Query) -> Option<(&[u8], Option<usize>)> {
     match query {
         Query::Range(range) | Query::RangePiece(range) => Some((&range.keys.start[..], None)),
@@ -124,11 +124,11 @@ pub(crate) fn touched_by(txn: &Txn) -> Option<(&[u8], Option<usize>)> {
     })
 }
 
-/// The first two folders: `/registry/pods/` for `/registry/pods/default/a`. If a key has fewer
-/// folders, all of them.
+/// The first two path segments: `/registry/pods/` for `/registry/pods/default/a`. A key with fewer
+/// keeps all up to its last slash.
 pub(crate) fn prefix_of(key: &[u8]) -> &[u8] {
     let key = &key[..key.len().min(NAME_BYTES_MAX)];
-    // A slash at the beginning of a key does not end a folder.
+    // A leading slash does not end a segment.
     let slashes = key.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
     slashes.take(2).last().map_or(&[], |(at, _)| &key[..=at])
 }

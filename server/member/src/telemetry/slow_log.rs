@@ -162,7 +162,7 @@ impl SlowCalls {
 }
 
 impl EndedCall<'_> {
-    /// Number and size of the request's and the answer's parts, as etcd counts them. -1 for calls
+    /// The request's item count and bytes, then the answer's, as etcd counts them. -1 for calls
     /// that etcd does not count.
     fn counts(&self) -> [i64; 4] {
         let size = |bytes: usize| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -212,8 +212,8 @@ pub struct SlowDriver {
     applies: RefCell<RateLimit>,
     syncs: RefCell<RateLimit>,
     heartbeats: RefCell<RateLimit>,
-    /// The key of the current turn's last change, whether it is a deletion, and the number of
-    /// changes.
+    /// The current turn's last change (its key, and whether it is a deletion), and the turn's
+    /// number of changes.
     last: RefCell<Option<(Bytes, bool, usize)>>,
 }
 

@@ -43,7 +43,7 @@ pub struct Span {
     pub parent: Option<[u8; 8]>,
     pub method: Method,
     pub began: SystemTime,
-    /// When its last answer was ready.
+    /// When the call's last answer was ready.
     pub ended: SystemTime,
     /// How the call ended. `None` for success.
     pub status: Option<GrpcStatus>,
@@ -146,7 +146,7 @@ pub const WAITING_MAX: usize = 8192;
 /// Takes the spans of calls that have ended.
 #[derive(Clone, Debug)]
 pub struct Sink {
-    /// Of a million calls without a client's span, this many are recorded.
+    /// The calls per million that are recorded if the client sends no parent span.
     pub rate: u32,
     spans: Sender<Span>,
     lost: Arc<AtomicU64>,

@@ -34,8 +34,7 @@ use crate::http::console::RELAYED;
 use crate::http::json_gateway::{Gateway, MemberServices, MemoryBudget};
 use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
 
-/// Bytes of JSON for each byte of a message, at most. Base64 adds a third, and names and spaces add
-/// some more.
+/// The most JSON bytes per message byte. Base64 adds a third, and field names and spaces add more.
 const JSON_PER_MESSAGE: usize = 2;
 
 /// The memory budget for JSON is a quarter of the budget for answers, and comes on top of it.
@@ -152,8 +151,8 @@ impl HttpHandler<Socket> for BesideGrpc {
     }
 }
 
-/// Closes every connection that does not begin with a request of `ctl console`. That command knows
-/// only the ports for gRPC.
+/// Closes every connection that does not begin with a `ctl console` request. That command must be
+/// served here, because it knows only the gRPC ports.
 struct OnlyRelayed(Rc<MemberHttpHandler>);
 
 impl HttpHandler<Socket> for OnlyRelayed {

@@ -85,8 +85,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest wait for the leader's answer about a lease.
 const LEASE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Whether a request is for the console. Only browsers are redirected there from `/`, which is 404
-/// in etcd.
+/// Whether a request is for the console. For `/`, which is 404 in etcd, that holds only for browsers.
 pub(super) fn takes<B>(request: &Request<B>) -> bool {
     match request.uri().path() {
         "/" => request

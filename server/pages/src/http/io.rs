@@ -108,7 +108,7 @@ impl<T: AsyncRead + Unpin> Listen for Line<T> {
 #[derive(Clone)]
 pub struct HangUp(Rc<RefCell<dyn Listen>>);
 
-/// A connection whose end is detected elsewhere.
+/// A listener that never reports an end, for a connection whose end is detected elsewhere.
 struct Endless;
 
 impl Listen for Endless {
@@ -117,7 +117,7 @@ impl Listen for Endless {
     }
 }
 
-/// A future that returns when the client has gone. `None` after that.
+/// The future completes when the client has gone, and is then replaced by `None`.
 impl Listen for Option<Sleep> {
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(gone) = self {
@@ -163,8 +163,7 @@ impl<T: AsyncRead + Unpin> rt::Read for HyperConnection<T> {
         if line.ended {
             return Poll::Ready(Ok(()));
         }
-        // This copies the bytes once more than necessary. Without the copy, the code would be
-        // unsafe.
+        // This makes one extra copy of the bytes. Avoiding it would need `unsafe`.
         let mut chunk = [0; 16 << 10];
         let size = chunk.len().min(into.remaining());
         let mut buffer = ReadBuf::new(&mut chunk[..size]);

@@ -129,8 +129,8 @@ impl Gateway {
         }
     }
 
-    /// Waits for the first message before it answers, because a call that fails earlier gets its
-    /// own HTTP status.
+    /// Runs a streaming call. The response waits for the first message, so that an earlier failure
+    /// gets its own HTTP status.
     async fn stream(
         &self,
         route: &'static Route,

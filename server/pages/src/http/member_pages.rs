@@ -39,7 +39,7 @@ use crate::metrics::{Check, Metrics, StoreFacts, largest};
 #[doc(hidden)]
 pub use {crate::http::old_paths::accept, MemberHttpHandler as HttpGate};
 
-/// The access of health checks and metrics to a member.
+/// Gives health checks and metrics their access to a member.
 pub struct MemberProbe {
     services: Rc<RefCell<EdgeServices>>,
     threads: Rc<dyn EdgeReports>,
@@ -128,8 +128,8 @@ impl Probe for MemberProbe {
         if !serializable && !self.ready.is_ready() {
             return Err(format!("this member does not serve clients yet: {}", self.why_unready()));
         }
-        // Only count the key, which reads no value. So a liveness probe does not kill a member that
-        // is repairing this key's value.
+        // A count reads no value, so a liveness probe does not kill a member that is repairing this
+        // key's value.
         let keys = KeyRange::single(Bytes::from_static(b"a"));
         let query = Query::Range(Range { serializable, count_only: true, ..Range::of(keys) });
         let answer = self.services.borrow_mut().query_as(Credential::System, query);
@@ -202,8 +202,8 @@ impl Probe for MemberProbe {
         self.metrics.set_alarms(machine::alarms(snapshot));
         self.metrics.set_edges(counts.edge, counts.heat);
         self.metrics.render(&mut page);
-        // Anybody can read the metrics text on a client port. While authentication is on, names of
-        // keys and users only appear on the ports for metrics.
+        // Anybody can read the metrics on a client port. So while authentication is on, key and
+        // user names appear only on the metrics ports.
         if self.metrics.has_key_names
             && (surface == Surface::Metrics || !machine::auth_state(snapshot).enabled)
         {

@@ -34,11 +34,11 @@ pub fn normalize<B>(request: &mut Request<B>, has_gateway: bool) -> Option<Reply
         clean.push('/');
     }
     if clean != escaped {
-        // Browsers read a backslash as a slash, and two slashes as the beginning of a host.
+        // Escapes backslashes: browsers read them as slashes, and `//` would redirect to another host.
         return Some(redirect(request.method(), &(clean.replace('\\', "%5C") + &query)));
     }
     if path.starts_with("/v3/") {
-        // Only the gateway takes an escaped slash for a separator.
+        // Only the gateway treats an escaped slash as a separator.
         path = path.replace("%2F", "/").replace("%2f", "/");
     }
     if path != given {

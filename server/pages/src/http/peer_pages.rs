@@ -36,7 +36,7 @@ use super::{
     version,
 };
 
-/// The beginnings of the paths that only members of etcd use.
+/// The path prefixes that only etcd members use.
 const OF_ETCD: [&str; 5] =
     ["/raft", "/leases", "/members/promote/", "/members/hashkv", "/downgrade/enabled"];
 
@@ -66,7 +66,8 @@ impl PeerHttpHandler for PeerPort {
             let (warning, visit) = (&Cell::new(None), &self.takeover.clone().visit(identified));
             let service = service_fn(|mut request| async move {
                 let mut reply = match path::normalize(&mut request, false) {
-                    // A browser may offer its client certificate to this port, too.
+                    // Refuses foreign web pages: a browser may present its client certificate to
+                    // this port, too.
                     _ if access::is_foreign(request.headers(), Transport::Plain) => {
                         error(StatusCode::FORBIDDEN, FOREIGN)
                     }
@@ -126,8 +127,8 @@ impl PeerPort {
     }
 
     fn members(&self) -> Reply {
-        // A joining etcd uses the first member list that it gets, so a member that has not caught
-        // up returns none.
+        // A joining etcd trusts the first member list that it gets. So this member returns none
+        // until it has caught up.
         if self.takeover.is_joining() {
             return error(
                 StatusCode::SERVICE_UNAVAILABLE,

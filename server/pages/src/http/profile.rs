@@ -32,7 +32,7 @@ const SECONDS: u64 = 30;
 
 const SECONDS_MAX: u64 = 600;
 
-/// The most bytes of addresses in one request for their names.
+/// The size limit of the address list in one symbol lookup request.
 const ADDRESSES_BYTES_MAX: usize = 64 << 10;
 
 /// Go's profiles that have no meaning here, and what to use instead.
@@ -93,7 +93,7 @@ fn index() -> String {
     )
 }
 
-/// The arguments with zeros between them, as Linux and Go have them.
+/// The process's arguments, separated by NUL bytes, as in Linux and Go.
 fn command_line() -> String {
     let arguments = holdfast_tls::secrets::command_line(std::env::args_os());
     arguments.collect::<Vec<_>>().join("\0")
@@ -179,8 +179,7 @@ fn file(bytes: Vec<u8>) -> Reply {
     reply
 }
 
-/// The names of addresses. The query or the body has the addresses in hexadecimal, with `+` between
-/// them.
+/// Returns the symbol names of addresses. The query or the body lists them in hex, separated by `+`.
 async fn symbols(request: Request<RequestBody>) -> Reply {
     let query = request.uri().query().unwrap_or_default().to_owned();
     let body = match Limited::new(request.into_body(), ADDRESSES_BYTES_MAX).collect().await {
@@ -198,11 +197,11 @@ fn named(query: &str, body: &Bytes) -> String {
     let body = String::from_utf8_lossy(body);
     let given = query.split('+').chain(body.split('+'));
     let addresses = given.filter_map(|text| text.trim().strip_prefix("0x"));
-    // The number is no count: any number above 0 means that names are available.
+    // `num_symbols` is not a real count: any number above 0 means that names are available.
     let mut page = "num_symbols: 1\n".to_owned();
     for address in addresses.filter_map(|digits| usize::from_str_radix(digits, 16).ok()) {
         let mut name = None;
-        // The crate takes return addresses, and looks up the instruction before each.
+        // Adds 1, because `backtrace` expects a return address and looks up the instruction before it.
         let after = std::ptr::without_provenance_mut(address.wrapping_add(1));
         backtrace::resolve(after, |symbol| {
             name = symbol.name().map(|name| name.to_string()).or(name.take());

@@ -110,7 +110,7 @@ fn connect_as(visitor: AcceptedConnection, fake: &Fake, options: HttpOptions) ->
     client
 }
 
-/// The status of the answer to a request with this host.
+/// The response status for a GET of `path` with the host `db.local`.
 fn status_for(visitor: AcceptedConnection, fake: &Fake, options: HttpOptions, path: &str) -> u16 {
     run(async {
         let request = format!("GET {path} HTTP/1.1\r\nhost: db.local\r\nconnection: close\r\n\r\n");

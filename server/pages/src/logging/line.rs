@@ -42,7 +42,7 @@ pub fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
     compose(format, ["warn", &timestamp(at), &caller, message], &format!(",\"count\":{count}"))
 }
 
-/// A line whose fields are all texts.
+/// Formats a log line whose fields are all strings.
 #[track_caller]
 pub fn of_texts(
     format: Format,
@@ -132,8 +132,8 @@ impl Visit for Fields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        // Only the first part of a huge value is searched for secrets. Twice the limit is enough
-        // for a secret that begins before the cut.
+        // Only the start of a huge value is searched for secrets. Twice the limit covers a secret
+        // that straddles the truncation point.
         let value = &hidden(&value[..value.floor_char_boundary(2 * VALUE_BYTES_MAX)]);
         if field.name() == "message" {
             return clipped(value).clone_into(&mut self.message);

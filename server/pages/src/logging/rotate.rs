@@ -41,13 +41,13 @@ impl RotatedFile {
     }
 
     fn rotate(&mut self, now: SystemTime) -> io::Result<()> {
-        // A file must not replace another one from the same millisecond.
+        // Picks an unused name, so that no file from the same millisecond is overwritten.
         let times = (0..1000).map(|later| now + Duration::from_millis(later));
         let mut names = times.map(|at| self.path.with_file_name(Names::of(&self.path).at(at)));
         let is_free = |name: &PathBuf| !name.exists() && !compressed(name).exists();
         let aside = names.find(is_free).ok_or(io::ErrorKind::AlreadyExists)?;
-        // If the file is missing, another program has renamed it, or the last attempt was
-        // interrupted. Then a new file is begun.
+        // A missing file is no error: another program has renamed it, or the last rotation was
+        // interrupted. A new file is begun anyway.
         if let Err(error) = rename_file(&self.path, &aside)
             && self.path.exists()
         {
@@ -156,7 +156,7 @@ fn tidy(path: &Path, rotation: &Rotation, now: SystemTime) -> io::Result<()> {
             kept.push(name);
         }
     }
-    // Compressed after all others are removed (law 4).
+    // Compresses only after the expired files are removed (law 4).
     kept.retain(|name| rotation.compress && !name.ends_with(".gz"));
     kept.iter().try_for_each(|name| compress(&folder.join(name)))
 }

@@ -57,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    /// Compares the result with a list of all publications.
+    /// Checks the ages against a complete list of publication times.
     #[test]
     fn the_age_of_a_revision_is_exact_to_a_second() {
         let (ages, mut rng, mut all) = (Ages::default(), Rng::new(3), Vec::new());

@@ -194,7 +194,7 @@ fn request_labels(kind: &str, success: bool) -> String {
     format!("success=\"{success}\",type=\"{kind}\"")
 }
 
-/// Whether calls have succeeded, and the selector of their latencies.
+/// A value of the success label, and the function that selects the matching latencies.
 type Outcome = (bool, fn(&MethodTally) -> &Latency);
 
 const OUTCOMES: [Outcome; 2] = [(true, |of| &of.good), (false, |of| &of.bad)];
@@ -277,7 +277,7 @@ fn write(family: &mut Family<'_>, labels: &str, bounds: &[u64], of: &[&Latency])
         (*bound as f64 / 1e6, count)
     };
     let buckets: Vec<(f64, u64)> = bounds.iter().map(upto).collect();
-    // Read last. Otherwise a call that ends meanwhile could make a bucket larger than the total.
+    // The total is read last. Otherwise a call that ends meanwhile could make a bucket exceed it.
     let count = of.iter().map(|one| one.count()).sum();
     family.distribution(labels, &buckets, (of.iter().map(|one| one.sum_seconds()).sum(), count));
 }

@@ -22,8 +22,8 @@ enum Why {
     /// It has known no leader since it started.
     #[default]
     Start,
-    /// The leader asked it to take over, because the leader stops, a client wants it, or the
-    /// leader's disk is slow.
+    /// The leader asked it to take over, because the leader stops, a client requested a transfer,
+    /// or the leader's disk is slow.
     HandedOver,
     /// The leader was silent, and there was no connection to it.
     Disconnected,

@@ -44,7 +44,7 @@ pub(super) fn render(exposition: &mut Exposition<'_>, sources: &MemorySources, s
         .value(sources.budget_bytes);
     let answers = sources.answers.used() as u64;
     let (resident, program) = (resident_bytes().unwrap_or(0), program_bytes().unwrap_or(0));
-    // The index is not on the heap.
+    // The key index is not on the heap, so it is subtracted separately.
     let unused =
         |heap: &Heap| resident.saturating_sub(program + store.index_bytes + (heap.used_bytes)());
     let counted = [
@@ -52,7 +52,7 @@ pub(super) fn render(exposition: &mut Exposition<'_>, sources: &MemorySources, s
         ("unsaved", store.unsaved_bytes),
         ("cache", cache.bytes as u64),
         ("answers", answers),
-        // Unsent answers are counted for both answers and connections, so they are subtracted here.
+        // The connections' counter includes unsent answers, so those are subtracted to count them once.
         ("connections", (sources.connections.used() as u64).saturating_sub(answers)),
         ("program", program),
         ("allocator", HEAP.get().map_or(0, unused)),

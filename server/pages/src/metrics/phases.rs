@@ -35,7 +35,7 @@ const SLOW: Duration = Duration::from_millis(100);
 /// Batches that take at least this long are kept, up to `KEPT_MAX` of them, to explain slow calls.
 const KEPT_FROM: Duration = Duration::from_millis(10);
 const KEPT_MAX: usize = 1024;
-/// An edge gets its replies within this time after the turn that has applied them.
+/// The longest expected delay between the turn that applies a write and the edge getting the reply.
 const HANDOVER: Duration = Duration::from_millis(10);
 
 const NAMES: [&str; 4] = ["queue", "disk", "replication", "apply"];
@@ -122,8 +122,8 @@ impl Phases {
         }
     }
 
-    /// The time at which each phase of a write ended. The times come from a batch that was written
-    /// after `asked`, and was done at about `replied`.
+    /// When each phase of a write ended. The write is matched to a kept batch that was written
+    /// after `asked` and completed at about `replied`.
     pub fn ends_of_write(
         &self,
         asked: Instant,
@@ -185,8 +185,8 @@ impl Batch {
         self.durable.is_some() && self.committed.is_some() && self.applied.is_some()
     }
 
-    /// The duration of each phase. A leader with the only vote applies an entry before its disk has
-    /// written it. Then `apply` is zero.
+    /// The duration of each phase. A sole voter applies an entry before it is durable, so its
+    /// `apply` phase is zero.
     fn phases(&self) -> [Duration; 4] {
         let after = |end: Option<Instant>, start: Instant| end.unwrap_or(start).since(start);
         let committed = self.committed.unwrap_or(self.written);
@@ -246,8 +246,8 @@ mod tests {
 
     #[test]
     fn a_slow_write_is_blamed_on_one_phase() {
-        // The times at which the entry of a command from 0 ms was written, durable, committed and
-        // applied.
+        // A command arrives at 0 ms. Each row has the times at which its entry was written,
+        // durable, committed and applied.
         for (times, blamed) in [
             ([200, 201, 210, 215], 0),
             ([1, 299, 300, 301], 1),

@@ -23,7 +23,8 @@ use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::store::View;
 use holdfast_member::telemetry::series::{Exposition, escaped, label};
 
-/// Maximum numbers of subfolders in a folder that is opened, and of single keys beside them.
+/// A folder is opened (split into parts) only with at most this many subfolders, and single keys
+/// beside them.
 const FOLDERS_MAX: usize = 256;
 const SINGLE_MAX: usize = 16;
 
@@ -49,7 +50,7 @@ pub struct Part {
 struct Folder {
     prefix: Vec<u8>,
     keys: u64,
-    /// Only known for the single keys beside subfolders.
+    /// The exact size. It is known only for the entry that groups the single keys beside subfolders.
     bytes: Option<u64>,
 }
 
@@ -58,7 +59,7 @@ pub fn largest(view: &impl View) -> Vec<Part> {
     for folder in search(view) {
         let (prefix, keys) = (label(&folder.prefix), folder.keys);
         let bytes = folder.bytes.unwrap_or_else(|| estimate(view, &folder));
-        // Long prefixes may have the same label.
+        // Sums by label, because long prefixes are truncated and may then share one.
         let part = parts.entry(prefix.clone()).or_insert(Part { prefix, keys: 0, bytes: 0 });
         part.keys += keys;
         part.bytes += bytes;
@@ -171,7 +172,7 @@ fn below(prefix: &[u8]) -> KeyRange {
     between(prefix, after(prefix))
 }
 
-/// The keys from one on, and before `end` if there is one.
+/// The key range from `from` on, up to but excluding `end` if there is one.
 pub(crate) fn between(from: &[u8], end: Option<Vec<u8>>) -> KeyRange {
     let end = end.map_or(RangeEnd::Open, |end| RangeEnd::Before(end.into()));
     KeyRange { start: Bytes::copy_from_slice(from), end }
@@ -239,8 +240,8 @@ mod tests {
         assert_eq!(
             reported(&keys.concat()),
             [
-                // This folder has more than half of all keys, so it is opened as far as there are
-                // subfolders.
+                // This folder has more than half of all keys, so it is split down to its deepest
+                // subfolder.
                 part("/registry/events/default/", 3000, 3000 * (30 + 75)),
                 part("/registry/pods/", 1000, 900 * 1028 + 100 * 1032),
                 part("/registry/leases/", 50, 50 * 124),

@@ -99,7 +99,7 @@ fn descriptors(exposition: &mut Exposition<'_>) {
 #[derive(Debug, PartialEq)]
 struct Stat {
     cpu_seconds: f64,
-    /// Seconds after the machine's start.
+    /// The process's start time, in seconds after the machine's boot.
     start_seconds: f64,
 }
 

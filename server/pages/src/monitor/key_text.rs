@@ -27,7 +27,8 @@ pub(crate) fn text(key: &[u8]) -> String {
     text
 }
 
-/// The bytes of a text. A backslash that begins no escape stands for itself, as people type it.
+/// Parses key text back into bytes. A backslash that begins no escape stands for itself, as people
+/// type it.
 pub(crate) fn bytes(text: &str) -> Vec<u8> {
     let (mut key, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
@@ -45,7 +46,7 @@ pub(crate) fn bytes(text: &str) -> Vec<u8> {
     }
 }
 
-/// The standard library escapes the characters that Unicode does not count as printable.
+/// Whether a character is printable, judged by whether the standard library escapes it.
 fn is_visible(letter: char) -> bool {
     // `escape_debug` also escapes combining marks. Those of South Asian scripts are allowed here,
     // because ordinary words have them.

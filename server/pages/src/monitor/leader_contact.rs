@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Enough for the longest election timeout.
+/// The number of times kept. They cover the longest election timeout.
 const TIMES_MAX: usize = 64;
 
 /// The last times with a leader, in milliseconds since 1970. The newest comes first.
@@ -25,7 +25,8 @@ impl LeaderContact {
         }
     }
 
-    /// A time shortly before the last contact. `None` if the member has hardly had a leader since its start.
+    /// A time shortly before the last contact with a leader. `None` if the member has had a leader
+    /// for less than about two election timeouts in total.
     pub fn last(&self, election_timeout: Duration) -> Option<u64> {
         let doubtful = (2 * election_timeout.as_millis()).div_ceil(super::PERIOD.as_millis()) + 1;
         self.0.get(doubtful as usize).copied()

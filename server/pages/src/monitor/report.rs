@@ -44,7 +44,7 @@ pub(super) struct Reporter {
     slow: VecDeque<Value>,
     lagging: Vec<(Duration, WatchPosition)>,
     delays: Delays,
-    /// The report of these periods, once somebody has asked for it.
+    /// The cached report for these periods, made on the first request.
     json: OnceCell<Bytes>,
 }
 
@@ -110,7 +110,7 @@ fn cost(traffic: &Traffic) -> u64 {
     traffic.requests * REQUEST_BYTES + traffic.received_bytes + traffic.sent_bytes
 }
 
-/// The sums of groups of rows. `rows` begins with the busiest, and the first row of a group names it.
+/// Sums the rows by group. `rows` is sorted busiest first, and a group is named after its first row.
 fn busiest<'a, G: Ord>(
     rows: &[(Row<'a>, Traffic)],
     seconds: f64,

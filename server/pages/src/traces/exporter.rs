@@ -40,7 +40,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a process that stops waits until its last spans are sent.
 const LAST: Duration = Duration::from_secs(1);
 
-/// How long the thread waits at its end for a name server, which may never answer.
+/// How long the exiting thread waits for a pending DNS lookup, which may never finish.
 const LOOKUP: Duration = Duration::from_millis(100);
 
 pub struct Exporter {

@@ -65,7 +65,7 @@ pub struct SpanRecord {
     /// 8 bytes, or empty without a parent.
     #[prost(bytes = "vec", tag = "4")]
     pub parent_span_id: Vec<u8>,
-    /// `etcdserverpb.KV/Put`
+    /// The method, such as `etcdserverpb.KV/Put`.
     #[prost(string, tag = "5")]
     pub name: String,
     /// The kind of span: 2 for a server.

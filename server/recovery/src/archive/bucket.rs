@@ -52,7 +52,7 @@ const EMPTY_PAGES_MAX: usize = 10_000;
 pub struct Bucket {
     store: AmazonS3,
     uploads: Uploads,
-    /// S3 Express cannot begin a listing after a key.
+    /// Whether this is S3 Express, which cannot start a listing after a given key.
     is_express: bool,
     stall: Duration,
 }
@@ -166,8 +166,8 @@ impl ObjectStore for Bucket {
         download::begin(&self.store, path, options, self.stall * 2).await
     }
 
-    /// Deleting an object that does not exist succeeds. So the status 404 is a failure: the bucket
-    /// does not exist, or the store does not know the request.
+    /// In S3, deleting a missing object succeeds. So status 404 is a real failure: the bucket does
+    /// not exist, or the store does not support the request.
     fn delete_stream(
         &self,
         paths: BoxStream<'static, Result<Path>>,

@@ -43,10 +43,10 @@ const CLEANING: Duration = Duration::from_secs(300);
 /// change. Older releases take no lock, and some file systems have no locks.
 const ABANDONED: Duration = Duration::from_secs(60);
 
-/// The digits of the number in an unfinished file's name. Older releases count from 1.
+/// The digit count in an unfinished file's name. Older releases, which take no lock, use fewer digits.
 const DIGITS: usize = 20;
 
-/// More levels of folders than an archive has. The limit ends a cycle of symbolic links.
+/// The depth limit, which exceeds any archive's depth. It stops at a cycle of symbolic links.
 const DEPTH_MAX: usize = 5;
 
 const READ_BYTES: usize = 256 << 10;
@@ -266,7 +266,7 @@ impl Unfinished {
         let mut path = target.as_os_str().to_owned();
         path.push(format!("#{:0DIGITS$}", holdfast_member::identity::random()?));
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        // If the file system has no locks, the time of the last change protects the file.
+        // If the file system has no locks, a recent modification time protects the file from cleaning.
         let _ = file.try_lock();
         Ok(Unfinished { file, path: path.into(), target: target.to_owned() })
     }
@@ -373,7 +373,7 @@ fn read(file: File) -> io::Result<Option<(Bytes, File)>> {
 }
 
 fn described(location: ObjectPath, file: &Metadata) -> io::Result<ObjectMeta> {
-    // The conversion panics for a date that is some 100,000 years away.
+    // Clamps the time, because the conversion panics for a date some 100,000 years away.
     let latest = UNIX_EPOCH + Duration::from_secs(1 << 40);
     let last_modified = file.modified()?.clamp(UNIX_EPOCH, latest).into();
     Ok(ObjectMeta { location, last_modified, size: file.len(), e_tag: None, version: None })
@@ -383,7 +383,7 @@ pub fn nothing() -> ListResult {
     ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() }
 }
 
-/// Works on a file on a thread that may block. An error names the file.
+/// Runs `work` on a thread that may block, and adds the path to any error.
 async fn blocking<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,

@@ -67,7 +67,7 @@ impl fmt::Display for Found {
 pub struct Contents {
     /// Snapshots and log objects.
     pub found: Vec<Found>,
-    /// The members of the clusters that write the timelines.
+    /// For each timeline, the members of the cluster that writes it.
     pub owners: Vec<Owner>,
 }
 
@@ -153,7 +153,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Lists all objects, or only the log objects of one timeline that end after an entry.
+    /// Lists all objects, or only one timeline's log objects that end after an index (`after`).
     pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, String> {
         let store = &self.place.store;
         let listed = match after {
@@ -191,7 +191,7 @@ impl Folder {
         self.at(&format!("{name}{}", if is_encrypted { ENDING } else { "" }))
     }
 
-    /// Records the owners of timelines: writes an empty object with the name of each.
+    /// Records the owners of timelines. Each owner becomes an empty object that is named after it.
     ///
     /// # Errors
     /// An object was not written.

@@ -52,10 +52,10 @@ pub(crate) mod proxy;
 /// How long a server may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(10);
 
-/// The most bytes of an answer other than an object. A page of a listing has about 300 kB.
+/// The size limit for an answer that is not an object. A page of a listing has about 300 kB.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
-/// The most bytes that wait unsent in the kernel. Without a limit, the kernel takes megabytes at
+/// The limit on unsent bytes in the socket's buffer. Without it, the kernel takes megabytes at
 /// once, and a slow uplink then shows no progress for minutes.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 

@@ -89,7 +89,7 @@ impl Uploader {
                 let folder = tokio::select! {
                     biased;
                     folder = wait_for(open) => folder,
-                    // The member has stopped.
+                    // The channel is closed, so the member has stopped.
                     () = gather => return,
                 };
                 let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
@@ -153,7 +153,7 @@ enum Topic {
 }
 
 impl Work {
-    /// Carries out the `early` orders, and then those that arrive.
+    /// Carries out the orders that came before the archive was open (`early`), then all later ones.
     async fn run(self: Arc<Work>, mut early: VecDeque<Job>, mut orders: UnboundedReceiver<Job>) {
         while let Some((order, state)) = match early.pop_front() {
             None => orders.recv().await,
@@ -220,7 +220,7 @@ impl Work {
     }
 
     async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, String> {
-        // Test first that the store can be reached, so that all data is not read in vain.
+        // Check first that the store is reachable, so that the member's data is not read in vain.
         self.folder.list(Some((name.timeline, name.end().at.index))).await?;
         let mut writer = self.folder.write(name, self.keys.is_some());
         let bytes = match self.make(state, &mut writer).await {
@@ -237,7 +237,7 @@ impl Work {
         Ok(bytes)
     }
 
-    /// Writes the snapshot while it is made.
+    /// Streams the snapshot to `writer` while it is generated.
     async fn make(&self, state: Snapshot, writer: &mut BufWriter) -> Result<u64, String> {
         let unreadable = |_| "this member cannot read its own data".to_owned();
         let mut making = Making::new(state).map_err(unreadable)?.with_patience(REPAIR_PATIENCE);

@@ -23,7 +23,7 @@ pub(crate) fn unfit(text: impl fmt::Display) -> Cause {
     FaultKind::Setting.because(text)
 }
 
-/// The text of an error within `place`, with its advice, for callers that show only a text.
+/// The error's text with advice for the directory `place`, for callers that show only text.
 pub(crate) fn advised(cause: Cause, place: &Path) -> String {
     match cause.kind {
         FaultKind::Disk(error) => format!("{cause}. {}", advice(error, &place.display())),

@@ -19,7 +19,7 @@ struct Case {
 }
 
 impl Case {
-    /// The directory of an earlier release, with its log in `wal_dir` if that is set.
+    /// A data directory as an earlier release left it, with its log in `wal_dir` if that is set.
     fn released(wal_dir: Option<&str>) -> Case {
         let scratch = Scratch::in_memory("layout");
         let layout = Layout::of(&scratch.path().join("dir"));

@@ -34,9 +34,9 @@ pub struct EtcdDir {
     pub state: State,
     /// The entries of the log that follow the database's last one.
     pub log: Log<File>,
-    /// The last entry in `member/snap/db`. A database from the leader ends later.
+    /// The last index in `member/snap/db`. A snapshot that etcd has yet to install ends later.
     pub(crate) installed_index: u64,
-    /// What the operator must know about the data, one sentence or two each.
+    /// Warnings about the data for the operator, of one or two sentences each.
     pub(crate) warnings: Vec<String>,
     /// `member/snap/db`. Its lock keeps etcd from starting.
     _locked: File,
@@ -133,14 +133,14 @@ fn numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, St
     Ok(found)
 }
 
-/// Whether the data may be of an etcd before 3.`limit`. A new database has no version yet.
+/// Whether the data may come from an etcd older than 3.`limit`. A new database has no version.
 pub(crate) fn may_be_before(limit: u32, state: &State) -> bool {
     let version = state.cluster_version.as_ref().or(state.storage_version.as_ref());
     let minor = version.and_then(|version| version.split('.').nth(1)?.parse::<u32>().ok());
     minor.is_none_or(|minor| minor < limit)
 }
 
-/// Replaces the members of the database by those of the v2 store. Returns warnings.
+/// Replaces the member list in `state` with the list in etcd's v2 store. Returns warnings.
 ///
 /// As in etcd, a snapshot that cannot be used is passed over. The last resort is the whole log.
 fn take_v2_store(snapshots: &[(u64, PathBuf)], logs: &Path, state: &mut State) -> Vec<String> {

@@ -40,8 +40,8 @@ use super::{DISOWNED, log, origin};
 /// The file whose existence shows that a folder has a state.
 pub(crate) const SUPERBLOCK: &str = "data/superblock";
 
-/// The place of etcd's database in `member`. Holdfast makes a folder of this name. etcd and earlier
-/// releases of Holdfast then refuse the directory, and a script that copies the database fails.
+/// The path of etcd's database in `member`. Holdfast makes a folder there, so that etcd and earlier
+/// releases of Holdfast refuse the directory, and a script that copies the database fails.
 pub(crate) const DATABASE: &str = "snap/db";
 
 /// A file in `member` that says: the copy of the data from `holdfast` is incomplete.
@@ -186,7 +186,7 @@ impl Layout {
     /// Whether `member` has etcd's database or log.
     pub fn has_data_of_etcd(&self) -> Result<bool, Cause> {
         let (database, log) = (self.member.join(DATABASE), self.member.join("wal"));
-        // With `--wal-dir`, the log that was imported shares a directory with Holdfast's log.
+        // Ignore etcd's imported log, which shares `--wal-dir` with Holdfast's log.
         Ok((exists(&database)? && !database.is_dir())
             || (!log::is_marked(&log) && has_file(&log, &["wal"])?))
     }
@@ -210,7 +210,7 @@ impl Layout {
     }
 
     /// Whether the operator has put a part of the side folder (`holdfast`) on its own file system.
-    /// That data would not fit elsewhere, or would be on the wrong disk there.
+    /// In `member`, that data might not fit, or would be on the wrong disk.
     pub fn side_is_apart(&self) -> bool {
         let device = |path: &PathBuf| fs::metadata(path).ok().map(|meta| meta.dev());
         let usual = [device(&self.data_dir), device(&self.member)];

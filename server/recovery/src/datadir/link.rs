@@ -60,10 +60,10 @@ fn moved_along(folder: &Path) -> Option<PathBuf> {
     let target = fs::read_link(&link).ok().filter(|target| target.is_absolute())?;
     let home = home(folder)?;
     if is_in_data_dir(&home) && named_by(&link).is_some_and(|named| is_in(folder, &named)) {
-        // A start has already used the linked log with this copy, so a log within the copy is outdated.
+        // This copy has already run with the linked log, so a log inside it is outdated.
         return None;
     }
-    // A copy of `member` under another name has no data directory.
+    // A renamed copy of `member` is not inside a data directory, so do not search its parents.
     let levels = if is_in_data_dir(&home) { usize::MAX } else { 1 };
     for (up, base) in home.ancestors().take(levels).enumerate() {
         for top in target.ancestors() {
@@ -86,7 +86,7 @@ pub(crate) fn original(folder: &Path) -> Option<PathBuf> {
     let named = named_by(&log)?;
     let id = |folder: &Path| id_in(folder).ok().flatten();
     if id(folder).zip(id(&log)).is_some_and(|(ours, theirs)| ours != theirs) {
-        // The ids differ. The check of the log's id refuses this case, with better advice.
+        // The ids differ. `compare_ids` refuses this case, with better advice.
         return None;
     }
     let Layout { member, side, .. } = Layout::of(&named);
@@ -99,7 +99,7 @@ pub(crate) fn original(folder: &Path) -> Option<PathBuf> {
             let is_migrated = is_named && is_owner(&side);
             inode(&log.join(MARK)) == owner.mark && !is_owner(folder) && !is_migrated
         }
-        // An earlier release has marked the log. Its links are absolute.
+        // There is no owner file, so an earlier release marked the log. Its links are absolute.
         None => {
             let has_own_log = |other: &PathBuf| id(other).is_some() && id(other) == id(&log);
             let is_log_copied = log != link || [member, side].iter().any(has_own_log);
@@ -188,14 +188,14 @@ pub(super) fn is_in(folder: &Path, data_dir: &Path) -> bool {
     data_dir_of(folder).is_ok_and(|own| are_same(&own, data_dir))
 }
 
-/// The absolute path of the data directory, with the operator's links in it.
+/// The absolute path of the data directory. Symbolic links in it are not resolved.
 fn data_dir_of(folder: &Path) -> io::Result<PathBuf> {
     let mut path = path::absolute(folder)?;
     path.pop();
     Ok(path)
 }
 
-/// The real path of `folder`. If `member` itself is a link, its name stays.
+/// The canonical path of `folder`. A link named `member` or `holdfast` is not resolved.
 fn home(folder: &Path) -> Option<PathBuf> {
     match is_in_data_dir(folder) {
         true => Some(data_dir_of(folder).ok()?.canonicalize().ok()?.join(folder.file_name()?)),

@@ -39,12 +39,11 @@ pub(super) const ID: &str = "log-id";
 
 pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
 
-/// The folder that keeps the old log in the member's folder, after `--wal-dir` has named a copy of
-/// that log.
+/// The name that the old folder `wal` gets when `--wal-dir` names a copy of the log in it.
 const FORMER: &str = "wal.former";
 
-/// The directory that the log of `folder` needs a link to. `--wal-dir=<data-dir>/member/wal` names
-/// the usual place, and so needs none.
+/// The directory that `wal` in `folder` must link to, if any. `--wal-dir=<data-dir>/member/wal`
+/// names the default place, and so needs no link.
 pub(super) fn wanted<'a>(
     layout: &Layout,
     folder: &Path,
@@ -112,8 +111,8 @@ pub(crate) fn check_id(folder: &Path) -> Result<(), String> {
     compare_ids(folder, &link::place(folder)).map(drop).map_err(|cause| advised(cause, folder))
 }
 
-/// Fails if the ids of `folder` and `log` differ. Returns whether both have an id, because earlier
-/// releases wrote none.
+/// Fails if the ids of `folder` and `log` differ. Returns whether both have an id. Earlier releases
+/// wrote no ids.
 fn compare_ids(folder: &Path, log: &Path) -> Result<bool, Cause> {
     match (id_in(folder)?, id_in(log)?) {
         (Some(ours), Some(theirs)) if ours != theirs => Err(unfit(format!(
@@ -209,7 +208,7 @@ pub fn check_usable(wal_dir: &Path) -> Result<(), String> {
     refuse_unusable(wal_dir).map_err(|cause| advised(cause, wal_dir))
 }
 
-/// As [`check_usable`], with the kind of the error.
+/// Like [`check_usable`], but the error includes its kind.
 #[doc(hidden)]
 pub fn refuse_unusable(wal_dir: &Path) -> Result<(), Cause> {
     let all = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
@@ -239,12 +238,12 @@ pub(super) fn link_to_log(folder: &Path, wal_dir: Option<&Path>) -> Result<(), O
     if !are_same(&link, log) {
         make_folder(log).map_err(|error| Obstacle::OfLog(unusable(log, &error)))?;
     }
-    // The original of a copy may be running with this log.
+    // If this data directory is a copy, its original may be running with this log.
     let _lock = exclusive(File::open(log), log)?;
     take(folder, log, wal_dir.is_some()).map_err(Obstacle::OfLog)
 }
 
-/// Checks that the link in `folder` may be followed. With `is_named`, `--wal-dir` is the link's own path.
+/// Checks that the link in `folder` may be followed. `is_named`: `--wal-dir` names the link itself.
 fn check_link(folder: &Path, is_named: bool) -> Result<(), Cause> {
     let place = link::place(folder);
     refuse_copy(folder, NAME_IT)?;
@@ -263,8 +262,8 @@ fn check_link(folder: &Path, is_named: bool) -> Result<(), Cause> {
 
 const NAME_IT: &str = "To use the original's log nevertheless, name it with --wal-dir";
 
-/// Refuses a `wal_dir` that is neither empty nor has this member's log. Recovery checks later whether
-/// a log without an id belongs to this member.
+/// Refuses `wal_dir` unless it is empty or has this member's log. Recovery checks later whether a
+/// log without an id belongs to this member.
 fn check_flag(folder: &Path, wal_dir: &Path) -> Result<(), Cause> {
     let (link, place) = (folder.join("wal"), link::place(folder));
     let is_there = has_log(wal_dir)?;
@@ -315,7 +314,7 @@ fn refuse_filled(wal_dir: &Path) -> Result<(), Cause> {
     Ok(())
 }
 
-/// Whether this is the name of a folder with the files that an unpacked backup has not overwritten.
+/// Whether `name` is a folder for old files that were left when a backup was unpacked over them.
 fn is_leftover(name: &str) -> bool {
     let is_id = |id: &str| id.len() == 8 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     name.strip_prefix("leftover.").is_some_and(is_id)

@@ -21,7 +21,7 @@ use super::layout::{exists, is_mounted};
 use super::log;
 use super::steps::{Step, inside};
 
-/// The folders with the newest files that were moved aside, and with those before them.
+/// The folders for files that were moved aside: the newest files first, then older ones.
 pub(super) const FOLDERS: [&str; 2] = ["lost", "lost.older"];
 
 /// The folder that collects the files while they are moved.
@@ -32,7 +32,7 @@ pub(super) fn is_folder(name: &str) -> bool {
     name == FOLDERS[0] || name.starts_with(FOLDERS[1])
 }
 
-/// The step that gives up the files in `member`.
+/// The step that records on disk that the files in `member` are given up.
 pub(super) fn decision(member: &Path) -> Step {
     Step::Folder(member.join(COLLECTING))
 }

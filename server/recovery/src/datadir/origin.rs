@@ -34,11 +34,11 @@ pub(crate) const DONE: &str = "takeover-done";
 /// The name of the tag (a file with a random number) in both `member` and `holdfast`.
 pub(super) const TAG: &str = "holdfast-tag";
 
-/// A restore has one entry for each member. A database that ends later is no restore, so a start
-/// need not read its log.
+/// A restored etcd has one log entry per member. A database whose last index is higher than this is
+/// not a restore, so a start need not read its log.
 const RESTORED_ENTRIES_MAX: u64 = 64;
 
-/// Whether etcd's files are a restore that replaces a state in the side folder.
+/// Whether etcd's files in `member` are a new restore, which replaces the data in `holdfast`.
 ///
 /// # Errors
 /// etcd's files are neither a restore nor the files that were imported.
@@ -96,7 +96,7 @@ pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Ste
 /// # Errors
 /// As [`EtcdDir::open`].
 pub(crate) fn open(layout: &Layout, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, Cause> {
-    // A directory that Holdfast has used may still have the log of an earlier import.
+    // A `--wal-dir` that Holdfast has used may still hold etcd's log from an earlier import.
     let is_stale =
         wal_dir.is_some_and(log::is_marked) && has_file(&layout.member.join("wal"), &["wal"])?;
     EtcdDir::open(&layout.data_dir, wal_dir.filter(|_| !is_stale)).map_err(unfit)

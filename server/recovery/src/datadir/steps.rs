@@ -75,8 +75,8 @@ pub(super) fn run(steps: &[Step]) -> Result<(), Cause> {
     steps.iter().try_for_each(Step::run)
 }
 
-/// The steps that keep earlier releases out of the side folder (`holdfast`), even a process that
-/// already waits for its lock.
+/// The steps that keep earlier releases out of the side folder (`holdfast`). They also stop a
+/// process that already waits for the folder's lock.
 pub(super) fn fence_side(layout: &Layout) -> Vec<Step> {
     let write = Step::Write(layout.side.join(DISOWNED), FENCE.to_owned());
     if layout.is_fenced() { Vec::new() } else { vec![write] }

@@ -25,8 +25,8 @@ use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import};
 use holdfast_storage::wal::WalOptions;
 use tracing::warn;
 
-/// The smallest volume on which the shares leave room for data. Smaller volumes are treated as if
-/// they had this size.
+/// The smallest volume that has room for data beside the fixed fractions for other uses. Smaller
+/// volumes are treated as if they had this size.
 const VOLUME_MIN: u64 = 64 << 20;
 
 /// A file system on a volume of [`VOLUME_MIN`] reports at least this size.
@@ -66,7 +66,7 @@ impl Volumes {
         EngineOptions { rewrite_bytes: engine.rewrite_bytes.min(share(self.data, 8)), ..engine }
     }
 
-    /// The limits for checkpoints, for the log before them, and for unreadable records.
+    /// Fits the limits for checkpoints, the retained log and garbage records to the volumes.
     pub fn limits(self, limits: Limits) -> Limits {
         let (default, both) = (Limits::default(), self.data.min(self.log));
         let entries = share(self.log, 16) / ENTRY_OVERHEAD;
@@ -154,7 +154,7 @@ fn share(volume: u64, parts: u64) -> u64 {
     volume.max(VOLUME_MIN) / parts
 }
 
-/// Limits a default size to `share`. A size that the user has changed stays (law 1).
+/// Caps a default size at `share`. A size that the user has changed stays (law 1).
 fn unless_changed(given: u64, default: u64, share: u64) -> u64 {
     if given == default { given.min(share) } else { given }
 }

@@ -73,7 +73,7 @@ impl Archived {
         Archived::list(runtime, keys, cluster, folder)
     }
 
-    /// Lists the archive that `cluster` writes to a URL. Encrypted objects cannot be read from it.
+    /// Lists the archive of `cluster` at a URL. The result has no keys to decrypt objects.
     pub(crate) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
         Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
     }
@@ -90,7 +90,7 @@ impl Archived {
         Ok(Archived { runtime, keys, folder, cluster, catalog, found })
     }
 
-    /// The objects that restore a moment.
+    /// Chooses the snapshot and the log objects that are needed to restore `target`.
     ///
     /// # Errors
     /// The archive cannot restore the moment. The text says which moments it has.
@@ -108,7 +108,7 @@ impl Archived {
         )))
     }
 
-    /// Says why a moment cannot be restored, and which moments the archive has.
+    /// An error message that says why a target cannot be restored, and what the archive has.
     pub(super) fn refusal(&self, why: &str) -> String {
         let describe = |timeline: Timeline, stretch: &Stretch| {
             let Stretch { first, last } = stretch;
@@ -143,8 +143,8 @@ impl Archived {
     /// the archive grows meanwhile.
     pub fn raise(&self, restored: Revision) -> u64 {
         let lost = self.catalog.newest_revision().0 - restored.0;
-        // The archive may lack the last revisions. So the result exceeds its newest revision by at
-        // least half of `REVISIONS_TO_SPARE`.
+        // The archive may lack the last revisions. So the raised revision exceeds the archive's
+        // newest one by at least half of `REVISIONS_TO_SPARE`.
         let lost = u64::try_from(lost).unwrap_or(0) + REVISIONS_TO_SPARE / 2;
         (lost / REVISIONS_TO_SPARE + 1) * REVISIONS_TO_SPARE
     }
@@ -252,8 +252,8 @@ impl Archived {
         Ok(file)
     }
 
-    /// Reads a log object. If a running member has replaced it meanwhile, reads the longer
-    /// log object.
+    /// Reads a log object. If a running member has meanwhile replaced it with a longer log object,
+    /// reads that one.
     ///
     /// # Errors
     /// It cannot be read or decrypted, is damaged, or belongs to another cluster.
@@ -355,8 +355,8 @@ impl RestoredState {
     }
 }
 
-/// Most memory that is reserved for a log object before it is read. A larger log object gets more
-/// while it is read.
+/// The limit on the memory that is reserved before a log object is read. The buffer for a larger
+/// object grows during the read.
 const LOG_OBJECT_BYTES: usize = 8 << 20;
 
 struct Download<'r, S> {

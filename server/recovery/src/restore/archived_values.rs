@@ -92,8 +92,8 @@ impl ArchivedValues {
             // store is read.
             let copy = copy;
             let supply = || state.supply_values(&copy.store, copy.compacted);
-            // Call `supply` again if needed, because the first call reads other files and may find
-            // further damage there.
+            // `supply` reads other files, and may find more damage there. So call it again if
+            // values are still missing.
             Ok(supply()? + if state.lacks_values() { supply().unwrap_or(0) } else { 0 })
         });
         let blocks = blocks.await?;

@@ -222,7 +222,7 @@ impl fmt::Display for Start {
 struct Advice<'a> {
     path: &'a Path,
     id: &'a str,
-    /// `None` if the list of members is lost, or the log changes it.
+    /// Whether the member has peers. `None` if the member list is lost, or the log changes it.
     has_peers: Option<bool>,
 }
 

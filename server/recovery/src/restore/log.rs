@@ -100,7 +100,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Returns the number of applied transactions that etcd may have refused.
+    /// Applies etcd's log. Returns the number of applied transactions that etcd may have refused.
     fn apply_log(
         self,
         etcd: &EtcdDir,
@@ -169,8 +169,7 @@ impl Replay<'_> {
         applier.apply(who, op).map(drop)
     }
 
-    /// Applies a change of members. `open_for` is this member's id if the change is not known to be
-    /// committed.
+    /// Applies a membership change. `open_for` is this member's id if the change may be uncommitted.
     fn change(
         self,
         entry: &Entry,
@@ -220,10 +219,10 @@ struct Rules {
 }
 
 impl Rules {
-    /// The etcd release whose rules apply. The files name no patch release, so a lenient one is
-    /// assumed, which loses no acknowledged write. The real release may differ in two cases. From
-    /// 3.6.9 on, etcd can refuse a nested range that ends before its start. Before 3.6.5, it sorts
-    /// large roles differently.
+    /// The etcd release whose rules apply. etcd's files name no patch release, so a lenient one is
+    /// assumed, and no acknowledged write is lost. The real release may differ in two cases. From
+    /// 3.6.9 on, etcd can refuse a nested range that ends before its start. Before 3.6.5, etcd
+    /// sorts the permissions of large roles differently.
     fn release(&self) -> Release {
         if self.may_be_lenient { Release(3, 6, 8) } else { Release(3, 7, 0) }
     }
@@ -273,8 +272,8 @@ fn is_doubtful(txn: &Txn, who: &Identity, store: &impl Store) -> bool {
         && guard.permit(store, who, Act::Txn(&simple)).is_ok()
 }
 
-/// The permissions of each role as etcd lists them: sorted by key alone, and perhaps several for one
-/// range.
+/// The permissions of each role as etcd lists them. They are sorted by key alone, and a range may
+/// occur several times.
 ///
 /// etcd compares a new permission only with the first one that has the same key. If their ranges
 /// differ, etcd adds the new permission, even if a later one has the same range. Holdfast has one

@@ -17,7 +17,7 @@ use super::archived::Archived;
 use super::importer::{Imported, Importer};
 use crate::datadir::DataDir;
 
-/// A moment in an archive, and the objects that restore it.
+/// A point in an archive's history, and the objects that are needed to restore it.
 pub(super) struct ArchiveMoment {
     pub archived: Archived,
     pub plan: Plan,
@@ -58,8 +58,8 @@ impl ArchiveMoment {
     }
 }
 
-/// Refuses a target that can mean different states for members that are restored one after the
-/// other.
+/// Refuses any target but a revision. The archive may grow between the restores of two members, so
+/// any other target could give them different states.
 fn require_revision(target: Target, plan: &Plan) -> Result<(), String> {
     match target {
         Target::Revision(_) => Ok(()),

@@ -40,7 +40,7 @@ use tempfile::TempDir;
 use super::archived::Archived;
 use super::stopped::log_identity;
 
-/// How many earlier entries are compared, to find one that the log and the archive share.
+/// How many entries before the checkpoint are searched for one that the log and the archive share.
 const ANCHOR_ENTRIES: u64 = 64;
 
 /// The beginning of the name of the temporary folder.
@@ -49,7 +49,7 @@ const FOLDER_PREFIX: &str = "repair-from-archive.";
 type Entries = BTreeMap<Index, Entry>;
 
 /// Prepares a complete log for the next start, from the damaged log and the archive. Returns the
-/// timeline, and the number of entries that it has given.
+/// timeline that was used, and the number of entries taken from it.
 ///
 /// # Errors
 /// The archive cannot supply exactly the lost entries. The text says why. No file has changed then.
@@ -108,10 +108,10 @@ fn merged(
 /// An earlier state of the member, in a temporary folder.
 pub(crate) struct ArchivedState {
     pub store: Import,
-    /// The state lacks the records that a compaction to this revision has made unreadable.
+    /// The compacted revision. The state lacks the records that this compaction has discarded.
     pub compacted: Revision,
     pub timeline: Timeline,
-    /// The temporary folder, and the open folder through which its path leads.
+    /// The temporary folder, and a handle of its parent, which the folder's path depends on.
     _folders: (TempDir, Arc<OpenFolder>),
 }
 
@@ -124,8 +124,8 @@ pub(crate) struct Patient {
     pub limits: Limits,
 }
 
-/// Restores the newest archived state that the member has also had, in a new folder within
-/// `data_dir` (law 3).
+/// Restores the newest archived state that is part of the member's own history (law 3). The state
+/// goes into a new folder within `data_dir`.
 ///
 /// # Errors
 /// The archive has no such state, or there is no room for it. The text says why.
@@ -193,7 +193,7 @@ fn open(flags: &ArchiveFlags, member: &Summary) -> Result<Archived, String> {
     }
 }
 
-/// The first result of `attempt` for the timelines that the member may have written, the newest first.
+/// Tries `attempt` on each timeline the member may have written, newest first, until one succeeds.
 fn first_that_fits<T>(
     archived: &Archived,
     birth: u64,
@@ -239,8 +239,8 @@ fn entries_of(
     Ok(entries)
 }
 
-/// The last anchor: an entry with commands that both logs share. Fails if the logs differ in any
-/// entry (law 1).
+/// Finds the last entry with commands that both logs share. Fails if the logs differ in any entry
+/// (law 1).
 fn last_anchor(own: &Entries, theirs: &Entries) -> Result<Position, String> {
     let mut anchor = None;
     for (entry, other) in own.values().filter_map(|one| Some((one, theirs.get(&one.at.index)?))) {

@@ -50,7 +50,7 @@ use crate::datadir::link;
 use log::ReadableLog;
 use replay::{Doubt, Replayed, replay};
 
-/// The TTL of a lost lease to which keys are still attached. It gives the owner time to renew the lease.
+/// The TTL given to a lost lease that still has keys. It leaves the owner time to renew it.
 const UNKNOWN_TTL_SECONDS: i64 = 3600;
 
 pub struct Salvaged {
@@ -89,7 +89,7 @@ pub fn salvage_member(
     let log = match whole {
         Some(log) => {
             state = state.emptied();
-            // Only the log of a cluster that etcd has founded begins with an entry of etcd.
+            // If the log begins with an entry of etcd, then etcd founded the cluster.
             if log
                 .entries
                 .values()
@@ -161,7 +161,7 @@ impl Salvaged {
         tables.leases.iter().for_each(|lease| _ = leases.remove(&lease.id));
         let invent = |id: &i64| Lease { id: *id, ttl: UNKNOWN_TTL_SECONDS, ..Default::default() };
         tables.leases.extend(leases.iter().map(invent));
-        // Nobody could manage a cluster that has authentication without its root user.
+        // Turn authentication off if the root user is lost, or nobody could manage the cluster.
         tables.auth_enabled &= tables.users.iter().any(|user| user.name == ROOT.as_bytes());
         let salvaged = Salvaged {
             state,
@@ -297,7 +297,7 @@ fn last_revision(range: &Range<RevSub>) -> Revision {
     Revision(range.end.main.0 - i64::from(range.end.sub == 0))
 }
 
-/// The lowest compacted revision from which on no read needs a lost record (law 3).
+/// The lowest revision at which to compact so that no read needs a lost record (law 3).
 fn complete_from(state: &Inspection) -> Result<Revision, String> {
     let mark = state.mark();
     let Some(last) = state.lost.last() else { return Ok(mark.compacted) };
@@ -311,7 +311,7 @@ fn complete_from(state: &Inspection) -> Result<Revision, String> {
     scanned.map(|()| from.min(mark.revision)).map_err(|fault| fault.to_string())
 }
 
-/// Writes the database of etcd with the state's readable records, and then its checksum.
+/// Writes the state's readable records as an etcd database, followed by its checksum.
 fn write_snapshot(state: &Inspection, tables: &State, file: &File) -> Result<(), String> {
     let text = |error: holdfast_bolt::WriteError| error.to_string();
     let mut plan = Plan::new(tables).map_err(text)?;

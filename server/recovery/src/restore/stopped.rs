@@ -59,7 +59,7 @@ pub(super) struct Stopped {
 }
 
 impl Stopped {
-    /// Reads the data that `path` stands for. `None` if it stands for no data of Holdfast.
+    /// Reads the member's data at `path`. `None` if `path` leads to no data of Holdfast.
     ///
     /// # Errors
     /// The member runs, or its data is damaged. With `may_skip_log`, a log that cannot be read is
@@ -111,7 +111,7 @@ pub(super) struct MemberFiles {
 }
 
 impl MemberFiles {
-    /// Finds and locks the files that `path` stands for.
+    /// Finds and locks the member's files that `path` leads to.
     ///
     /// # Errors
     /// There are none, the member runs, or a file cannot be opened for another reason than damage.
@@ -127,7 +127,7 @@ impl MemberFiles {
         Overlay::new(&self.folder)
     }
 
-    /// The readable part of the checkpoint, and its member if the superblock or the log names it.
+    /// The readable part of the checkpoint, and the member's ids from the superblock or the log.
     pub fn inspect(&self) -> Result<(Inspection, Option<EngineIdentity>), String> {
         let disk = Arc::new(self.disk());
         let of_log = || {

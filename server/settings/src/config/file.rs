@@ -31,7 +31,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Adds to an error the line of the flag that its message names first.
+    /// Adds to an error the file's line that sets the first flag named in the message.
     pub fn explain(&self, mut error: ConfigError) -> ConfigError {
         let named = |flag: &str| {
             let (_, rest) = error.message.split_once(&format!("--{flag}"))?;
@@ -212,7 +212,7 @@ impl FileSettings {
     }
 
     /// Adopts the values given under old names, and returns the warnings. Each value without effect
-    /// gets one line. All keys that etcd 3.7 ignores, too, share a single line.
+    /// gets its own warning, but the keys that etcd 3.7 also ignores share one.
     fn warnings(&mut self, path: &str) -> Vec<String> {
         for (flag, text, line) in std::mem::take(&mut self.renamed) {
             if self.lines.contains_key(flag.name) {

@@ -18,7 +18,7 @@ pub struct Gate {
     /// ALPHA or BETA.
     pub stage: &'static str,
     pub default: bool,
-    /// Why a value other than the default changes nothing here; empty if it has an effect.
+    /// Why changing this gate has no effect in Holdfast. Empty if it has an effect.
     inert: &'static str,
 }
 
@@ -26,8 +26,8 @@ const fn gate(name: &'static str, stage: &'static str, default: bool, inert: &'s
     Gate { name, stage, default, inert }
 }
 
-/// The number of feature gates. A type cannot use the length of [`GATES`] instead: an optimised
-/// build without incremental state then reports a cycle.
+/// The number of feature gates. Using the length of [`GATES`] in a type instead makes rustc report
+/// a cycle in optimised, non-incremental builds.
 const GATES_COUNT: usize = 9;
 
 /// All feature gates, in the order of their names.

@@ -18,8 +18,8 @@ pub struct InitialFlags<'a> {
 }
 
 impl InitialFlags<'_> {
-    /// The configuration that a server has with these flags alone. So a member that is restored
-    /// with it gets the ids that the server derives.
+    /// The configuration of a server that is started with only these flags. A member that is
+    /// restored with this configuration gets the same ids as that server.
     pub fn config(&self) -> Result<Config, String> {
         let values = Values::of([
             ("name", self.name),

@@ -136,7 +136,7 @@ fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, Config
     }
 }
 
-/// Checks the type of a value. The errors are Go's.
+/// Checks that a value has the flag's type. The error texts are the same as in Go.
 pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
     match flag.kind {
         // etcd does not look at the values of flags that it ignores.
@@ -158,7 +158,7 @@ pub(super) fn check(flag: &Flag, value: &str) -> Result<(), String> {
     }
 }
 
-/// Strips the plus sign from the value of the only count flag that etcd parses as a signed number.
+/// Strips a plus sign from `--max-learners`, the only count that etcd parses as a signed number.
 fn unsigned<'a>(flag: &Flag, value: &'a str) -> &'a str {
     value.strip_prefix('+').filter(|_| flag.name == "max-learners").unwrap_or(value)
 }
@@ -194,7 +194,7 @@ fn invalid(variable: &str, value: &str, error: &str) -> ConfigError {
 }
 
 fn stray_argument(stray: &str, before: &[String]) -> ConfigError {
-    // A password with a space in it, or after `=` and a space, becomes an argument of its own.
+    // A stray argument may be part of a password that has a space, so do not quote it then.
     let flag = before.iter().rev().find(|word| word.starts_with('-'));
     let flag = flag.and_then(|flag| flag.split('=').next());
     let stray = secrets::argument(stray);
@@ -312,8 +312,8 @@ impl Values {
         Ok(())
     }
 
-    /// Takes a variable with the name that a flag had in etcd 3.6. etcd 3.7 does not read it, so it
-    /// never prevents a start.
+    /// Reads a variable that has its old name from etcd 3.6. etcd 3.7 ignores such a variable, so a
+    /// bad value only causes a warning.
     fn take_old(&mut self, flag: &'static Flag, variable: &str, value: &str) {
         let new = flags::variable(flag.name);
         let why = match check(flag, value) {
@@ -380,7 +380,6 @@ impl Values {
         }
     }
 
-    /// The value of a numeric flag as a `usize`.
     pub fn size(&self, name: &str) -> usize {
         usize::try_from(self.count(name)).unwrap_or(usize::MAX)
     }

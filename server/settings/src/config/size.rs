@@ -13,12 +13,12 @@ pub fn is_bytes(flag: &str) -> bool {
     flag.split('-').any(|word| word == "bytes")
 }
 
-/// The bytes of a size as a decimal number. Any other text is returned unchanged.
+/// Converts a size with a unit to a decimal number of bytes. Returns any other text unchanged.
 pub fn expanded(text: &str) -> String {
     bytes(text.trim()).map_or_else(|| text.to_owned(), |bytes| bytes.to_string())
 }
 
-/// An overflow gives the largest number, which is out of range for every setting.
+/// Parses a size with a unit. The result saturates, and is then out of range for every setting.
 fn bytes(text: &str) -> Option<u128> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let unit = unit_bytes(unit.trim_start())?;

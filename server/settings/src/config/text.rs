@@ -14,8 +14,8 @@ pub const GIT_SHA: &str = match option_env!("HOLDFAST_GIT_SHA") {
     None => "not recorded",
 };
 
-/// etcd's four lines, which tools parse, and one with Holdfast's own version. The line for Go's
-/// version names Rust instead.
+/// The text of `--version`: etcd's four lines, which tools parse, and one with Holdfast's own
+/// version. The line for Go's version names Rust instead.
 pub fn version() -> String {
     version_of_commit(GIT_SHA)
 }

@@ -84,7 +84,7 @@ impl MemberUrl {
         self.port
     }
 
-    /// Whether a listener may be opened here: an IP literal, `localhost`, or a socket's file.
+    /// Whether the member may listen here: the host is an IP address, `localhost` or a socket path.
     pub fn is_bindable(&self) -> bool {
         self.is_unix() || self.host() == "localhost" || self.host().parse::<IpAddr>().is_ok()
     }
@@ -119,7 +119,7 @@ pub fn are_same_places<'a>(
         || places(&left).is_some_and(|places_of_left| places(&right) == Some(places_of_left))
 }
 
-/// One resolved address for each `host:port`; `None` if one cannot be resolved.
+/// Resolves each `host:port` to one address. `None` if any of them cannot be resolved.
 fn places(addresses: &BTreeSet<(bool, &str)>) -> Option<BTreeSet<(bool, SocketAddr)>> {
     let mut places = BTreeSet::new();
     for (secure, address) in addresses {

@@ -131,7 +131,7 @@ impl Cluster {
         self.ready_unless_removed().await
     }
 
-    /// The code under test may remove a member at any time.
+    /// Waits until the running members are ready. Skips those that the code under test has removed.
     async fn ready_unless_removed(&mut self) -> Result<(), Error> {
         while self.is_majority(self.running()) {
             match self.ready().await {

@@ -30,8 +30,8 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 /// the same as for `Client::connect`.
 const PROBES_IN_MEMORY: Duration = PINGS.0.saturating_add(PINGS.1);
 
-/// The time until a half-open TCP connection breaks. It stands in for TCP keep-alives, which the
-/// relay's kernel answers.
+/// The time until a half-open TCP connection breaks. This simulates TCP keep-alives. Real ones
+/// would never fail, because the relay's kernel answers them.
 const PROBES_OVER_TCP: Duration = Duration::from_secs(60);
 
 /// Dropping this handle closes all connections, and joins the thread.
@@ -45,7 +45,7 @@ pub(super) struct RelayThread {
 #[derive(Clone, Debug)]
 pub(super) struct RelayHandle {
     pub relay: Arc<Relay>,
-    /// A strong handle in a client would keep the descriptors of the event loop open.
+    /// Weak, because a client with a strong handle would keep the event loop's descriptors open.
     event_loop: std::sync::Weak<Handle>,
 }
 

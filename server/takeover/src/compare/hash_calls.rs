@@ -27,8 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// An estimate of the time that etcd needs to hash a store of [`SMALL_BYTES`].
 const ASSUMED: Duration = Duration::from_millis(200);
 
-/// The wait before the first hash after a start (law 2). A large store needs none, because etcd is
-/// not asked to compute its hash.
+/// The wait before the first hash request after a start (law 2). A large store needs no wait,
+/// because etcd is never asked to hash it.
 pub(super) fn first_rest(stored_bytes: u64) -> Duration {
     let share =
         if stored_bytes <= SMALL_BYTES { stored_bytes as f64 / SMALL_BYTES as f64 } else { 0.0 };

@@ -60,7 +60,7 @@ impl Pair<'_> {
     pub(super) async fn compare_hashes(&self) -> Result<(), String> {
         let state = self.state_behind_etcd().await?;
         let (revision, compacted) = (state.mark().revision, state.mark().compacted);
-        // At the revision of a compaction, etcd answers a hash of the data from before that compaction.
+        // At the compacted revision, etcd returns its hash from before compacting, so ask for 0.
         let asked = if revision == compacted { Revision(0) } else { revision };
         let theirs = self.etcd_hash(asked).await?;
         match (self.confirmed(&state, revision, theirs).await?, has_key_since(&state, revision)) {
@@ -133,9 +133,9 @@ impl Pair<'_> {
     }
 }
 
-/// Whether some key is known to have been live since `revision`. Only then are all hashes of etcd
-/// at that revision comparable with Holdfast's. etcd's hash treats a key as deleted at a revision
-/// that has deleted it and then put it. The search gives up after 10,000 keys.
+/// Whether some key is known to have been live since `revision`. Only then is etcd's hash at that
+/// revision certain to be comparable with Holdfast's. The reason: if one revision deletes a key and
+/// puts it again, etcd's hash treats the key as deleted. The search gives up after 10,000 keys.
 fn has_key_since(state: &dyn View, revision: Revision) -> bool {
     let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
     let (mut is_found, mut rows) = (false, 0..10_000);

@@ -26,8 +26,8 @@ use super::source::Source;
 const RANGE_KEYS: usize = 1000;
 const RANGE_BYTES: usize = 2 << 20;
 
-/// How long one round of comparison reads: in the first pass over the keys, for which the operator
-/// waits, and in later passes.
+/// How long one round reads keys during the first pass, for which the operator waits. Later passes
+/// use `WORK`.
 const FIRST_WORK: Duration = Duration::from_secs(4);
 const WORK: Duration = Duration::from_millis(500);
 
@@ -80,7 +80,7 @@ impl Pass {
     }
 }
 
-/// The pairs of the range that begins at `start`, and the first key after them.
+/// Reads the key-value pairs of the range that begins at `start`. Also returns the next key.
 fn read(state: &Snapshot, start: Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>), String> {
     let (mut changes, mut bytes, mut next) = (Vec::new(), 0, None);
     state.scan(&KeyRange { start, end: RangeEnd::Open }, &mut |key, row| {

@@ -78,7 +78,7 @@ impl Source {
     }
 }
 
-/// A client with the certificate of this member's client URLs, or with that of its peer URLs.
+/// Makes a client. Attempts alternate between this member's client and peer certificates.
 fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
     let tls: Option<&TlsOptions> =
         pair.takeover.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][attempt % 2]);

@@ -81,8 +81,8 @@ pub(super) async fn compare(
 }
 
 impl Source {
-    /// Adds users, roles and the TTLs of a sample of the leases to `rows`. Returns all leases, with the
-    /// header of their list.
+    /// Adds users, roles and the TTLs of some leases to `rows`. Returns the header and the ids of
+    /// etcd's lease list.
     async fn read(
         &mut self,
         round: usize,
@@ -136,7 +136,7 @@ impl Source {
     }
 }
 
-/// Returns the rows on which both local states agree and etcd disagrees, each with the two values.
+/// Describes each row that is equal in both local snapshots, but differs in etcd.
 fn differences(states: [Snapshot; 2], mut theirs: Rows, leases: Vec<i64>, sample: &[i64]) -> Rows {
     theirs.extend(leases.into_iter().map(lease_row));
     let [before, after] = states.map(|state| own_rows(&state, sample));
@@ -164,7 +164,7 @@ fn own_rows(view: &Snapshot, sample: &[i64]) -> Rows {
 
 fn member_rows(members: Vec<Member>) -> Rows {
     let row = |Member { id, name, peer_urls, client_urls, is_learner }| {
-        // etcd knows the name of an initial member before that member has started.
+        // Ignore the name of a member that has not started, which etcd may know already.
         let name = if Vec::is_empty(&client_urls) { String::new() } else { name };
         let role = if is_learner { "learner" } else { "voter" };
         (

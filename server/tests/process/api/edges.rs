@@ -19,7 +19,7 @@ const TWO_MORE: &str = "--edge-threads=2";
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Opens connections that stay open. Every second one belongs to the same edge.
+/// Opens connections that stay open. They alternate between the threads that serve clients (edges).
 async fn channels(server: &Server, count: usize) -> Vec<Channel> {
     let mut channels = Vec::new();
     for _ in 0..count {
@@ -79,7 +79,7 @@ async fn connections_are_spread_over_edges_and_each_reads_the_others_writes() {
     let channels = channels(&server, 6).await;
     let before = worked(&server);
     assert_eq!(before.len(), 2, "{before:?}");
-    // Nobody watches, so an edge is not woken for the writes of another.
+    // There are no watchers yet, so a write through one edge thread does not wake the others.
     written_and_read(&channels, 0..30).await;
     let mut watching = Vec::new();
     for channel in &channels {
@@ -136,8 +136,8 @@ async fn revision_at(channel: &Channel) -> i64 {
     found.into_inner().header.unwrap_or_default().revision
 }
 
-/// The router's tests and the simulator hit the races between the threads deterministically. This
-/// test runs the real threads, and a member with one edge for comparison.
+/// The router's tests and the simulator cover the races between the threads deterministically. This
+/// test runs real threads, and then repeats with a single edge thread for comparison.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
@@ -217,7 +217,7 @@ fn value_bytes(folder: &std::path::Path) -> u64 {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn edges_without_clients_keep_no_reclaimed_files() {
     let server = Server::start("edges-idle", &["--edge-threads=4", "--snapshot-count=50"]).await;
-    // One extra edge starts and loses its client. Another edge never starts.
+    // Of the two extra edge threads, one starts and loses its client, and the other never starts.
     let first = channels(&server, 2).await.remove(0);
     let (mut kv, folder) = (KvClient::new(first), server.layout.data_dir(0));
     // Space is reclaimed when 256 MiB can no longer be read by any client. The value must be

@@ -17,10 +17,10 @@ use crate::rig::{Server, delete, put, range};
 const KEYS: usize = 1500;
 const VALUE_BYTES: usize = 64 << 10;
 
-/// The allowed growth of memory: half of the store's size. An answer that is built as a whole takes more.
+/// The allowed memory growth: half of the store's size. Building a whole answer would exceed it.
 const GROWTH_MAX: u64 = (KEYS * VALUE_BYTES / 2) as u64;
 
-/// A member whose store is three times its budget, and its peak of memory after the writes.
+/// A member whose store is three times its memory budget, and its peak memory after the writes.
 struct Filled {
     server: Server,
     channel: Channel,
@@ -180,8 +180,7 @@ async fn a_large_delete_reaches_its_watchers_whole_even_if_a_compaction_follows(
     check(pairs!(events.iter().flat_map(|event| &event.prev_kv)), 0..KEYS);
     assert_eq!(whole.next().await.events.len(), 1, "the put follows");
     let (mut response, mut events) = (fragmented.next().await, Vec::new());
-    // The compaction removes the values from the disk while the watchers have not read the rest of
-    // the revision.
+    // Compact the values off the disk before the watchers have read the rest of the revision.
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
     loop {
         assert!(prost::Message::encoded_len(&response) <= 2 << 20);

@@ -142,7 +142,7 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
     assert!(metric(&server, "holdfast_cache_disk_reads_total") > (PAGES * 32) as u64);
 }
 
-/// The most memory that the process has had, in bytes.
+/// The peak memory of the member's process, in bytes.
 pub(super) fn peak(server: &Server) -> u64 {
     let process = server.pids()[0];
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it exists");
@@ -175,7 +175,7 @@ async fn load(
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
     const BUDGET: u64 = 192 << 20;
-    // A request may wait for twice the election timeout, and the machine may be busy.
+    // A request times out after about two election timeouts, so use a long one for a busy machine.
     let flags = [&format!("--memory-bytes={BUDGET}"), "--election-timeout=20000"];
     let mut server = Server::start("memory-writes", &flags).await;
     let value = "v".repeat(1 << 20);
@@ -247,7 +247,7 @@ async fn without_quorum(name: &str) -> (Server, Channel) {
     let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
     let endpoint = endpoint.initial_connection_window_size(8 << 20);
     let channel = endpoint.connect().await.expect("it listens");
-    // The member's own client port is no peer, and belongs to no other test.
+    // Use the member's own client port: no peer answers there, and no other test uses it.
     let absent = server.layout.client_url(0);
     ctl(&server, &["member", "add", "absent", "--peer-urls", &absent]);
     (server, channel)

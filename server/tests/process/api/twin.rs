@@ -22,9 +22,9 @@ fn scripts() -> Vec<PathBuf> {
 }
 
 /// Whether a difference is caused by the clock. A new member's id is a hash of its URLs and of the
-/// time in whole seconds. Two recordings add the same URLs twice within one second. etcd refuses
-/// the second call, because the id exists or was removed. If the clock reaches the next second
-/// during a replay, the id is new, and only the URLs can be refused.
+/// time in whole seconds. In two recordings, the same URLs are added twice within one second, and
+/// etcd refuses the second call because the id exists or was removed. If a replay crosses into the
+/// next second, the id is new. The call then succeeds, or is refused for its URLs.
 fn is_of_next_second(difference: &str) -> bool {
     let answers = [
         r#"NotFound "etcdserver: member not found" | ok"#,

@@ -98,7 +98,7 @@ async fn every_revision_can_be_restored() {
     assert!(refused.contains("It has revisions "), "{refused}");
 }
 
-/// The present time, between two pauses that keep it apart from the writes around it.
+/// The current time. Sleeps before and after it, so that no write has the same time.
 fn moment() -> String {
     std::thread::sleep(Duration::from_millis(5));
     let now = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
@@ -152,7 +152,7 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     let place = scratch("archive-again");
     let url = place.path().join("objects").to_string_lossy().into_owned();
     let mut server = Server::start("archive-restored", &["--archive-url", &url]).await;
-    // An archive begins with the revision at which the member has written its first snapshot.
+    // Wait for the first snapshot, because the archive can restore no revision before it.
     await_revision(&["--from", &url], 1);
     for value in ["1", "2", "3"] {
         ctl(&server, &["put", "a", value]);

@@ -17,7 +17,7 @@ use crate::rig::{Server, binary, ctl, scratch};
 /// The error that a tool prints when it has reached the bucket and found it empty.
 const REACHED: &str = "no archive found";
 
-/// Lists the archive. Returns the error.
+/// Runs `util snapshot list`, which must fail. Returns its error output.
 fn list(endpoint: &str, changes: &[(&str, &str)]) -> String {
     let mut command = Command::new(binary());
     command.args(["util", "snapshot", "list", "--from", "s3://bucket/a"]);

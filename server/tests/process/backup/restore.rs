@@ -26,7 +26,7 @@ fn hash(server: &Server, args: &[&str]) -> Value {
     answer[0]["HashKV"]["hash"].clone()
 }
 
-/// A member with the data of a snapshot. It is not started.
+/// Restores a snapshot for a member, without starting it. Also returns the tool's output.
 fn restored(name: &str, snapshot: &Path, flags: &[&str]) -> (Server, String) {
     let server = Server::prepare(name, &[]);
     let data_dir = server.layout.data_dir(0).to_string_lossy().into_owned();
@@ -78,7 +78,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     for revision in ["3", "4", "5", "6", "7"] {
         let at = ["--rev", revision];
         assert_eq!(keys(&new, &at)["kvs"], keys(&server, &at)["kvs"], "at revision {revision}");
-        // Only the original member remembers the hash from before its compaction.
+        // Skip the compacted revision: only the original remembers its pre-compaction hash.
         if revision != "3" {
             assert_eq!(hash(&new, &at), hash(&server, &at), "at revision {revision}");
         }

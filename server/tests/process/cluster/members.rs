@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 /// The steps of an operator.
 impl Cluster {
-    /// Prepares directories and ports for `places` members. The `first` ones found the cluster.
+    /// Prepares directories and ports for `places` members, of which `first` found the cluster.
     fn begin(name: &str, places: usize, first: usize) -> Cluster {
         let mut cluster = Cluster::prepare(name, places);
         let all: Vec<usize> = (0..first).collect();
@@ -162,8 +162,8 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     std::fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
     for state in ["new", "existing"] {
         cluster.start_in(2, &[0, 1, 2], state, &[]);
-        // The peers refuse the wiped member before it starts, or when it connects if none has
-        // answered in time.
+        // The peers refuse the wiped member during its startup check. If none answers that check in
+        // time, they refuse it when it connects.
         let said = cluster.ends(2, 1);
         let told = ["has already been bootstrapped", "is not the one the cluster knows it by"];
         assert!(told.iter().any(|told| said.contains(told)), "{said}");
@@ -177,8 +177,8 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     assert!(said.contains(unknown), "{said}");
 }
 
-/// No peer is running that could refuse the wiped member before its start. With the wiped member's
-/// vote, the member that lacks a write would win the election.
+/// The wiped member starts while no peer is running that could refuse it. If it voted, the member
+/// that lacks a write would win the election.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_folder_was_deleted_does_not_vote() {
@@ -187,8 +187,8 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
         cluster.says(at, "ready to serve client requests").await;
         cluster.put(at, "a").await;
     }
-    // Member 1 may lag. It can refuse the wiped member only if its log has that member's birth (the
-    // random id of its data directory).
+    // Let member 1 catch up. It can refuse the wiped member only if its log has the random id of
+    // that member's old data directory.
     for _ in 0..2 {
         cluster.put(1, "a").await;
     }
@@ -210,7 +210,7 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
     assert!(cluster.has(1, "b").await);
 }
 
-/// The founder's flags name no other member that it could ask.
+/// The founder's flags name only itself, so it has no peer to ask before it starts.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_sole_founder_of_a_grown_cluster_is_refused_after_losing_its_data() {
@@ -370,8 +370,8 @@ async fn streams_that_require_a_leader_end_when_there_is_none() {
 }
 
 impl Cluster {
-    /// The hash at a revision, computed with this compacted revision. The hash of a compaction
-    /// takes a while.
+    /// The hash at `revision`. Retries until the answer has the compacted revision `compacted`,
+    /// because hashing a compaction takes a while.
     async fn hash_kv(&self, at: usize, revision: i64, compacted: i64) -> u32 {
         let start = Instant::now();
         loop {

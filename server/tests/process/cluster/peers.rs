@@ -70,7 +70,7 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
         asking.send(&question).expect("the link is open");
     }
     out.write_all(&asking.take_output()).expect("the member reads");
-    // A summary is no leak: it has only log positions and hashes of the log up to them.
+    // A `Summary` leaks no data: it has only log positions, and hashes of the log up to them.
     let is_answer = |event: &LinkEvent| {
         !matches!(event, LinkEvent::Alive | LinkEvent::Message(Message::Summary(_)))
     };
@@ -111,7 +111,7 @@ async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
     );
 }
 
-/// A start script waits for one of these lines, and takes [`ESTABLISHED`] for a proof of membership.
+/// A start script waits for one of these log lines, and takes [`ESTABLISHED`] to prove membership.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_its_peer_refuses_logs_the_reason_and_no_connection() {
@@ -149,7 +149,7 @@ async fn an_http_answer_at_a_peers_address_is_logged_once() {
     assert_eq!(lines.filter(|line| line.contains("HTTP/1.1 400 Bad Request")).count(), 1, "{log}");
 }
 
-/// Linux dials 127.0.0.2 from 127.0.0.1, for which the certificate is not valid.
+/// By default, Linux dials 127.0.0.2 from 127.0.0.1, which the certificate does not cover.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_dials_from_its_advertised_address_if_its_certificate_needs_that() {

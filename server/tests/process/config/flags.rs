@@ -281,7 +281,7 @@ async fn metrics_and_health_are_served_at_more_addresses() {
     has_all(&http_get(server.layout.ports[0].0, "/metrics"), &["\netcd_server_has_leader 1\n"]);
 }
 
-/// The log at this level while a lease expires, which is only logged at `debug`.
+/// Lets a lease expire, and returns the log written at `level`. Only `debug` logs the expiry.
 async fn logged(level: &str) -> String {
     let mut server = Server::prepare(&format!("log-{level}"), &FAST);
     let file = server.layout.dir.join("elsewhere.log");

@@ -105,7 +105,7 @@ async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that
         b"POST /holdfast/console/session HTTP/1.1\r\nhost: db\r\nx-holdfast-console: 1\r\n\r\n";
     assert_eq!(send(port, question).status, 404, "a port without gRPC gives no keys away");
     for fields in [OWN, "host: db\r\n"] {
-        // The port for gRPC must not serve the second request.
+        // The connection must close after the first request, without serving the second.
         let requests = format!(
             "POST /holdfast/console/session HTTP/1.1\r\n{fields}\r\nGET /version HTTP/1.1\r\nhost: db\r\n\r\n"
         );
@@ -164,7 +164,7 @@ async fn ctl_console_logs_in_again_and_lets_the_web_page_log_in() {
     for console in [&root, &nobody] {
         assert_eq!(console.request("POST /TOKEN/api/session", &bob, "").json()["user"], "bob");
     }
-    // This invalidates all tokens. The web page's own login must not fall back to the command's.
+    // Invalidate all tokens. Bob's page must not then fall back to the login of `ctl console`.
     for line in ["user delete bob", "auth disable", "auth enable"] {
         ctl(&server, &[&["--user=root:r"], &line.split(' ').collect::<Vec<_>>()[..]].concat());
     }

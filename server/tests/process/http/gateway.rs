@@ -175,8 +175,8 @@ fn watch(port: u16, key: &str) -> web::Response {
     watch
 }
 
-/// The memory for large requests is a quarter of the memory for answers. Each of these watches
-/// needs half of that quarter, but only until the watch is created.
+/// Large requests may use a quarter of `--answer-memory-bytes`. Each watch request here needs half
+/// of that quarter, but only until the watch is created.
 #[tokio::test]
 async fn an_open_watch_holds_no_memory_for_its_request() {
     let server = Server::start("room", &["--answer-memory-bytes=4194304"]).await;
@@ -254,7 +254,7 @@ async fn a_snapshot_comes_in_pieces() {
     while let Some(line) = snapshot.line() {
         last = line;
     }
-    // 32 bytes of SHA-256 are 44 of base64.
+    // The 32 bytes of a SHA-256 hash are 44 characters in base64.
     assert_eq!(last["result"]["blob"].as_str().map(str::len), Some(44), "{last}");
 }
 

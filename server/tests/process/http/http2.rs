@@ -103,7 +103,7 @@ impl Client {
         (response.status().as_u16(), read_until(response.body_mut(), "\0").await)
     }
 
-    /// The status of HTTP and of gRPC for a put of the key `a`.
+    /// Puts the key `a`. Returns the HTTP status and the gRPC status.
     async fn put(&self) -> (u16, String) {
         let place = (Method::POST, "/etcdserverpb.KV/Put");
         let mut response = self.send(place, "application/grpc", b"\0\0\0\0\x03\x0a\x01a").await;

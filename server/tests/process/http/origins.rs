@@ -72,8 +72,8 @@ async fn over_http2(secure: &Secure, url: &str, line: &str, fields: Fields<'_>) 
     sent.expect("it is open").0.await.expect("it answers").status().as_u16()
 }
 
-/// Asserts that only non-browser clients, the server's own origin, and the listed origin if
-/// `is_named`, get `status`. All others get 403.
+/// Asserts that non-browser clients and the server's own origin get `status`. So does the origin in
+/// `NAMED` if `is_named`. All other origins get 403.
 async fn check(secure: &Secure, url: &str, line: &str, status: u16, is_named: bool) {
     let cases = FOREIGN.map(|it| (it, false)).into_iter().chain(HARMLESS.map(|it| (it, true)));
     for (fields, passes) in cases.chain([(NAMED, is_named)]) {

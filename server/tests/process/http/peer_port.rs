@@ -85,7 +85,7 @@ async fn the_peer_ports_http_endpoints_need_a_peer_certificate_and_no_quorum() {
     let other = Tls::read(&dir.join("other").to_string_lossy()).expect("they are read");
     cluster.use_tls(own.clone());
     cluster.start(0);
-    // The client port opens after the HTTP endpoints of the peer port.
+    // Wait for the client port. The peer port's HTTP endpoints are ready before it opens.
     let client = cluster.layout.client_address(0);
     while TcpStream::connect(client).is_err() {
         cluster.check_alive().expect("it starts");

@@ -111,7 +111,7 @@ fn a_replaced_holdfast_learner_stays_a_learner_and_does_not_prevent_an_import() 
     }
 }
 
-/// The etcd needs the vote of the Holdfast member for each commit.
+/// etcd needs the Holdfast member's acknowledgement to commit each entry.
 #[test]
 fn oversized_entries_do_not_stop_the_etcd() {
     let flags = ["--max-request-bytes=30000000", "--max-txn-ops=1000", "--election-timeout=3000"];

@@ -180,7 +180,7 @@ fn append(file: &Path, requests: &[Vec<u8>]) {
     let (last, term) = Log::new(vec![(LOG.to_owned(), &log[..])], 0).expect("is sound").last();
     let (mut end, mut sum) = (0_usize, 0_u32);
     while let length @ 1.. = usize::from(u16::from_le_bytes([log[end], log[end + 1]])) {
-        // The checksum follows the frame, the record's type and its own tag.
+        // The checksum follows the length field, the record type and its own protobuf tag.
         sum = prost::encoding::decode_varint(&mut &log[end + 11..]).expect("is sound") as u32;
         end += 8 + length.next_multiple_of(8);
     }

@@ -16,7 +16,7 @@ use crate::proto::etcdserverpb::KvClient;
 
 pub struct Server {
     pub cluster: Cluster,
-    /// A connection that occupies one edge, so that a test's first connection goes to another.
+    /// Occupies one edge thread, so that a test's first connection goes to another.
     occupant: Option<Channel>,
 }
 
@@ -28,7 +28,6 @@ impl Server {
         server
     }
 
-    /// A member that has not been started.
     pub fn prepare(name: &str, flags: &[&str]) -> Server {
         let mut cluster = Cluster::prepare(name, 1);
         cluster.layout.flags.extend(flags.iter().map(ToString::to_string));

@@ -16,8 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Bytes to send, the beginning of each port's answer, and a part of the log line about the peer
-/// port. An empty text expects nothing.
+/// Invalid bytes to send, and what to expect: the start of each port's answer, and a part of the
+/// peer port's log line. An empty field is not checked.
 struct Garbage {
     bytes: Vec<u8>,
     client: &'static [u8],

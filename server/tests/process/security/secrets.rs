@@ -23,7 +23,7 @@ const TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJ1c2VybmFtZSI6InJvb3QifQ.Vq3xT0bNwK8
 /// Output that has this many bytes of a secret in a row has leaked it.
 const LEAK_BYTES: usize = 9;
 
-/// A member's directory with a certificate and its key, and the parts of all secrets.
+/// A member's directory with a certificate and its key, and the fragments of secrets to search for.
 struct Trial {
     server: Server,
     key: String,
@@ -70,9 +70,9 @@ impl Trial {
         fs::write(self.server.layout.dir.join(name), content).expect("it is ours");
     }
 
-    /// Runs the program until its output has one alternative of `wanted` (`a|b`), and searches the
-    /// output for leaks. `line` has the arguments and the variables (`AWS_…=…`, `ETCD…=…`), in
-    /// which `§` stands for `secret`.
+    /// Runs the program until its output contains one of the `|`-separated texts in `wanted`, and
+    /// searches the output for leaks. `line` has the arguments and the variables (`AWS_…=…`,
+    /// `ETCD…=…`), in which `§` stands for `secret`.
     fn run(&self, line: &str, secret: &str, wanted: &str) {
         let layout = &self.server.layout;
         let mut command = Command::new(binary());
@@ -82,7 +82,7 @@ impl Trial {
             |word: &String| ["AWS_", "ETCD", "HTTP"].iter().any(|it| word.starts_with(it));
         let (variables, words): (Vec<_>, Vec<_>) = words.partition(is_variable);
         command.envs(variables.iter().filter_map(|word| word.split_once('=')));
-        // No program may reach a default address.
+        // Give each program this test's own addresses, so that none connects to a default address.
         let secure = format!("--endpoints={}", self.endpoint.replace("http", "https"));
         let own = match words.first().map(String::as_str) {
             Some("ctl") if line.contains("--endpoints") => vec!["--command-timeout=1s".to_owned()],
@@ -213,7 +213,7 @@ fn no_error_shows_a_damaged_file() {
     let identities = [&AGE[..70], &format!("# key {AGE}\n{AGE} x")].map(Vec::from);
     for content in trial.damaged_keys().iter().chain(&identities) {
         trial.write("damaged", content);
-        // Some of these texts are valid YAML, and a member would start with its default addresses.
+        // Skip `--config-file`: valid YAML would start a member on the default addresses.
         let others = OTHER_FILES.iter().filter(|(line, _)| !line.starts_with("--config-file"));
         for (line, wanted) in FILES.iter().chain(others) {
             trial.run(line, "damaged", wanted);

@@ -123,7 +123,7 @@ async fn three_members_go_on_over_tls_when_one_is_killed() {
     assert!(!said.contains("insecurely"), "{said}");
 }
 
-/// Scripts wait for Go's text. A member gets the alert whichever side connects.
+/// Scripts wait for Go's wording of the TLS alert. The member gets the alert whichever side dials.
 #[tokio::test]
 async fn a_member_whose_name_is_not_allowed_logs_the_alert() {
     let mut cluster = Secured::prepare("tls-allowed", 2);

@@ -231,7 +231,7 @@ fn tokio_stream_of<T>(items: Vec<T>) -> impl tonic::codegen::tokio_stream::Strea
 where
     T: Send + 'static,
 {
-    // The stream must not end, because a half-closed stream of renewals ends with its last answer.
+    // Keep the request stream open, or the member would end the call after its last answer.
     let pending = tonic::codegen::tokio_stream::pending();
     use tonic::codegen::tokio_stream::StreamExt;
     tonic::codegen::tokio_stream::iter(items).chain(pending)

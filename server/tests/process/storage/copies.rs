@@ -22,10 +22,10 @@ async fn count(mut kv: KvClient) -> i64 {
     kv.range(range("key-", "key.")).await.expect("is read").into_inner().count
 }
 
-/// Puts an existing key again until a checkpoint has all earlier writes. A stop may write no checkpoint.
+/// Rewrites a key until a checkpoint has all earlier writes. Stopping may not write a checkpoint.
 async fn save_in_checkpoint(server: &Server) {
     let saved = || server.layout.log_text(0).matches("saved snapshot to disk").count();
-    // One earlier checkpoint may not be logged yet, and another one may be under way.
+    // Wait for three checkpoints: one may not be logged yet, and another may be under way.
     let (enough, mut kv) = (saved() + 3, server.kv().await);
     while saved() < enough {
         write(&mut kv, 0..1).await;
@@ -35,7 +35,7 @@ async fn save_in_checkpoint(server: &Server) {
 /// Unpacks as `tar` does, or as `cp` does if `is_in_place`.
 fn unpack(backup: &Backup, is_in_place: bool) {
     for (path, bytes) in backup {
-        // The old file lives until the new one exists, so the new one gets another inode.
+        // Keep the old file open until the new one exists, so that the new one gets another inode.
         let old = fs::File::open(path);
         if old.is_ok() && !is_in_place {
             fs::remove_file(path).expect("is removed");
@@ -103,7 +103,7 @@ async fn a_log_that_lost_its_end_in_place_starts_only_with_the_operators_flag() 
     server.restart().await;
     assert_eq!(count(server.kv().await).await, 10);
 
-    // The flag stays in the unit file, and must not hide a later loss.
+    // An operator may leave the flag in the systemd unit. It must not hide a later loss.
     write(&mut server.kv().await, 10..12).await;
     server.kill();
     server.segments().iter().for_each(|file| fs::remove_file(file).expect("is removed"));
@@ -163,7 +163,7 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
     write(&mut server.kv().await, 0..150).await;
     server.kill();
     let (whole, data_dir) = (files(&server.layout.member_dir(0)), text(&server.layout.data_dir(0)));
-    // The directory inside the segment lists the batch of the first key, but not that of the second.
+    // The segment's batch directory lists the batch of the first key, but not that of the second.
     for (key, outcome) in
         [(b"key-005", "a start is refused"), (b"key-145", "`util salvage` can save")]
     {

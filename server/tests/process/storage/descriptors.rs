@@ -48,7 +48,7 @@ async fn floods_of_connections_stop_neither_the_disk_nor_a_peer() {
     let (client, peer) = cluster.layout.ports[0];
     cluster.kill(1);
     let mut floods = [client, http, metrics, peer].map(flood);
-    // The member waits ten seconds for the first bytes of a connection that it keeps.
+    // A close within nine seconds is a refusal: an admitted connection may stay silent for ten.
     for refused in floods[..3].iter_mut().filter_map(|flood| flood.last_mut()) {
         refused.set_read_timeout(Some(Duration::from_secs(9))).expect("it is above 0");
         assert_eq!(refused.read(&mut [0]).expect("the member closes it"), 0);

@@ -87,7 +87,7 @@ async fn backups_hashes_and_watches_wait_for_the_repair() {
     // The only good copy of the value is unreachable until the damage is found.
     cluster.signal(1, Signal::STOP).expect("it runs");
     let mut responses = watch(channel.clone(), &[(2, false)]).await;
-    // One backup more than there are threads for them.
+    // Start one more backup than the member has backup threads.
     let backups = [(); 5].map(|()| tokio::spawn(save(channel.clone())));
     let mut maintenance = MaintenanceClient::new(channel.clone());
     let (hash, hash_of_all, ()) =

@@ -43,8 +43,7 @@ fn flip(file: &Path, offset: usize) {
 fn batches(server: &Server) -> (PathBuf, Vec<usize>) {
     for segment in server.segments() {
         let bytes = fs::read(&segment).expect("is read");
-        // The segment begins with a directory of descriptors. The headers are at the beginning of
-        // later blocks.
+        // The segment begins with copies of batch headers. The real headers begin later blocks.
         let blocks = bytes.chunks(BLOCK).enumerate();
         let found = blocks.filter(|(_, block)| block.starts_with(BATCH)).map(|(at, _)| at * BLOCK);
         let found: Vec<usize> = found.filter(|at| is_header(&bytes, *at)).collect();
@@ -55,8 +54,8 @@ fn batches(server: &Server) -> (PathBuf, Vec<usize>) {
     panic!("no segment has batches");
 }
 
-/// Whether a batch header is at `at`. A header contains the number of its own block (FORMAT.md),
-/// unlike a descriptor, which is a copy of a header elsewhere.
+/// Whether a real batch header is at `at`, and not a copy of one. A header contains the number of
+/// its own block (FORMAT.md).
 fn is_header(bytes: &[u8], at: usize) -> bool {
     let block = bytes[at + 28..at + 32].try_into().expect("4 bytes");
     u32::from_le_bytes(block) as usize * BLOCK == at

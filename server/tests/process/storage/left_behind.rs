@@ -34,7 +34,7 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     let withdrawn = "this member has a full disk, and sends its clients to other members";
     for nth in 0.. {
         assert!(nth < 1000, "{}", cluster.log_excerpt(2));
-        // A full leader may refuse a put before it has handed over.
+        // A leader with a full disk may refuse a put before it has transferred the leadership.
         drop(kv.put(noise("more", 100_000)).await);
         if cluster.layout.log_text(2).contains(withdrawn) {
             break;
@@ -62,7 +62,7 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     has_all(&as_root(&["endpoint", "status"]), &["Failed to get the status", &healthy]);
     has_all(&as_root(&["auth", "disable"]), &["Disabled"]);
 
-    // The entry of this put is the first one that the full member drops.
+    // This put is the first entry that the member with the full disk drops.
     kv.put(noise("more", 100_000)).await.expect("a majority has room");
     let most = pb::DeleteRangeRequest { range_end: "key.".into(), ..delete("key-05") };
     kv.delete_range(most).await.expect("is deleted");

@@ -194,7 +194,7 @@ async fn each_restore_of_etcd_takes_effect_once_and_its_files_may_be_deleted() {
             unpack("restored-by-etcd/alone", &member);
             let before = files(&member);
             assert_eq!(state(&mut server).await, "good");
-            // A copy of the data directory may give the files new times.
+            // Give the same files new modification times, as copying the data directory may do.
             unpack("restored-by-etcd/alone", &member);
             assert_eq!(state(&mut server).await, "changed");
             let after = files(&member);
@@ -247,7 +247,7 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     }
     server.kill();
     let before = files(&data_dir);
-    // The hash of `status` covers the last entry's index, which the member raises by itself.
+    // Ignore the hash in `status`. It covers the last log index, which rises without client writes.
     let result = |args: &[&str]| util(args).lines().next().expect("there is one").to_owned();
     let status = |path: &str| {
         result(&["snapshot", "status", path]).split_once(',').map(|(_, rest)| rest.to_owned())

@@ -80,8 +80,8 @@ impl Damaged {
         true
     }
 
-    /// Returns whether the member has noticed the damage. A checkpoint may replace the file first.
-    /// `None` if the member has no file of this kind.
+    /// Damages a file, and returns whether the member noticed. It may not, if a checkpoint replaces
+    /// the file first. `None` if the member has no file of this kind.
     async fn survives(&mut self, case: Case) -> Option<bool> {
         let (kind, damage, leads, stops) = case;
         self.write().await;
@@ -140,7 +140,7 @@ impl Damaged {
     }
 }
 
-/// A file of a kind, and a byte in it that is in use. In the log, that is a byte of `key`.
+/// Finds a file whose name contains `kind`, and a used byte in it: in the log, a byte of `key`.
 pub(super) fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
     let folders =
         ["data", "wal"].map(|folder| fs::read_dir(member.join(folder)).expect("is listed"));
@@ -232,7 +232,7 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         for damage in [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted] {
             for (leads, stops) in [(true, true), (true, false), (false, true), (false, false)] {
                 let (case, began) = ((kind, damage, leads, stops), std::time::Instant::now());
-                // A full checkpoint leaves no file of changes. Each attempt writes more keys.
+                // A full checkpoint leaves no change file to damage, so retry with more keys.
                 let mut attempts = 1..20;
                 let outcome = loop {
                     match damaged.survives(case).await {

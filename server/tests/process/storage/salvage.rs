@@ -41,7 +41,7 @@ impl Lone {
         Lone { server: Server::start(name, flags).await, pairs: Pairs::new() }
     }
 
-    /// The value is random, so that it can be found in a compressed block.
+    /// Records and returns a put of a noisy value, which can be found even in a compressed block.
     fn note(&mut self, key: &str, tag: &str) -> pb::PutRequest {
         let noise =
             (0..8).map(|nth| crc32c::crc32c(format!("{key}{tag}{nth}").repeat(3).as_bytes()));
@@ -155,7 +155,7 @@ impl Lone {
         self.find(ending, &value[value.len() - 40..value.len() - 28])
     }
 
-    /// Runs both commands on the damaged files, and then undoes the damage.
+    /// Runs `util check` and `util salvage` on the damaged files, and then undoes the damage.
     fn examine(&self, damages: &[Damage], flags: &[&str]) -> Outcome {
         let (dir, output) = (self.data_dir(), self.server.layout.dir.join("salvaged.db"));
         let saved: Vec<_> = damages.iter().map(|one| (one.file(), one.inflict())).collect();
@@ -240,7 +240,7 @@ impl Damage {
 struct Outcome {
     check: (i32, String),
     salvage: (i32, String),
-    /// The keys that the snapshot lacks, and those that it has with another value or after their deletion.
+    /// Keys that the snapshot lacks. `stale` has those that are outdated or were deleted.
     left_out: BTreeSet<String>,
     stale: BTreeSet<String>,
 }
@@ -297,7 +297,7 @@ async fn damaged_values_cost_only_their_keys() {
     let lost = cut.is((3, 3), &[&place, "is cut"], &[]);
     assert!(lost.contains("bulk-2050") && !lost.contains("bulk-1800"), "{lost:?}");
 
-    // An older value of `second-000` is in another file.
+    // `second-000` must count as lost, although an older value of it survives in another file.
     let gone = lone.examine(&[Damage::Deleted(lone.value(".values", "third-000").0)], &[]);
     let lost = gone.is((3, 3), &["the file is missing"], &["lost key \"second-000\""]);
     assert!(lost.is_subset(&keys("second", 0..5).chain(keys("third", 0..20)).collect()));
@@ -353,7 +353,7 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     let leaf = lone.examine(&[Damage::Zeroes((pages.clone(), 4096))], &[]);
     assert!(leaf.is((3, 0), &[".pages at offset 4096", refused[0]], &nothing).is_empty());
 
-    // The log has one put that depends on the state, which is uncertain without the tables.
+    // One put in the log depends on the state. Without the tables, its outcome is uncertain.
     let unknown = ["users and roles may be missing or outdated", "Authentication is OFF"];
     let changes = lone.find(".changes", "third-019");
     for damage in [Damage::Deleted(pages.clone()), Damage::Bit(changes)] {

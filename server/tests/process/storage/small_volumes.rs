@@ -51,7 +51,7 @@ pub(super) async fn compact(kv: &mut KvClient) {
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
 }
 
-/// Overwrites at most 2 MB of keys with values of `bytes`, and compacts after each 6 MB.
+/// Overwrites up to 2 MB of data with values that are `bytes` long, and compacts after each 6 MB.
 async fn churn(kv: &mut KvClient, bytes: usize, compactions: usize) {
     let value = noise("", bytes);
     for _ in 0..compactions {
@@ -63,7 +63,7 @@ async fn churn(kv: &mut KvClient, bytes: usize, compactions: usize) {
     }
 }
 
-/// Waits until a member has applied all that `kv` has.
+/// Waits until member `at` has applied everything that the member behind `kv` has.
 pub(super) async fn catches_up(cluster: &Cluster, at: usize, kv: &mut KvClient) {
     kv.put(put("last", "")).await.expect("is put");
     let (mut own, begun) = (KvClient::new(cluster.channel(at).await), Instant::now());
@@ -119,7 +119,7 @@ async fn a_snapshot_from_a_large_volume_fits_on_a_small_one() {
         kv.put(value.clone()).await.expect("is put");
     }
     compact(&mut kv).await;
-    // The state before the compaction is larger than the small volume. So the snapshot must be newer.
+    // Wait for checkpoints after the compaction: an older one would not fit the small volume.
     let mut maintenance = pb::MaintenanceClient::new(cluster.channel(0).await);
     let status = maintenance.status(pb::StatusRequest {}).await.expect("it answers").into_inner();
     let begun = Instant::now();

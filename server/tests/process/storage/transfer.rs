@@ -26,7 +26,7 @@ async fn a_killed_receiver_gets_only_the_rest_of_its_snapshot() {
     cluster.kill(2);
     let mut rng = Rng::new(1);
     for key in 0..VALUES + 10 {
-        // Random bytes cannot be compressed. The last values stay in the log, and are empty.
+        // Random values cannot be compressed. The last puts stay in the log, and have empty values.
         let words = if key < VALUES { VALUE_BYTES / 8 } else { 0 };
         let value: Vec<u8> = (0..words).flat_map(|_| rng.next().to_le_bytes()).collect();
         let put = pb::PutRequest { value: value.into(), ..put(&format!("key-{key}"), "") };

@@ -42,7 +42,7 @@ async fn a_profile_names_what_a_member_is_busy_with() {
     });
     let writers: Vec<_> = writers.collect();
     let path = "/debug/pprof/profile?seconds=1";
-    // On a busy machine, the member may not have run at all during one second.
+    // Retry, because on a busy machine the member may get no CPU time for a whole second.
     for left in (0..20).rev() {
         let (one, other) = tokio::join!(ask(port, path), ask(port, path));
         let is_first = one.starts_with(b"HTTP/1.1 200");

@@ -87,8 +87,8 @@ async fn calls_have_spans_in_the_trace_of_their_client() {
         let parent = format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-{flags}");
         parent.parse().expect("is ASCII")
     };
-    // The first call is not recorded, because its client does not record it. The second one has no
-    // trace. The last two are recorded.
+    // No span is recorded for the first call, whose trace is not sampled, or for the second, which
+    // has no trace. The last two calls are recorded.
     let mut request = Request::new(put("a", "1"));
     request.metadata_mut().insert("traceparent", traced("00"));
     kv.put(request).await.expect("is put");

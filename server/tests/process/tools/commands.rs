@@ -147,8 +147,8 @@ async fn ctl_leads_until_a_signal_and_resigns() {
     while count(&mut kv).await == 0 {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    // By now it has printed its key and waits for the signal. An earlier signal would only end its
-    // wait for the leadership.
+    // By now `ctl` has printed its key and waits for the signal. An earlier signal would only end
+    // its wait for the leadership.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     let kill = Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
     assert!(kill.expect("there is kill").success());
@@ -336,7 +336,7 @@ async fn ctl_check_perf_keeps_to_its_rate_limit() {
     let rate = check::Rate { limit: 200, clients: 2, time: Duration::from_secs(1) };
     let stats = check::put_at(&clients, b"rate/", rate).await;
     assert!(stats.errors.is_empty() && stats.total >= Duration::from_millis(900), "{stats:?}");
-    // At most the rate, and a few more to make up for a coarse clock. Fewer on a busy machine.
+    // Up to 200 puts, plus a few because the clock is coarse. A busy machine makes fewer.
     assert!((20..=203).contains(&stats.latencies.len()), "{}", stats.latencies.len());
     let count = server.kv().await.range(range("rate/", "rate0")).await.expect("is read");
     let count = count.into_inner().count as usize;

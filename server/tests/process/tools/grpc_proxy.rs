@@ -174,8 +174,8 @@ async fn the_log_names_the_endpoints_that_the_members_have_told() {
     proxy.cluster.says(0, &line).await;
 }
 
-/// A client of Kubernetes wants an error if there is no leader. A broken connection that the proxy
-/// replaces must not cause that error, however long it was idle.
+/// Kubernetes' client asks for an error if there is no leader. The proxy must not send that error
+/// when it replaces a broken connection, however long that connection was idle.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_quiet_watch_does_not_notice_a_new_connection() {
@@ -335,7 +335,7 @@ async fn many_renewals_at_once_are_all_answered() {
     let server = Server::start("proxy-renewals", &[]).await;
     let proxy = started("proxy-renewals-front", &server, &[]).await;
     let endpoint = Endpoint::from_shared(proxy.cluster.layout.client_url(0)).expect("is a URL");
-    // The crate h2 allows unread small frames in proportion to the connection's window.
+    // The crate h2 limits unread small frames in proportion to the window, so use a large window.
     let channel = endpoint.initial_connection_window_size(1 << 30).connect().await;
     let mut leases = LeaseClient::new(channel.expect("it listens"));
     leases.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.expect("is granted");

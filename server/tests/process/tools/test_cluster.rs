@@ -41,7 +41,7 @@ impl Run {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it runs");
     }
 
-    /// The exit code, the output and the errors. No data may be left.
+    /// Returns the exit code, stdout and stderr. Checks that the run has left no data.
     fn end(self) -> (Option<i32>, String, String) {
         let Output { status, stdout, stderr } = self.child.wait_with_output().expect("it ends");
         assert_eq!(self.temporary.path().read_dir().expect("it is there").count(), 0);

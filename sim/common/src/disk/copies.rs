@@ -28,7 +28,7 @@ impl SimDisk {
         let kept = state.names.get(name).copied().filter(|_| is_in_place);
         state.remove(name);
         state.unpacked.push(name.clone());
-        // The member's own files are numbered from 1.
+        // Set the top bit to avoid the inodes of the member's own files, which count from 1.
         let inode = kept.unwrap_or_else(|| state.rng.next() | 1 << 63);
         state.names.insert(name.clone(), inode);
         state
@@ -42,7 +42,7 @@ impl SimDisk {
         self.lock().is_durable(name, None).is_ok()
     }
 
-    /// Whether a start has kept a file with these bytes aside.
+    /// Whether a starting member has moved aside a file with these bytes.
     #[doc(hidden)]
     pub fn has_kept_aside(&self, bytes: &[u8]) -> bool {
         self.lock().aside.iter().any(|kept| kept == bytes)

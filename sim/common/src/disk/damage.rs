@@ -54,9 +54,9 @@ impl Damage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// It has bytes that no member has ever written.
+    /// The sector has bytes that no member has ever written.
     Invented,
-    /// It has other wrong bytes, or is cut off.
+    /// The sector is wrong in another way, or is cut off.
     Wrong,
     Unreadable,
     UnreadableOnce,
@@ -176,7 +176,7 @@ impl SimDisk {
         self.lock().damaged.iter().filter(|name| name.name().ends_with(".seg")).count()
     }
 
-    /// Whether this disk has failed since a member's start, and the member's fault names that error.
+    /// Whether this disk has failed since the member started, and `fault` names that I/O error.
     #[doc(hidden)]
     pub fn explains(&self, fault: &Fault, failures_at_start: u64) -> bool {
         self.failures() > failures_at_start && fault.cause.contains("(os error 5)")
@@ -186,8 +186,8 @@ impl SimDisk {
     /// with damaged files need room.
     #[doc(hidden)]
     pub fn lacks_room_to_start(&self, fault: &Fault, is_damaged: bool) -> bool {
-        // Damaged entries below the checkpoint stay in the log of a healed member. A start replaces
-        // that log.
+        // A repaired member's log may still have damaged entries below the checkpoint. The next
+        // start replaces that log, which needs room.
         let replaces_log = fault.what == "cannot replace the damaged log" && self.has_damaged_log();
         fault.cause.contains("bytes are in use")
             && (is_damaged || replaces_log || !Engine::exists(self).unwrap_or(true))
@@ -210,8 +210,8 @@ impl SimDisk {
         self.has_lost_file(|state, name| name.folder() == "wal" && !state.replaced.contains(name))
     }
 
-    /// Records that the process has reported a repair at this place. If the report is false, a
-    /// later fault loses a write.
+    /// Records that the process has reported a repair at `place`. The report is trusted: a false
+    /// one shows up when a later fault loses a write.
     #[doc(hidden)]
     pub fn note_repair(&self, place: &str) {
         let mut state = self.lock();

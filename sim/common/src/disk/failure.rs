@@ -22,7 +22,7 @@ pub enum Failure {
     AllFlushes,
     /// All writes outside the log fail, as with a log on a disk of its own.
     AllWritesOfState,
-    /// The next flush succeeds, and a power cut loses its write.
+    /// The next flush reports success without making its write durable, so a power cut loses it.
     FakedFlush,
     /// A power cut leaves garbage in the sectors that are being written.
     GarbledWrite,
@@ -65,7 +65,7 @@ impl SimDisk {
         !self.lock().failures.faked.is_empty()
     }
 
-    /// Loses the write whose flush was faked. The power must fail at once.
+    /// Loses the write whose flush was faked. The caller must cut the power at once.
     #[doc(hidden)]
     pub fn admit_faked_flush(&self) {
         self.lock().lose_faked_flush();

@@ -42,7 +42,7 @@ pub(crate) fn client(owner: Option<Owner>) -> Client {
     Client::new(routes(owner, 0).map(|route| Arc::new(route) as Arc<dyn LocalMember>))
 }
 
-/// A channel that begins with the member `skipped` places after the one that its process calls first.
+/// A channel for a process. It first dials the process's usual first member, plus `skipped`.
 pub(crate) fn channel(owner: Owner, settings: Endpoint, skipped: usize) -> Channel {
     let (routes, attempts) = (routes(Some(owner), skipped), Arc::new(AtomicUsize::new(0)));
     let probes_after = settings.get_tcp_keepalive();
@@ -116,8 +116,7 @@ impl LocalMember for Route {
     }
 }
 
-/// Adapts an endpoint to the simulation. The crate `h2` expires cancelled calls by the real clock,
-/// which a seed cannot repeat.
+/// Makes an endpoint deterministic. By default `h2` expires cancelled calls by the real clock.
 fn simulated(endpoint: Endpoint, owner: Option<Owner>) -> Endpoint {
     let endpoint = endpoint
         .http2_reset_stream_duration(Duration::MAX)
@@ -126,9 +125,9 @@ fn simulated(endpoint: Endpoint, owner: Option<Owner>) -> Endpoint {
     owner.into_iter().fold(endpoint, Endpoint::executor)
 }
 
-/// Suspends a connection's tasks during a pause, because their pings would time out otherwise.
-/// After a crash they stay suspended for ever, because a surviving task of `tokio::spawn` would
-/// react to the end of its connection.
+/// Suspends a connection's tasks during a pause, or their pings would time out. After a crash they
+/// stay suspended for ever. If they ended, a surviving task of `tokio::spawn` would see its
+/// connection close, and react.
 impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Owner {
     fn execute(&self, task: F) {
         let (owner, state) = (*self, world().process(self.process));

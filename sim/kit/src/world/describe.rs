@@ -103,7 +103,7 @@ fn found(answer: &pb::RangeResponse) -> String {
     list(&answer.kvs, |kv| pair(&kv.key, &kv.value))
 }
 
-/// The branch of a transaction, and what it has read.
+/// Describes which branch of a transaction ran, and what it read.
 fn outcome(answer: &pb::TxnResponse) -> String {
     let reads = answer.responses.iter().filter_map(|op| match op.response.as_ref()? {
         Response::ResponseRange(it) => Some(format!(", read {}", found(it))),

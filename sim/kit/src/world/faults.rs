@@ -10,9 +10,9 @@ use super::{clients, world};
 
 pub(crate) struct Fault {
     pub kind: Kind,
-    /// The victim of a fault that hits a process.
+    /// The target process, if the fault hits a process.
     pub process: usize,
-    /// The victim of a fault that hits one chosen member.
+    /// The target member, if the fault hits one chosen member.
     pub member: usize,
     pub lasts: Duration,
     /// Whether a member's machine goes silent and loses its unsynced data.

@@ -80,7 +80,7 @@ pub(crate) async fn start() {
     assert!(ready().await, "the simulated cluster does not start: this is a bug of Holdfast");
 }
 
-/// Waits until the members that no fault hits serve, and follow the same leader.
+/// Waits until all members that no fault affects are serving and follow the same leader.
 pub(super) async fn ready() -> bool {
     let leader_of = |state: &mut HostState| {
         let (_, control) = state.process.as_ref()?;
@@ -136,7 +136,7 @@ pub(super) async fn take_down(victims: &[Host], lasts: Duration, cuts_power: boo
             world().network.cut_power(address(host.0), lasts);
         }
     }
-    // The killed tasks are dropped meanwhile.
+    // Sleep at least 1 ms, so that the killed tasks are dropped.
     sleep(lasts.max(Duration::from_millis(1))).await;
     for host in victims {
         host.with(|state| state.holds -= 1);

@@ -30,7 +30,7 @@ const HANDSHAKE: Duration = Duration::from_millis(2);
 
 pub(crate) type Listener = UnboundedReceiver<Stream>;
 
-/// The times from which a machine has power, and reaches its peers.
+/// When a machine has power again, and when it can reach its peers again.
 struct Machine {
     powered_from: Cell<Instant>,
     linked_from: Cell<Instant>,
@@ -123,7 +123,7 @@ impl Machine {
 impl Stream {
     fn send(&mut self, bytes: Bytes) {
         let delay = Duration::from_millis(self.rng.between(1, 3));
-        // The reader of this end learns that the other end is gone.
+        // A send error is ignored, because this end's reader learns that the other end is gone.
         drop(self.outgoing.send((self.own.reaches(self.peer.as_ref()) + delay, bytes)));
     }
 }

@@ -101,8 +101,7 @@ async fn inject(fault: Fault) {
     }
 }
 
-/// The time before a fault. Each power of two up to 8 s is equally likely, so that short and long
-/// tests both meet faults.
+/// The delay before a fault. It is log-uniform up to 8 s, so that both short and long tests meet faults.
 fn quiet_time(number: u32, rng: &mut Rng) -> Duration {
     let growth = number.saturating_sub(DENSE_FAULTS).min(20) / 2;
     let least = 1 << (rng.below(13) + u64::from(growth));
@@ -128,7 +127,7 @@ async fn ambush(process: &ProcessState, kind: Kind, rng: &mut Rng) {
     for _ in 0..rng.between(1, 4) {
         if counts_awaits { process.next_await().await } else { process.relay.next_request().await }
     }
-    // The process has got its answer by then, and is about to act on it.
+    // Wait until the process has probably got its answer, and is about to act on it.
     if !counts_awaits && rng.chance(50) {
         sleep(Duration::from_millis(rng.between(5, 50))).await;
     }

@@ -105,7 +105,7 @@ impl Owner {
         program
     }
 
-    /// Polls `work` between the pauses of the process, and until a crash.
+    /// Polls `work`, except while the process is paused. `None` if the process crashes first.
     async fn poll<T>(self, work: impl Future<Output = T>) -> Option<T> {
         let (state, mut work) = (world().process(self.process), pin!(work));
         let work = poll_fn(|context| {

@@ -17,7 +17,7 @@ const KEPT_MAX: usize = 100_000;
 pub(crate) struct Record {
     began: Instant,
     hash: crc32fast::Hasher,
-    /// Each line has the hash of the run up to it.
+    /// The trace's lines, each with the hash of the run up to that line.
     pub trace: Vec<(u32, String)>,
     pub members: Vec<Member>,
     pub faults: Vec<Fault>,
@@ -51,7 +51,7 @@ impl Record {
         self.hash.clone().finalize()
     }
 
-    /// Adds bytes to the run's hash that no line of the trace shows in full.
+    /// Adds bytes to the run's hash, for data that the trace's lines do not show in full.
     pub fn absorb(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
     }

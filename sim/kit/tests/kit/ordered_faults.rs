@@ -116,7 +116,7 @@ fn a_frozen_member_carries_out_a_write_that_its_client_has_given_up() {
             assert_eq!(client.put("a", "old").await, Err(Error::Timeout));
             client.put("a", "new").await.expect("the client has left the silent member");
         };
-        // A leader would learn that it was replaced, and drop the write.
+        // Make member 0 a follower: a leader would learn it was replaced, and drop the write.
         while cluster.leader().await == Some(0) {
             cluster.restart_member(0, SECOND).await;
         }

@@ -162,7 +162,7 @@ fn set_damaged(world: &World, host: &Host) {
 /// Waits until a member has all its data again, with a log up to `last`. Returns whether a read of
 /// its disk has failed.
 async fn heal(world: &World, host: &Host, last: Position) -> bool {
-    // A leader may replace the entries that are not committed.
+    // Expect only committed entries, because a leader may replace the others.
     let (last, number) = (last.min(world.committed()), host.number);
     let attempt = async || {
         sleep(HEALING_STEP).await;

@@ -35,7 +35,7 @@ impl Injection<'_> {
     }
 
     /// Keeps a stopped member down, because its older disk lacks the votes and entries that it had
-    /// acknowledged at `status`. It may return when the others have committed a later entry
+    /// acknowledged at `status`. The member may return once the others have committed a later entry
     /// (`core/src/raft/older_copy.rs`). If the faults end first, it gets its `newest` disk back.
     pub(super) async fn return_without_promises(&self, status: Status, newest: Arc<SimDisk>) {
         let (world, host) = (self.world, self.host);
@@ -60,8 +60,8 @@ impl Injection<'_> {
 
     pub(super) async fn lose_disk(&mut self) {
         let (world, host) = (self.world, self.host);
-        // A member that has founded its cluster alone would found it again, unless a peer dials it in
-        // time. A partition can prevent that.
+        // Spare a sole founder. With an empty disk it would found its cluster again unless a peer
+        // dials it in time, which a partition can prevent.
         let has_founded_alone = world.config.members == 1 && host.member() == Some(0);
         let Some(id) = host.id().filter(|_| self.can_spare_a_voter() && !has_founded_alone) else {
             return;
@@ -84,8 +84,8 @@ impl Injection<'_> {
         self.operator().add(host, true).await;
     }
 
-    /// Loses all other members, and starts this one with `--force-new-cluster`. It has each entry
-    /// that any member has applied, so no data may be missing afterwards.
+    /// Destroys all other members, and starts this one with `--force-new-cluster`. This member has
+    /// every entry that any member has applied, so no data may be missing afterwards.
     pub(super) async fn force_new(&mut self) {
         let (world, host) = (self.world, self.host);
         let last = world.committed();

@@ -30,8 +30,8 @@ pub(crate) struct Fault {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The process ends. With `power` the machine loses its power, and loses it again during the
-    /// next `again` starts.
+    /// The process ends. With `power`, the machine loses power, and does so again during each of
+    /// its next `again` starts.
     Crash {
         power: bool,
         when: When,
@@ -135,7 +135,7 @@ impl fmt::Display for Fault {
 
 type Draw = fn(&mut Rng, u64) -> Kind;
 
-/// Each kind with its highest weight in this seed.
+/// Each kind of fault with its base weight, which `schedule` multiplies by 0, 1 or 2.
 fn kinds(config: &SeedConfig) -> [(u64, Draw); 18] {
     let (bad, clocks) = (u64::from(config.has_bad_disks()), config.faults.clock);
     let spares = u64::from(config.spares > 0);
@@ -202,7 +202,7 @@ pub(crate) fn schedule(config: &SeedConfig) -> Vec<Fault> {
         let longest = [300, 3_000, 3_000, 9_000][rng.below(4) as usize];
         let lasts = Duration::from_millis(rng.between(10, longest));
         let kind = match kinds.get(rng.below(kinds.len().max(1) as u64) as usize) {
-            // Each seed must lose some writes that are not synced.
+            // Every sixth fault cuts the power mid-write: each seed must lose unsynced writes.
             Some(draw) if ordinal % 6 != 2 => draw(&mut rng, config.seed),
             _ => Kind::Crash { power: true, when: When::Writing, again: 0 },
         };

@@ -36,7 +36,7 @@ struct Further {
     running: OnceCell<(Rc<FurtherEdge<HostRuntime>>, Rc<Recorder>)>,
 }
 
-/// Notes the client request behind each request of one edge.
+/// Records which client request caused each request that one edge sends to the driver.
 struct Recorder {
     services: Rc<RefCell<EdgeServices>>,
     asked: RefCell<Asked>,
@@ -75,7 +75,7 @@ impl Edges {
         recorder
     }
 
-    /// Tells the checkers the client request behind each new request of the edges.
+    /// Tells the checkers which client request caused each new request of the edges.
     pub fn report(&self, requests: &mut Requests) {
         for Recorder { services, asked } in self.recorders.borrow().iter().map(Rc::as_ref) {
             asked.borrow_mut().report(&services.borrow(), requests);

@@ -170,7 +170,7 @@ impl SimObserver {
             let mut verifier = world.verifier.borrow_mut();
             let step = verifier.apply(at.index, &command);
             // The checker R8 (only requested commands are applied) knows only the operator's
-            // changes. It skips past events, so the cluster's own changes are passed as past.
+            // membership changes. So flag the cluster's own changes as past events, which R8 skips.
             let seen = Seen::Committed { id, who, op, step, at };
             verifier.see(&seen, is_own_change, truth(), &world.config);
         }

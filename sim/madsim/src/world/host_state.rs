@@ -28,31 +28,31 @@ pub(crate) struct Host {
     pub number: usize,
     pub node: OnceCell<NodeId>,
     pub clock: Rc<RefCell<Clock>>,
-    /// The number of faults that keep its process from starting.
+    /// The number of faults that keep the host's process from starting.
     pub holds: Cell<u32>,
     pub state: RefCell<HostState>,
 }
 
-/// The parts of a host that change.
+/// The mutable state of a host.
 pub(crate) struct HostState {
     pub rng: Rng,
     pub disk: Arc<SimDisk>,
-    /// The reason with which a member has marked the data directory as unusable.
+    /// The fault for which a member has marked the data directory as unusable.
     pub unusable: Option<Fault>,
     /// The configuration of the member's process. `None` while the host is not in use.
     pub config: Option<Config>,
-    /// The member that has last run on the present disk: its number, and the settings of its start.
+    /// The number and the boot settings of the member that last ran on the present disk.
     pub member: Option<(usize, BootConfig)>,
     pub process: Option<Process>,
     /// The number of processes started on this host.
     pub processes: u64,
-    /// Its process does not start before this time.
+    /// The process does not start before this time.
     pub down_until: Moment,
     /// Counts the boots of the machine.
     pub boot_id: u128,
     /// The number of starts during which the power fails again.
     pub power_failures_left: u8,
-    /// If set, the next write crashes the process. Holds whether the power fails, and the downtime.
+    /// If set, the next write crashes the process: (whether the power fails, downtime).
     pub crash_at_write: Option<(bool, Duration)>,
     /// The segment of the log that was written last.
     pub written: Option<FileName>,
@@ -60,7 +60,7 @@ pub(crate) struct HostState {
     pub is_full: bool,
     /// Whether a fault makes the disk fail.
     pub is_failing: bool,
-    /// Whether a fault has damaged its files, and they have not healed since.
+    /// Whether a fault has damaged the member's files, and they are not repaired yet.
     pub is_damaged: bool,
     /// Whether the disk is lost, and no member with a new id has started here since.
     pub is_wiped: bool,
@@ -115,7 +115,7 @@ impl Host {
         self.state.borrow().disk.clone()
     }
 
-    /// Puts in another disk. It is as slow and as large as the one that it replaces, which is returned.
+    /// Replaces the disk, and returns the old one. The new disk gets its latency and capacity.
     pub fn swap_disk(&self, disk: Arc<SimDisk>) -> Arc<SimDisk> {
         disk.replace(&self.disk());
         std::mem::replace(&mut self.state.borrow_mut().disk, disk)
@@ -156,7 +156,7 @@ impl Host {
         self.state.borrow().process.as_ref().is_some_and(|process| process.control.is_serving())
     }
 
-    /// Looks at the driver after its next turn. `None` if the process ends before, or does not run.
+    /// Calls `look` after the driver's next turn. `None` if no process runs, or it ends first.
     pub async fn visit<T: 'static>(&self, look: impl FnOnce(&Driver) -> T + 'static) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         let visitor = Box::new(|driver: &Driver| drop(answer.send(look(driver))));

@@ -22,7 +22,7 @@ pub(crate) struct Settings {
 pub(crate) struct InitialCluster {
     /// The hosts in `--initial-cluster`.
     pub hosts: Vec<usize>,
-    /// `--initial-cluster-state new`
+    /// Whether `--initial-cluster-state` is `new`.
     pub is_new: bool,
 }
 

@@ -31,9 +31,7 @@ use crate::clients::workload::register::PAIRED;
 /// The effect of a request, with its answer. The answer is `None` if the client got none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Read this value.
     Read(Option<u64>),
-    /// Wrote this value.
     Write(u64),
     /// Deleted the value. The answer says whether there was one.
     Delete(Option<bool>),
@@ -60,7 +58,7 @@ pub struct Access {
 pub enum Verdict {
     /// There is a valid order.
     Legal,
-    /// There is no valid order. The access with this index fits into no order.
+    /// There is no valid order. Holds the index of an access that fits into none.
     Illegal(usize),
     /// The search would have taken too long.
     Undecided,
@@ -156,7 +154,7 @@ fn linearize(
 /// The search gives up when it has more configurations than this.
 const CONFIGURATIONS_MAX: usize = 50_000;
 
-/// Adds to `done` all open accesses that change nothing and whose answers `value` explains.
+/// Adds to `done` each open access that is read-only and has an answer that agrees with `value`.
 fn with_looks(value: Option<u64>, done: u128, open: &[(usize, &Access)]) -> u128 {
     let looks = open.iter().filter(|(_, access)| {
         access.returned.is_some()
@@ -166,13 +164,12 @@ fn with_looks(value: Option<u64>, done: u128, open: &[(usize, &Access)]) -> u128
     looks.fold(done, |done, (slot, _)| done | 1 << slot)
 }
 
-/// A set of configurations without superfluous ones. A configuration is superfluous if another one
-/// has the same value and has used the same accesses, but fewer of those without a return.
+/// A set of configurations, with dominated ones pruned. One dominates another if both have the same
+/// value and answered accesses, and it has used only a subset of the other's unanswered accesses.
 struct Configurations {
-    /// A bit set of the accesses without a return.
+    /// A bit set of the accesses that never get an answer.
     lost: u128,
-    /// For each value and each set of used accesses with a return: the smallest sets of used
-    /// accesses without a return.
+    /// By value and set of used answered accesses: the minimal sets of used unanswered accesses.
     sets: BTreeMap<Configuration, Vec<u128>>,
     /// The number of configurations that were ever inserted.
     inserted: usize,
@@ -183,7 +180,7 @@ impl Configurations {
         Configurations { lost, sets: BTreeMap::new(), inserted: 0 }
     }
 
-    /// Inserts a configuration, unless it is superfluous.
+    /// Inserts a configuration unless it is dominated. Returns whether it was inserted.
     fn insert(&mut self, (value, done): Configuration) -> bool {
         let used = done & self.lost;
         let sets = self.sets.entry((value, done & !self.lost)).or_default();
@@ -321,8 +318,8 @@ fn deleted(keys: usize, answer: Option<&Answer>) -> Option<Action> {
     })
 }
 
-/// The action of a transaction: it reads both keys, writes one or both, or writes if one has the
-/// expected value.
+/// The register and the action of a transaction: a read of both keys, a write of one or both, or a
+/// compare-and-swap.
 fn transacted<'a>(txn: &'a Txn, answer: Option<&Answer>) -> Option<(&'a Bytes, Action)> {
     let received = answer.map(|answer| match &answer.body {
         AnswerBody::Txn(received) => Some(received),

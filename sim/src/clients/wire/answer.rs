@@ -26,10 +26,10 @@ use holdfast_core::watch::{WatchEvent, WatchResponse};
 use super::Breach;
 use super::protobuf::{Value, fields};
 
-/// The cluster and the member that an answer must name.
+/// The cluster id and the member id that an answer's header must have.
 pub type Origin = (ClusterId, MemberId);
 
-/// The refusal that belongs to the text of a status.
+/// Maps the text of a gRPC status to a refusal.
 pub fn rejection(text: &str) -> Option<Rejection> {
     Rejection::ALL.iter().copied().find(|rejection| rejection.text() == text)
 }
@@ -93,7 +93,7 @@ fn copied(value: Value<'_>) -> Result<Bytes, Breach> {
     value.bytes().map(Bytes::copy_from_slice)
 }
 
-/// The body of an answer, to which the fields after the header are added.
+/// The body of an answer while it is decoded, field by field.
 struct Body(AnswerBody);
 
 impl Body {
@@ -172,8 +172,6 @@ impl Body {
                 _ => return odd(field),
             },
             AnswerBody::Auth(reply) => return super::auth::field(reply, field, value),
-            // The checkers do not know the right values of the other status fields, so these only
-            // have to be readable.
             AnswerBody::HashKv(received) => match field {
                 2 => received.hash = value.int()? as u32,
                 3 => received.compacted = Revision(value.int()?),
@@ -181,6 +179,8 @@ impl Body {
                 _ => return odd(field),
             },
             AnswerBody::Status(status) if field == 8 => status.errors.push(value.text()?),
+            // Hash and Status (except its errors) only have to decode: the checkers do not know
+            // their values.
             AnswerBody::Status(_) | AnswerBody::Hash(_) => {}
             AnswerBody::Alarms(alarms) if field == 2 => alarms.push(alarm(value)?),
             _ => return odd(field),

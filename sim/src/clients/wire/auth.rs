@@ -78,7 +78,7 @@ pub(super) fn message(query: &AuthQuery) -> Writer {
     out
 }
 
-/// An answer without any fields.
+/// The empty answer for a query, to which decoded fields are added.
 pub(super) fn reply(query: &AuthQuery) -> AuthReply {
     match query {
         AuthQuery::Authenticate { .. } => {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::Breach;
 use super::hpack::{Decoder, Field};
 
-/// The first bytes of every client.
+/// The connection preface, which every client sends first.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The default size of windows.
@@ -43,11 +43,11 @@ pub const SETTING_WINDOW: u16 = 4;
 /// The setting SETTINGS_MAX_CONCURRENT_STREAMS.
 pub const SETTING_STREAMS: u16 = 3;
 
-/// The reason of a reset that gRPC's clients report as Internal.
+/// A `RST_STREAM` error code, which gRPC clients report as `Internal`.
 pub(crate) const PROTOCOL_ERROR: u32 = 1;
-/// The reason of a reset if the server has not processed the stream.
+/// The `RST_STREAM` error code for a stream that the server has not processed.
 pub const REFUSED_STREAM: u32 = 7;
-/// The reason of a reset if the stream is not needed any more.
+/// The `RST_STREAM` error code for a stream that is no longer needed.
 pub const CANCEL: u32 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -237,7 +237,7 @@ pub fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     put(out, SETTINGS, 0, (0, &payload));
 }
 
-/// A message with gRPC's prefix.
+/// Puts gRPC's length prefix before a message.
 pub fn framed(message: &[u8]) -> Vec<u8> {
     let mut out = vec![0];
     out.extend_from_slice(&(message.len() as u32).to_be_bytes());

@@ -19,7 +19,7 @@ use super::{Breach, huffman};
 
 pub type Field = (String, String);
 
-/// The bytes that an entry of the table counts in addition to its text.
+/// The size that HPACK counts for a table entry beyond its name and value, in bytes.
 const OVERHEAD: usize = 32;
 
 /// The default size of the table, in bytes.

@@ -8,8 +8,8 @@
 
 use super::Breach;
 
-/// The printable symbols of each code length, in order. The codes of 13 bits also include byte 0.
-/// Those of 19 bits continue with two bytes above ASCII, which are left out.
+/// The printable symbols of each code length, in code order. Byte 0 is listed because it has the
+/// first 13-bit code. The two non-ASCII bytes with the last 19-bit codes are left out.
 const SYMBOLS: [(u32, &[u8]); 11] = [
     (5, b"012aceiost"),
     (6, b" %-./3456789=A_bdfghlmnpru"),

@@ -81,8 +81,8 @@ const NAME: &[u8] = b"lock";
 const FAILURES: [&str; 3] =
     ["mutex: session is expired", "lost watcher waiting for delete", "election: not leader"];
 
-/// The refusal that belongs to the text of a status. After a failed Lock, Campaign or Proclaim, the
-/// key may exist, or be deleted later, so the outcome is unknown.
+/// Maps the text of a gRPC status to a refusal. A failed Lock, Campaign or Proclaim counts as a
+/// timeout (unknown outcome), because its key may exist or may be deleted later.
 pub fn rejection(query: &Query, text: &str) -> Option<Rejection> {
     let rejection = answer::rejection(text);
     match lock::wish(query) {
@@ -152,7 +152,7 @@ fn elected(lease: LeaseId, origin: Origin, message: &[u8]) -> Result<Answer, Bre
     Ok(Answer { header, body: AnswerBody::Txn(TxnAnswer { succeeded: true, ops }) })
 }
 
-/// Decodes a header, and the key that Lock adds.
+/// Decodes the header of an answer, and the lock's key if the answer is from Lock.
 fn locked(origin: Origin, message: &[u8]) -> Result<(Header, Bytes), Breach> {
     let (mut header, mut key) = (None, Bytes::new());
     fields(message, |field, value| {
@@ -209,7 +209,7 @@ mod tests {
     const HEADER: &[u8] = b"\x0a\x06\x08\x01\x10\x02\x18\x09";
     const PAIR: &[u8] = b"\x12\x03\x0a\x01a";
 
-    /// Decodes a RangeStream with these pieces.
+    /// Decodes a RangeStream answer that consists of these messages.
     fn streamed(pieces: &[&[&[u8]]]) -> Result<Answer, Breach> {
         let mut out = Writer::default();
         for piece in pieces {

@@ -118,7 +118,7 @@ pub(crate) fn untagged(query: &Query) -> Writer {
     out
 }
 
-/// Encodes an alarm request. `Nothing` lists alarms of a kind that does not exist.
+/// Encodes an alarm request. `AlarmOp::Nothing` is sent as a listing of an unknown alarm kind.
 fn alarm(op: AlarmOp, out: &mut Writer) {
     match op {
         AlarmOp::Nothing => out.int(3, 3),

@@ -16,9 +16,7 @@ use crate::clients::wire::hpack::Encoder;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Sends random bytes.
     Garbage,
-    /// Sends random frames.
     Frames,
     /// Sends a header block without an end.
     HeaderFlood,
@@ -66,7 +64,7 @@ impl Hostile {
         !matches!(self.kind, Kind::ZeroWindow | Kind::Silent)
     }
 
-    /// The bytes that the client sends next, or `None` after its last step.
+    /// The bytes that the client sends next, or `None` when it has finished.
     pub fn step(&mut self, first: bool) -> Option<Vec<u8>> {
         self.steps = self.steps.checked_sub(1)?;
         let mut out = Vec::new();

@@ -91,7 +91,7 @@ fn range(client: &mut Client, mix: &WorkMix, known: KnownRevisions) -> Range {
         range.limit = rng.between(1, 6) as i64;
     }
     if rng.chance(25) {
-        // Most of these revisions can be read.
+        // Picks a recent revision, which is usually readable, or sometimes a future one.
         let back = rng.below(40) as i64;
         range.revision = (known.revision - back + i64::from(rng.chance(5)) * 100).max(1);
     }

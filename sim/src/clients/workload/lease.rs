@@ -36,7 +36,7 @@ pub fn is_shared(id: i64) -> bool {
     id == SHARED.0
 }
 
-/// A request for the shared lease, or `None`. Most of these leases expire.
+/// Draws a request for the shared lease, or `None`. Renewals are rare, so the lease mostly expires.
 pub(super) fn draw_shared(client: &mut Client, mix: &WorkMix) -> Option<Query> {
     let rng = client.shared.0.as_mut()?;
     if !rng.chance(20) {
@@ -74,8 +74,7 @@ pub(super) fn draw(client: &mut Client, mix: &WorkMix) -> Query {
         80..=86 => Query::LeaseTimeToLive { id, keys: client.rng.chance(50) },
         87..=90 => Query::LeaseLeases,
         91..=93 => Query::Write(Write::LeaseRevoke { id }),
-        // Grants a lease with an old id, whose lease may still exist, be about to expire, or have
-        // ended.
+        // Reuses a lease id. The earlier lease may still exist, be about to expire, or have ended.
         94 => Query::Write(Write::LeaseGrant { id, ttl: mix.lease_ttl.0 }),
         _ => {
             // Nobody renews this lease from now on, so it must expire.

@@ -28,7 +28,7 @@ use crate::config::{RngPurpose, SeedConfig, WorkMix};
 /// The prefix of the keys of clients that want the lock.
 const PREFIX: &str = "lock/";
 
-/// The value that an elected client proclaims.
+/// The value that an elected client writes with Proclaim.
 pub const PROCLAIMED: &str = "elected";
 
 /// The key that only the holder of the lock writes.
@@ -43,16 +43,16 @@ pub struct Contender {
     token: Option<i64>,
 }
 
-/// A call of the services Lock and Election, with the client's lease.
+/// A call of the Lock or Election service, with the client's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockCall {
     Lock(LeaseId),
     Unlock(LeaseId),
     /// Waits until the client is elected.
     Campaign(LeaseId),
-    /// Writes a value into the client's key, which has this token.
+    /// Writes a value into the client's key. Holds the client's fencing token.
     Proclaim(LeaseId, i64),
-    /// Gives up the election. The client's key has this token.
+    /// Gives up the leadership. Holds the client's fencing token.
     Resign(LeaseId, i64),
 }
 
@@ -128,7 +128,7 @@ fn campaign(lease: LeaseId) -> Query {
     })
 }
 
-/// Writes a value into the client's key. The next Campaign of the client replaces it.
+/// Writes a value into the client's key. The client's next Campaign overwrites that value.
 fn proclaim(lease: LeaseId, token: i64) -> Query {
     let success = vec![put(key(lease), PROCLAIMED.into(), lease)];
     Query::Txn(Txn { compares: vec![created(lease, token)], success, failure: Vec::new() })
@@ -166,7 +166,7 @@ pub fn lease_of(key: &[u8]) -> Option<LeaseId> {
     i64::from_str_radix(lease, 16).ok().map(LeaseId)
 }
 
-/// The call of the services Lock and Election that has the same effect as a request.
+/// The Lock or Election call that has the same effect as a request, if there is one.
 pub fn wish(query: &Query) -> Option<LockCall> {
     match query {
         Query::Txn(txn) => wish_of(txn),

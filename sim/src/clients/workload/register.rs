@@ -20,10 +20,10 @@ use crate::hardware::clock::Moment;
 
 pub const PREFIX: &str = "reg/";
 
-/// Clients use a set of registers for this time, in nanoseconds.
+/// Clients move on to a new set of registers at this interval, in nanoseconds.
 const EPOCH: u64 = 3_000_000_000;
 
-/// The number of registers with one key in a set.
+/// The number of single-key registers in each set.
 const WIDTH: u64 = 2;
 
 /// The infix that marks the keys of a two-key register, as in `reg/4/both/a`.

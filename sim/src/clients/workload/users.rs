@@ -23,16 +23,16 @@ use crate::config::member_id;
 pub struct Account {
     pub name: String,
     rng: Rng,
-    /// Whether the client tries the second of the two passwords.
+    /// Whether the client logs in with the second of its user's two possible passwords.
     second: bool,
     token: Credential,
     /// The login that returned the token.
     pub login: Option<OpId>,
-    /// The number of requests without a token before the next login.
+    /// The number of requests that the client still sends without a token before it logs in.
     unasked: u64,
     /// Root's remaining requests for the setup, in reverse order.
     setup: Vec<AuthQuery>,
-    /// In a cluster with etcd members: the role of each grant so far whose range begins at [`SHARED_KEY`].
+    /// Only in a cluster with etcd members: the role of each grant so far that starts at [`SHARED_KEY`].
     shared_grants: Option<Vec<String>>,
 }
 
@@ -41,7 +41,7 @@ const USERS: [&str; 3] = ["u0", "u1", "u2"];
 
 const ROLES: [&str; 3] = ["r0", "r1", "r2"];
 
-/// Two ranges of [`permission`] begin at this key. etcd can add a duplicate at each grant of either.
+/// Two ranges of [`permission`] start at this key, so in etcd each such grant may add a duplicate.
 const SHARED_KEY: &str = "k/";
 
 impl Account {
@@ -61,8 +61,8 @@ impl Account {
         }
     }
 
-    /// For a cluster with etcd members: limits each role to 12 permissions. The model does not know
-    /// how etcd orders more of them.
+    /// Limits each role to 12 permissions, for a cluster with etcd members. The model does not know
+    /// in which order etcd keeps more than 12.
     pub(crate) fn beside_etcd(self) -> Account {
         Account { shared_grants: Some(Vec::new()), ..self }
     }
@@ -87,8 +87,8 @@ impl Account {
             return None;
         }
         if self.rng.chance(5) {
-            // This promotion tests the permission. It usually changes nothing, because most members
-            // are voters already.
+            // This promotion only tests the permission check. It rarely changes anything, because
+            // most members are voters already.
             let id = member_id(self.rng.below(3) as usize);
             return Some(Query::Write(Write::MemberChange(MemberChange::Promote { id })));
         }
@@ -121,7 +121,7 @@ impl Account {
             Outcome::Rejected(Rejection::AuthNotEnabled) => self.unasked = self.rng.between(3, 20),
             Outcome::Rejected(Rejection::AuthFailed) if login => {
                 self.second = !self.second;
-                // The user may have been deleted, so the client also sends other requests.
+                // The user may be deleted, so the client sends a few requests without a token.
                 self.unasked = self.rng.below(4);
             }
             Outcome::Rejected(Rejection::InvalidAuthToken) => {

@@ -67,7 +67,7 @@ pub struct ReceivedEvent {
 /// What a response says about a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The watcher exists, and will receive all events from a revision on.
+    /// The watcher was created.
     Created {
         /// The first revision that the watcher will receive.
         from: Revision,
@@ -148,12 +148,11 @@ pub struct WatchClient {
     pub by: Credential,
     /// The login that returned the token.
     pub login: Option<OpId>,
-    /// The watchers that the client has requested on this stream without an answer so far, in
-    /// order.
+    /// The watchers whose create requests on this stream are still unanswered, in order.
     asked: VecDeque<usize>,
     /// The member refuses the token, so the client must open a stream with another one.
     must_leave: bool,
-    /// The number of progress requests without an answer since the faults ended.
+    /// The number of unanswered progress requests that were sent after the faults ended.
     pub unheard: u32,
 }
 
@@ -272,8 +271,8 @@ impl WatchClient {
         owed.map(|watcher| (&watcher.spec, watcher.next))
     }
 
-    /// Whether the member must answer a progress request. This needs a watcher on the stream. No
-    /// watcher may be waiting for its creation, or for a future start revision.
+    /// Whether the member must answer a progress request. It must if the stream has a watcher, and
+    /// no watcher waits for its creation or for a future start revision.
     pub fn is_current(&self, newest: Revision) -> bool {
         let mut alive = self.watchers.iter().filter(|watcher| watcher.alive).peekable();
         let any = alive.peek().is_some();
@@ -301,7 +300,7 @@ impl WatchClient {
         &self.watchers[id as usize - 1].spec
     }
 
-    /// Receives a response of the stream, and adds its meaning to `notices`.
+    /// Handles a response on the stream, and adds what it says about watchers to `notices`.
     ///
     /// # Errors
     /// The response breaks the protocol.
@@ -330,7 +329,7 @@ impl WatchClient {
         watcher.receive(response, notices)
     }
 
-    /// Handles a refusal. It has no watcher id, so it belongs to the first watcher without an answer.
+    /// Handles a refused creation. The response has no watcher id, so it is for the oldest open request.
     fn refused(
         &mut self,
         reason: &str,
@@ -347,7 +346,7 @@ impl WatchClient {
     }
 }
 
-/// Whether a member ends a watcher because a value stays damaged.
+/// Whether the response cancels a watcher with `DataLoss`, because a value stays damaged.
 #[doc(hidden)]
 pub fn is_for_damage(response: &WatchResponse) -> bool {
     response.canceled && response.cancel_reason.contains("code = DataLoss")
@@ -426,7 +425,7 @@ fn decode_events(response: &WatchResponse) -> Result<Vec<ReceivedEvent>, Breach>
     received.collect()
 }
 
-/// The id of a watcher in the protocol. With the id 0, the server would choose one.
+/// The id of a watcher in the protocol. It is never 0, which would make the server choose an id.
 fn wire_id(place: usize) -> i64 {
     place as i64 + 1
 }

@@ -25,12 +25,12 @@ use crate::model::Model;
 /// The name suffixes of the state's files.
 const STATE: [&str; 6] = [".values", ".values", ".values", ".pages", ".changes", ".manifest"];
 
-/// A byte of a file, and the damage for it.
+/// A position in a file, and the damage to inflict there.
 pub struct Place {
     pub file: FileName,
     at: usize,
     damage: Damage,
-    /// The block with that byte when it was selected.
+    /// The content of the block at that position, when the place was selected.
     block: Vec<u8>,
     /// An earlier content of the file.
     earlier: Vec<u8>,
@@ -99,8 +99,8 @@ impl fmt::Display for Place {
     }
 }
 
-/// Damages the first place in each file that has not changed since it was selected, and returns
-/// these places.
+/// Damages at most one place in each file: the first whose block has not changed since it was
+/// selected. Returns the damaged places.
 pub fn inflict<'a>(places: &'a [Place], disk: &SimDisk) -> Vec<&'a Place> {
     let (mut files, mut hit) = (BTreeSet::new(), Vec::new());
     for place in places.iter().filter(|place| place.is_unchanged(disk)) {
@@ -112,7 +112,7 @@ pub fn inflict<'a>(places: &'a [Place], disk: &SimDisk) -> Vec<&'a Place> {
     hit
 }
 
-/// One or several places in files of a kind. `written` is the segment that was written last.
+/// Selects one or more places in files of one kind. `written` is the segment written last.
 pub fn select(
     (disk, written): (&SimDisk, Option<&FileName>),
     (damage, files): (Damage, Files),
@@ -145,8 +145,8 @@ pub(super) fn anywhere(disk: &SimDisk, rng: &mut Rng) -> Vec<Place> {
     (0..count).filter_map(draw).collect()
 }
 
-/// Selects a place in each member's value files, so that another member can still read each lost
-/// record. Empty if several attempts fail.
+/// Selects a place in each member's value files, so that each lost record stays readable on another
+/// member. Returns no places if several attempts fail.
 pub fn values_with_good_copies(
     disks: &[&SimDisk],
     damage: Damage,
@@ -157,8 +157,8 @@ pub fn values_with_good_copies(
     let mut attempt = |_| {
         let draw = |disk: &&SimDisk| Place::draw(disk, None, ".values", damage, rng);
         let places: Vec<Place> = disks.iter().map(draw).collect::<Option<_>>()?;
-        // `readable` sees only the durable checkpoint. It would miss the records that damage destroys
-        // in a file of an unfinished checkpoint.
+        // Only files of the durable checkpoint may be damaged. `readable` sees no other files, so
+        // it would miss the records that are destroyed there.
         let is_saved = |(disk, place): (&&SimDisk, &Place)| {
             let view = checkpoint(Arc::new(disk.copied(Rng::new(0))));
             view.is_some_and(|view| view.value_files().any(|file| *file == place.file))
@@ -179,7 +179,7 @@ fn checkpoint(disk: Arc<SimDisk>) -> Option<Snapshot> {
     Some(Engine::open(disk, whose, EngineOptions::default()).ok()?.snapshot())
 }
 
-/// The records that can be read from the checkpoint on a copy of a disk, after a damage.
+/// The records that stay readable in the disk's checkpoint if `place` is damaged. Works on a copy.
 fn readable(disk: &SimDisk, place: Option<&Place>, model: &Model) -> Option<BTreeSet<RevSub>> {
     let copy = Arc::new(disk.copied(Rng::new(0)));
     place.into_iter().for_each(|place| place.inflict(&copy));
@@ -189,9 +189,9 @@ fn readable(disk: &SimDisk, place: Option<&Place>, model: &Model) -> Option<BTre
     Some(saved.filter(|at| view.record(*at).is_ok()).collect())
 }
 
-/// Whether a start from a copy of the member's disk has all its data, and a log up to `last`. With
-/// `is_strict`, the log must not even have damage in entries that are not needed any more. `start`
-/// gives the member's settings and the time on its clock.
+/// Whether a member that starts from a copy of this disk has all its data, and a log up to `last`.
+/// With `is_strict`, even entries that are no longer needed must be undamaged. `start` returns the
+/// member's settings and the time on its clock.
 pub fn starts_whole(
     disk: &SimDisk,
     start: impl FnOnce() -> (BootConfig, Instant),
@@ -207,8 +207,8 @@ pub fn starts_whole(
     boot(copy.clone(), &config, now).is_ok_and(|booted| {
         let is_damage = |note: &RecoveryNote| matches!(note, RecoveryNote::Damaged { .. });
         let state = booted.engine.snapshot();
-        // Recovery has removed the files that no checkpoint refers to from the copy of the disk. The next
-        // checkpoint of the running member may still refer to such a file.
+        // Recovery has deleted from the copy all files that no checkpoint refers to. But the
+        // running member's next checkpoint may refer to such a file, so damage in it still counts.
         let kept = copy.files();
         let may_be_named = |file: &(FileName, usize)| {
             file.0.name().ends_with(".values") && !disk.is_whole(&file.0) && !kept.contains(file)

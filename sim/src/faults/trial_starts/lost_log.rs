@@ -30,14 +30,14 @@ impl Trial<'_> {
         self.interrupt_starts(disk);
         let Some(booted) = self.must_start(disk) else { return };
         self.must_remember(&booted, needed);
-        // Only a peer can replace a lost state, so such a member must not go on alone.
+        // Only a peer can replace a lost state, so a member without its state is not forced.
         if !booted.engine.lacks_state() {
             self.force_start(disk, needed, booted.wal.last().index);
         }
     }
 
-    /// `--force-new-cluster` may give up lost entries, but must say so. The entries up to `intact`
-    /// are not lost.
+    /// Starts with `--force-new-cluster`, which may give up lost entries but must report that. The
+    /// entries up to `intact` are not lost.
     fn force_start(&mut self, disk: &Arc<SimDisk>, needed: Index, intact: Index) {
         self.story.push(String::from("the next start is forced"));
         let was_forced = std::mem::replace(&mut self.config.force_new, true);
@@ -55,7 +55,7 @@ impl Trial<'_> {
     }
 }
 
-/// Damages the log. Returns what has happened, and the entry whose loss must be noticed.
+/// Damages the log. Returns a description, and the entry whose loss the member must notice.
 fn damage(disk: &SimDisk, shown: &ShownEntries, rng: &mut Rng) -> Option<(String, Index)> {
     let files = disk.list("wal").expect("the copy works");
     let segments: Vec<_> = files.iter().filter(|(file, _)| is_segment(file)).collect();

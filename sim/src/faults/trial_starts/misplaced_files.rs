@@ -14,7 +14,7 @@ use super::{Trial, wipe, witness};
 use crate::hardware::disk::SimDisk;
 use crate::hardware::disk::damage::Damage;
 
-/// The files that hold a new member's state and log. Another member's `wal/end` counts as damaged.
+/// The files of a new member's state and log. `wal/end` is left out: a foreign one counts as damaged.
 const OWNED: [&str; 2] = ["data/superblock", "wal/0000000000000001.seg"];
 
 impl Trial<'_> {
@@ -72,7 +72,7 @@ impl Trial<'_> {
     }
 }
 
-/// Removes the files with these prefixes that `old` has, and brings in those of `new`.
+/// Among files with these prefixes, removes from `disk` those of `old`, and copies in those of `new`.
 fn exchange(disk: &SimDisk, prefixes: &[String], old: &SimDisk, new: &SimDisk) {
     let added = files_with(prefixes, new);
     let replaced = [files_with(prefixes, old), added.clone()].concat();

@@ -14,7 +14,7 @@ use holdfast_core::id::RequestId;
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state, because the model keeps all states of the users.
+/// This checker needs no state, because the model keeps all past states of the users.
 pub(in crate::laws) struct Rights;
 
 impl Checker for Rights {

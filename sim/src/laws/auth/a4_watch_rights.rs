@@ -78,7 +78,7 @@ impl WatchRights {
         let span = self.newest.close(scene, asked.span);
         let mut states = scene.model.users_between(*span.start(), *span.end());
         let user = asked.user.as_deref();
-        // A7 checks tokens.
+        // A refused token is left to A7.
         if !refusal.is_some_and(|why| why.ends_with(Rejection::InvalidAuthToken.text())) {
             scene.compared();
         }

@@ -44,7 +44,7 @@ impl Checker for LocalRights {
     }
 }
 
-/// Whether a member checks the permission for a call in its own state.
+/// Whether a member checks this call's permission against its own state, outside the log.
 fn is_judged(query: &Query) -> bool {
     if let Query::Txn(txn) = query {
         return txn.is_read_only();

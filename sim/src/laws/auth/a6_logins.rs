@@ -128,8 +128,8 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, answered};
 
-    /// The checker's verdict on a login of `u`, whose password changes from `x` to `y`. The login
-    /// is sent before the change if `early`, and succeeds if `right`.
+    /// The checker's verdict on a login of `u`, whose password changes from `x` to `y`. With
+    /// `early`, the login is sent before the change. With `right`, the member accepts it.
     fn verdict(password: &str, early: bool, right: bool) -> Result<(), String> {
         let (mut trial, mut checker) = (Trial::default(), Logins::default());
         let name = || "u".to_owned();

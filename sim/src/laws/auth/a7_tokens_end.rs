@@ -34,7 +34,7 @@ use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen, Terms};
 
-/// A token, named by the command that issued it, as an index into the model's steps.
+/// Identifies a token by the command that issued it, as an index into the model's steps.
 type TokenId = usize;
 
 /// What the log says about a token.
@@ -46,7 +46,7 @@ struct Token {
     ended: Option<usize>,
 }
 
-/// The tokens that a member has forgotten by a restart or a snapshot.
+/// Which tokens a member has forgotten, because it restarted or installed a snapshot.
 #[derive(Clone, Copy, Default)]
 struct Memory {
     /// Counts the member's restarts and installed snapshots.
@@ -55,7 +55,7 @@ struct Memory {
     forgotten: Index,
 }
 
-/// The last possible use of a token on a member.
+/// The latest time at which a token may have been used on a member.
 #[derive(Clone, Copy, Default)]
 struct Lately {
     /// The number of uses whose end is unknown.
@@ -81,11 +81,11 @@ struct Use {
     /// The edge that gets the request, if it is known.
     edge: Option<usize>,
     asked: Moment,
-    /// The number of commands that the member had applied then.
+    /// The number of commands that the member had applied when the request was sent.
     steps: usize,
     span: PossibleStates,
     memory: Memory,
-    /// The end of the last use before this one, if no other use was open.
+    /// When the token's previous use on this member ended. `None` if another use was still open.
     idle_since: Option<Moment>,
 }
 
@@ -101,7 +101,7 @@ pub(in crate::laws) struct TokensEnd {
     lately: BTreeMap<(usize, TokenId), Lately>,
     calls: BTreeMap<OpId, Use>,
     watches: BTreeMap<WatcherId, Use>,
-    /// Open logins.
+    /// The logins that have no answer yet.
     logins: BTreeMap<OpId, Known>,
     given: BTreeMap<TokenId, Known>,
     /// The last use that each edge has accepted.
@@ -152,7 +152,7 @@ impl Checker for TokensEnd {
                 if matches!(record.outcome, Outcome::Answered(_) | Outcome::Rejected(_)) {
                     self.end(scene, &begun);
                 }
-                // If a call consists of several requests, its token may end between two of them.
+                // A refused multi-step call proves nothing: its token may end midway.
                 let taken = taken.filter(|taken| *taken || !record.multi_step);
                 return self
                     .check_token(scene, &begun, taken)
@@ -236,8 +236,8 @@ impl TokensEnd {
     fn forget(&mut self, member: usize, forgotten: Index) {
         let life = self.memory(member).life + 1;
         self.memories.insert(member, Memory { life, forgotten });
-        // A member with an older copy of its disk learns the later tokens again, which restarts
-        // their TTL. The checker does not track when, so it counts a use that never ends.
+        // A member with an older copy of its disk learns the later tokens again, which restarts their
+        // TTL. The checker does not know when that happens, so it treats these tokens as in use for ever.
         for ((of, token), lately) in &mut self.lately {
             lately.open += u32::from(*of == member && self.tokens[token].entry > forgotten);
         }
@@ -252,7 +252,7 @@ impl TokensEnd {
         }
     }
 
-    /// Begins a use of a token. `number` determines the edge.
+    /// Records that a request begins to use a token. The request's `number` selects the edge.
     fn begin(&mut self, scene: &Scene<'_>, token: TokenId, member: usize, number: usize) -> Use {
         let lately =
             self.lately.entry((member, token)).or_insert(Lately { open: 1, ..Lately::default() });
@@ -281,8 +281,7 @@ impl TokensEnd {
         }
     }
 
-    /// Checks whether the token was rightly accepted or refused. `taken` is `None` if that is
-    /// unknown.
+    /// Checks the member's decision on a token. `taken` is whether it was accepted, or `None` if unknown.
     fn check_token(
         &mut self,
         scene: &Scene<'_>,
@@ -332,7 +331,7 @@ impl TokensEnd {
         Ok(())
     }
 
-    /// Whether a member that knew a token must still know it.
+    /// Whether a member that knew a token at `known` must still accept it for the use `of`.
     fn must_take(&self, scene: &Scene<'_>, id: TokenId, known: &Known, of: &Use) -> bool {
         let later = self.changes.iter().rev().take_while(|step| **step >= known.steps);
         (known.member, known.life) == (of.member, of.memory.life)
@@ -350,12 +349,12 @@ fn held(terms: &dyn Terms, had: Index, term: Option<Term>) -> Index {
     if had <= checkpoint || is_in_log { had } else { checkpoint }
 }
 
-/// The time to live on the slowest clock.
+/// The true time that a token's TTL lasts on the slowest clock.
 fn longest(scene: &Scene<'_>) -> Duration {
     TOKEN_TTL * RATE_TRUE as u32 / scene.slowest as u32
 }
 
-/// The time to live on the fastest clock.
+/// The true time that a token's TTL lasts on the fastest clock.
 fn shortest(scene: &Scene<'_>) -> Duration {
     TOKEN_TTL * RATE_TRUE as u32 / scene.swarm.rate_max() as u32
 }

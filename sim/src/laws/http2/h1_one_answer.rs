@@ -17,14 +17,14 @@ use crate::laws::{Checker, Scene, Seen};
 pub(in crate::laws) struct OneAnswer {
     /// The streams of each connection, with the parts of their answers that have arrived.
     connections: BTreeMap<u64, BTreeMap<u32, Stream>>,
-    /// When each member with a damaged disk has healed; `NEVER` while the damage lasts.
+    /// When each member's disk damage was healed; `NEVER` while the damage lasts.
     healed: BTreeMap<usize, Moment>,
 }
 
 struct Stream {
     kind: Kind,
     opened: Moment,
-    /// The earliest moment at which the member's clock can show the call's deadline.
+    /// The earliest true time at which the call's deadline can pass on the member's clock.
     deadline: Moment,
     /// The client has cancelled the call.
     given_up: bool,
@@ -195,7 +195,7 @@ impl Stream {
 mod tests {
     use super::*;
 
-    /// A stream that was opened at the moment 3, and has got these bytes of a message.
+    /// A stream that was opened at time 3, and has received these bytes of a message.
     fn begun(bytes: &[u8]) -> Stream {
         Stream { head: true, bytes: bytes.to_vec(), ..Stream::new(Kind::Unary, Moment(3)) }
     }

@@ -27,11 +27,11 @@ enum Awaited {
 
 struct Line {
     allowed: i64,
-    /// The initial window that the server has acknowledged. `awaited` has newer ones, which the
-    /// server may use already.
+    /// The initial window size that the server has acknowledged. The server may already use the
+    /// newer sizes in `awaited`.
     window: i64,
     awaited: VecDeque<Awaited>,
-    /// The number of frames that need an acknowledgement. `confirmed` counts the acknowledgements.
+    /// The number of sent frames that need an acknowledgement. `confirmed` counts those received.
     asked: u64,
     confirmed: u64,
     streams: BTreeMap<u32, Stream>,
@@ -40,7 +40,7 @@ struct Line {
 
 #[derive(Default)]
 struct Stream {
-    /// The bytes that the server may send, apart from the initial window.
+    /// The bytes that the server may send on this stream, in addition to the initial window.
     allowed: i64,
     ended: bool,
     reset: bool,
@@ -94,7 +94,7 @@ impl Line {
                 self.streams.insert(*stream, Stream::default());
             }
             Note::Reset(stream) => {
-                // The server knows of the reset when it has acknowledged a later frame.
+                // The server has certainly seen the reset once it acknowledges a later frame.
                 let asked = self.asked;
                 if let Some(stream) = self.streams.get_mut(stream) {
                     stream.given_up = Some(asked);
@@ -136,7 +136,7 @@ impl Line {
                 _ => Err("a ping is answered that was not sent next".into()),
             },
             Frame::Goaway { reason, text, .. } => match (reason, &text[..]) {
-                // Network delays can bunch up pings that were sent with pauses.
+                // `too_many_pings` is allowed, because network delays can bunch up well-spaced pings.
                 (0, _) | (11, "too_many_pings") => Ok(()),
                 _ => Err(format!("its client keeps the rules and is told {reason}: {text}")),
             },
@@ -184,7 +184,7 @@ impl Line {
         awaited.fold(self.window, i64::max)
     }
 
-    /// The stream with this id, on which the server sends something.
+    /// Looks up the stream of a frame from the server.
     fn on(&mut self, id: u32) -> Result<&mut Stream, String> {
         let confirmed = self.confirmed;
         let stream = self.streams.get_mut(&id);

@@ -19,7 +19,7 @@ use holdfast_core::id::Revision;
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state, because the scene contains the log and the revisions that clients know.
+/// This checker needs no state, because `Scene` has the log and the revisions that clients know.
 pub(in crate::laws) struct StrictSerializability;
 
 impl Checker for StrictSerializability {
@@ -61,7 +61,7 @@ fn check_answer(
             let expected = scene.model.read_txn(answer.header.revision, txn);
             equal(&AnswerBody::Txn(expected), &answer.body)
         }
-        // L6 checks the rest of the answers of the services Lock and Election.
+        // For a Lock or Election call, only the revision is checked here. L6 checks the rest.
         Query::Txn(_) | Query::Write(Write::DeleteRange(_)) if record.multi_step => {
             read_at(scene, record, answer)
         }
@@ -133,8 +133,8 @@ fn check_write(
         return Err(format!("took place at {revision}, {} was known before", record.floor));
     }
     match (body, &answer.body) {
-        // The tokens differ, because a token ends with the index of its log entry, which the model
-        // does not know. Answers over HTTP/2 have no auth revision.
+        // Tokens are not compared: a token ends with its log entry's index, which the model does
+        // not know. Answers over HTTP/2 have no auth revision.
         (AnswerBody::Auth(expected), AnswerBody::Auth(received)) => match (expected, received) {
             (
                 AuthReply::Authenticated { revision, .. },
@@ -163,7 +163,7 @@ fn check_rejection(
     rejection: Rejection,
 ) -> Result<(), String> {
     if matches!(record.query, Query::Auth(AuthQuery::Authenticate { .. })) {
-        // A6 checks passwords.
+        // Refused logins are left to A6.
         return Ok(());
     }
     if let Some(place) = scene.requests.steps.get(&op) {

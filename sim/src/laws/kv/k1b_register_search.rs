@@ -13,7 +13,7 @@ use crate::laws::{Checker, Scene, Seen};
 /// Reports the result of the search at the end of a run.
 pub(in crate::laws) struct RegisterSearch;
 
-/// The number of searched registers in a run.
+/// The counts of a run's linearizability searches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Searched {
     /// Registers with at least two accesses.

@@ -14,7 +14,7 @@ use holdfast_core::id::{Revision, Term};
 use crate::clients::history::{OpId, Outcome};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The newest revision and term in the answers of one run of a member.
+/// The newest revision and term that one process of a member has answered with.
 #[derive(Clone, Copy, Default)]
 struct Reported {
     run: u64,
@@ -26,7 +26,7 @@ struct Reported {
 pub(in crate::laws) struct MonotonicRevisions {
     /// The newest answers of each member.
     newest: BTreeMap<usize, Reported>,
-    /// For each open request, the newest answers of its member when it was sent.
+    /// For each open request: the newest revision and term that its member had reported before it.
     asked: BTreeMap<OpId, Reported>,
 }
 
@@ -98,8 +98,8 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, all, answered, put};
 
-    /// The checker's verdict on the last of several answers of one member, which have these
-    /// revisions. The newest revision is 3.
+    /// The checker's verdict on the last of a member's answers, which have these `revisions`. The
+    /// store is at revision 3.
     fn reported(revisions: &[i64]) -> Result<(), String> {
         let (mut trial, mut checker) = (Trial::default(), MonotonicRevisions::default());
         trial.commit(put("a", "x"));

@@ -31,7 +31,7 @@ impl Checker for RangeOptions {
     }
 }
 
-/// Reports the first difference. Differences that are easy to understand come first.
+/// Reports the first difference. The differences that are easiest to understand are checked first.
 pub(in crate::laws) fn check(
     range: &Range,
     answer: &RangeAnswer,

@@ -45,8 +45,8 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, all, answered, put};
 
-    /// The checker's verdict on an answer that has the revision `received` and the keys of the revision
-    /// `shown`.
+    /// The checker's verdict on an answer whose header has revision `received`, and whose keys are
+    /// those of revision `shown`.
     fn read(received: i64, shown: i64) -> Result<(), String> {
         let mut trial = Trial::default();
         trial.commit(put("a", "x"));

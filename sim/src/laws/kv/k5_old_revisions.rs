@@ -65,8 +65,8 @@ fn check_answer(scene: &Scene<'_>, op: OpId, record: &Record) -> Result<(), Stri
     Ok(())
 }
 
-/// Checks the refusal of a read at the newest revision. Only an answer in pieces may fail, if a
-/// compaction passes its revision before the last piece.
+/// Checks the refusal of a read at the newest revision. Only a RangeStream may be refused, and only
+/// if a compaction passes its revision before the last message is read.
 fn check_overtaken(scene: &Scene<'_>, record: &Record, rejection: Rejection) -> Result<(), String> {
     if !matches!(rejection, Rejection::Compacted | Rejection::FutureRevision) {
         return Ok(());

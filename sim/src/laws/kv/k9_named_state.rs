@@ -30,8 +30,8 @@ use crate::laws::{Checker, Scene, Seen};
 pub(in crate::laws) struct NamedState {
     newest: Newest,
     asked: BTreeMap<OpId, PossibleStates>,
-    /// A hash of each set of leases that has existed, with the number of commands before it. The
-    /// hash is the xor of `mark` over the leases.
+    /// A hash of each set of leases that has existed, with the number of commands that led to it.
+    /// The hash is the xor of `mark` over all leases in the set.
     leases: Vec<(usize, u64)>,
     /// The members whose disks the simulator has filled. Only their status may report a full disk.
     filled: BTreeSet<usize>,
@@ -109,7 +109,7 @@ fn mark(status: &[u8]) -> u64 {
 }
 
 impl NamedState {
-    /// Adds a lease to the set, or removes it.
+    /// Toggles a lease in the set: adds it if it is absent, and removes it otherwise.
     fn turn(&mut self, id: LeaseId, steps: usize) {
         let before = self.leases.last().map_or(0, |(_, leases)| *leases);
         self.leases.push((steps, before ^ mark(&lease_status(id))));
@@ -166,7 +166,7 @@ impl NamedState {
         }
     }
 
-    /// What the status of a member may report beside the alarms.
+    /// The errors that a member's status may report in addition to the alarms.
     fn own_errors(&self, scene: &Scene<'_>, member: usize) -> Vec<String> {
         use Trouble::{CatchesUp, DiskFull, LacksState, NoRoomForSnapshot};
         let mut errors = vec![Rejection::NoLeader.text().to_owned()];

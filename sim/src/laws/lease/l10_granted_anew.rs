@@ -24,7 +24,7 @@ use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::possible_states::Newest;
 use crate::laws::{Checker, Scene, Seen};
 
-/// The time of one lease, from the command that grants it to the command that ends it.
+/// The lifetime of one lease, from the command that grants it to the command that ends it.
 #[derive(Clone, Copy, Debug)]
 struct Life {
     granted: Moment,
@@ -106,8 +106,8 @@ impl GrantedAnew {
         id: LeaseId,
     ) -> Result<(), String> {
         let lives = self.lives.get(&id).map_or(&[][..], |lives| &lives[..]);
-        // A member that recovers can publish a state from before the first of these leases. In a
-        // restored cluster, that state may have a lease of the archive with the same id.
+        // A recovering member may publish a state from before the first grant of this id. In a
+        // restored cluster, that state may have a lease with this id that came from the archive.
         if lives.len() < 2 || steps < lives[0].from {
             return Ok(());
         }

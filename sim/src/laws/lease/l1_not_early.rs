@@ -15,7 +15,7 @@ use crate::clients::history::{Outcome, Record};
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The time until which each lease must live, and the end of the last lease with the same id.
+/// For each lease id: the time until which the lease must live, and when its previous lease ended.
 #[derive(Default)]
 pub(in crate::laws) struct NotEarly {
     promised: BTreeMap<i64, Moment>,

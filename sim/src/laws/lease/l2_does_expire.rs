@@ -19,7 +19,7 @@ use crate::laws::{Checker, Scene, Seen};
 
 #[derive(Default)]
 pub(in crate::laws) struct DoesExpire {
-    /// When faults and client requests ended, or the time of the last election after that.
+    /// When the faults and client requests ended, or the time of the last election if that is later.
     quiet: Option<Moment>,
     /// The TTL of each lease, and the time of its grant or last renewal.
     leases: BTreeMap<LeaseId, (i64, Moment)>,

@@ -16,8 +16,8 @@ struct Revocation {
     keys: Vec<Bytes>,
 }
 
-/// The ends of leases that had keys, by the index of their entry, and the last entry that was
-/// checked on each member.
+/// Tracks the revocations of leases with keys, by log index, and the last entry that was checked on
+/// each member.
 #[derive(Default)]
 pub(in crate::laws) struct KeysTogether {
     revocations: BTreeMap<u64, Vec<Revocation>>,

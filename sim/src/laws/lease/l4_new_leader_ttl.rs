@@ -25,8 +25,8 @@ struct Granted {
     ttl: i64,
     /// The entry of the grant.
     at: Index,
-    /// The remaining times that leaders have noted, each with its term, in seconds. 0 removes the
-    /// note.
+    /// The lease checkpoints in the log, as (term, remaining seconds). A remaining time of 0 clears
+    /// the checkpoint.
     notes: Vec<(Term, i64)>,
 }
 

@@ -23,7 +23,7 @@ struct Life {
     end: Option<Revision>,
 }
 
-/// The leases of each id, in order.
+/// All leases that have had each id, in the order of their grants.
 #[derive(Default)]
 pub(in crate::laws) struct KeepaliveAlive(BTreeMap<LeaseId, Vec<Life>>);
 
@@ -76,7 +76,7 @@ impl Checker for KeepaliveAlive {
 }
 
 impl KeepaliveAlive {
-    /// Checks that a renewed lease had not ended with its keys at the revision in the answer.
+    /// Checks that the renewed lease's keys were not already revoked at the answer's revision.
     fn check_revision(&self, id: LeaseId, received: Revision) -> Result<(), String> {
         let lives = self.0.get(&id).map_or(&[][..], |lives| &lives[..]);
         match lives.iter().all(|life| life.end.is_some_and(|end| end <= received))
@@ -116,8 +116,8 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, answered, put};
 
-    /// The checker's verdict on a renewal that returns `ttl`, with commands before the request, and
-    /// between the request and the answer.
+    /// The checker's verdict on a renewal that returns `ttl`. The commands `before` precede the
+    /// request, and the commands `between` lie between the request and the answer.
     fn verdict(before: &[Op], between: &[Op], ttl: i64) -> Result<(), String> {
         let (mut trial, mut checker) = (Trial::default(), KeepaliveAlive::default());
         let mut commit = |trial: &mut Trial, op: &Op| {

@@ -74,7 +74,7 @@ impl LocksGuard {
         lease.map_or(Ok(()), |lease| self.0.add(Event::Ended { lease: lease.0 }))
     }
 
-    /// Checks the answer of the service Lock or Election.
+    /// Checks an answer of the Lock or Election service.
     fn served(&mut self, scene: &Scene<'_>, wish: LockCall, answer: &Answer) -> Result<(), String> {
         let (at, now) = (answer.header.revision, scene.now.0);
         let first = |at, range| {

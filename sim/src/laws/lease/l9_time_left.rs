@@ -25,7 +25,7 @@ use crate::clients::history::{OpId, Outcome, Record};
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::{Checker, Scene, Seen};
 
-/// The time of one lease, from the command that grants it to the command that ends it.
+/// The lifetime of one lease, from the command that grants it to the command that ends it.
 #[derive(Clone, Debug)]
 struct Life {
     ttl: i64,
@@ -43,7 +43,7 @@ struct Leader {
     member: usize,
     term: Term,
     elected: Moment,
-    /// The time at which it began to count the leases' time.
+    /// When the leader applied the first entry of its term, and so started the lease timers.
     primary: Option<Moment>,
 }
 
@@ -82,7 +82,7 @@ impl Checker for TimeLeft {
                 }
             }
             Seen::Fact { fact: Fact::LeaseRenewed { id, .. }, .. } => {
-                // The leader may not have applied the latest grant of this id yet.
+                // The leader may lack the latest grant, so all leases of this id count.
                 for life in self.lives.get_mut(id).into_iter().flatten() {
                     life.renewed = Some(scene.now);
                 }
@@ -177,7 +177,7 @@ impl TimeLeft {
             let passed =
                 scene.now.since(promised) * scene.swarm.rate_max() as u32 / RATE_TRUE as u32;
             let least = seconds(life.ttl).saturating_sub(passed);
-            // Answers contain whole seconds.
+            // Answers round the remaining time down to whole seconds.
             if left + Duration::from_secs(1) <= least {
                 return Err(format!(
                     "lease {id} was granted or renewed {promised} for {} s and is said to have {left:?} left: too little",
@@ -196,8 +196,8 @@ impl TimeLeft {
         Ok(())
     }
 
-    /// The longest remaining time that the lease could have when the request was sent, on the clock
-    /// of any leader that could have answered.
+    /// An upper bound for the lease's remaining time when the request was sent, on the clock of any
+    /// leader that could have answered.
     fn most(&self, scene: &Scene<'_>, record: &Record, life: &Life) -> Option<Duration> {
         let rest = |whole: Duration, since: Moment| {
             let passed = record.invoked.since(since) * scene.slowest as u32 / RATE_TRUE as u32;
@@ -208,10 +208,10 @@ impl TimeLeft {
         let first = self.leaders.iter().rposition(|leader| leader.elected <= record.invoked)?;
         let answering = self.leaders[first..].iter().filter_map(|leader| {
             let primary = leader.primary?;
-            // If the member has not applied the entry, it has received the lease with a snapshot.
+            // A leader that has not applied the grant itself has received the lease in a snapshot.
             let granted = life.applied.get(&leader.member).copied().unwrap_or_default();
-            // A lease that was granted before the leader's first entry may have been applied in the
-            // same turn as that entry.
+            // A lease from before the leader's first entry gets the extension of a new leader. Its
+            // grant may have been applied in the same turn as that entry, hence `<=`.
             Some(if granted <= primary {
                 rest(ttl + scene.swarm.limits.election_timeout, primary)
             } else {

@@ -19,8 +19,8 @@ pub(in crate::laws) struct WhoVotes {
     voters: VoterSets,
     votes: BTreeMap<(MemberId, Term), BTreeSet<MemberId>>,
     removed: BTreeMap<usize, BTreeSet<MemberId>>,
-    /// The voters whom a member asks in its present term. The requests wait until its own vote is
-    /// durable, and the member may apply a membership change meanwhile.
+    /// The voters of each member's campaign in its present term. They are recorded because the vote
+    /// requests wait for its own vote to be durable, and it may apply a membership change meanwhile.
     asked: BTreeMap<usize, Voters>,
 }
 

@@ -8,7 +8,7 @@ use holdfast_core::node::fact::Fact;
 
 use crate::laws::{Checker, Committed, Scene, Seen};
 
-/// Has no state, because the scene contains the committed log.
+/// This checker needs no state, because `Scene` has the committed log.
 pub(in crate::laws) struct CommittedStays;
 
 impl Checker for CommittedStays {

@@ -9,7 +9,7 @@ use holdfast_core::store::View;
 
 use crate::laws::{Checker, Scene, Seen};
 
-/// The digest of the state at some entries, with the first member that had the state.
+/// For some log positions: the digest of the state there, and the first member that had it.
 #[derive(Default)]
 pub(in crate::laws) struct EqualStates(BTreeMap<Position, (u32, usize)>);
 

@@ -13,7 +13,7 @@ pub(in crate::laws) struct Recovery {
     published: u64,
 }
 
-/// Every n-th published state is compared.
+/// One in this many published states is compared with the model.
 const EVERY: u64 = 8;
 
 impl Checker for Recovery {

@@ -47,7 +47,7 @@ impl Checker for NothingUnasked {
         };
         scene.compared();
         let Record { query, multi_step, outcome, .. } = scene.history.record(*request);
-        // Logins, and the calls that consist of several requests, can have several commands.
+        // A login or a multi-step call can put several commands into the log.
         let whole = !*multi_step && !matches!(op, Op::Auth(AuthOp::Authenticate { .. }));
         if let Outcome::Rejected(refusal) = outcome
             && whole
@@ -63,9 +63,8 @@ impl Checker for NothingUnasked {
     }
 }
 
-/// Whether a call may propose `op` after its first command. A Lock or Campaign that fails or is
-/// cancelled removes its key. A Campaign that finds its key with another value writes its own
-/// value.
+/// Whether a call may propose `op` after its first command. A failed or cancelled Lock or Campaign
+/// deletes its key. A Campaign overwrites its key if the key has another value.
 fn goes_on(query: &Query, op: &Op) -> bool {
     match (lock::wish(query), op) {
         (Some(LockCall::Lock(lease)), Op::DeleteRange(removal)) => *removal == lock::removal(lease),

@@ -23,11 +23,11 @@ pub(in crate::laws) struct VoterSets {
     /// The voters after each membership change, by the index of its entry. Index 0 has the first
     /// voters.
     all: BTreeMap<Index, Voters>,
-    /// The entry of the last forced removal of all other members. Entries before it need no
+    /// The entry with which a forced start last removed all other members. Earlier entries need no
     /// majority of the removed voters.
     forced: Index,
-    /// For each member: the time of its last progress, the index applied before that time, and the
-    /// index applied now.
+    /// For each member: when it last applied entries, its applied index before then, and its
+    /// applied index now.
     applied: BTreeMap<usize, (Moment, Index, Index)>,
 }
 

@@ -21,9 +21,9 @@ pub(in crate::laws) struct Divergence {
     states: BTreeMap<Position, (u32, usize)>,
     differ: Option<Position>,
     said: Option<(usize, MemberId, Index)>,
-    /// The first warning, which comes from comparing hashes.
+    /// The first warning from a hash comparison, with the member that logged it.
     warned: Option<(usize, String)>,
-    /// The members with damage, and when each other member has last had any.
+    /// When each member's damage was healed; `NEVER` while the damage lasts.
     damaged: BTreeMap<usize, Moment>,
 }
 
@@ -40,7 +40,8 @@ impl Checker for Divergence {
             Seen::Fact { member, fact: Fact::Parted { from, at } } => {
                 self.said.get_or_insert((*member, *from, *at));
             }
-            // A hash needs all values, so it may fail on a member with damage.
+            // A member with damage may warn that it cannot compute a hash, because a hash needs all
+            // values.
             Seen::Warned { text, .. } if self.has_damage(scene) && text.contains("cannot be") => {}
             Seen::Warned { member, text } => {
                 self.warned.get_or_insert((*member, (*text).to_string()));
@@ -73,7 +74,8 @@ impl Checker for Divergence {
 }
 
 impl Divergence {
-    /// Whether a member has had damage within the time that a comparison of hashes takes.
+    /// Whether any member has had damage within the last request timeout, which a hash comparison
+    /// may take.
     fn has_damage(&self, scene: &Scene<'_>) -> bool {
         let timeout = scene.swarm.limits.request_timeout;
         self.damaged.values().any(|until| *until >= scene.now || scene.now.since(*until) < timeout)

@@ -37,17 +37,17 @@ pub(in crate::laws) struct Space {
     full: BTreeSet<usize>,
     published: u64,
     most: u64,
-    /// Members that have raised their own alarm.
+    /// The members that have raised a NOSPACE alarm for themselves.
     raised: BTreeSet<MemberId>,
-    /// Members whose alarm an operator has raised. It stays until somebody clears it, even if the
-    /// member raises it again.
+    /// The members for which an operator has raised the alarm. Such an alarm stays until somebody
+    /// clears it, even if the member also raises it.
     raised_by_operator: BTreeSet<MemberId>,
     running: BTreeSet<usize>,
-    /// When each running member has last applied an alarm, and its entry.
+    /// For each running member: the time and the log index at which it last applied an alarm.
     alarmed: BTreeMap<usize, (Moment, Index)>,
 }
 
-/// Alarms and stored bytes (law 5) are checked in every n-th published state.
+/// Alarms and stored bytes (law 5) are checked in one of this many published states.
 const EVERY: u64 = 4;
 
 impl Checker for Space {
@@ -138,8 +138,8 @@ impl Space {
         Ok(())
     }
 
-    /// Whether the member already knew the alarm, and so must not have proposed the command at
-    /// `step` (law 6).
+    /// Whether the member had applied the alarm before the request, and so should not have proposed
+    /// the command at `step` (law 6).
     fn knew_alarm(&self, scene: &Scene<'_>, record: &Record, step: usize) -> bool {
         let Some((since, at)) = self.alarmed.get(&record.member) else { return false };
         let Some(entry) = scene.log.get(at.0 as usize - 1) else { return false };

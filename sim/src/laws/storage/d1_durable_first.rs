@@ -6,7 +6,7 @@
 
 use crate::laws::{Checker, Scene, Seen};
 
-/// Has no state, because the disk makes the check.
+/// This checker needs no state, because the simulated disk makes the check.
 pub(in crate::laws) struct DurableFirst;
 
 impl Checker for DurableFirst {

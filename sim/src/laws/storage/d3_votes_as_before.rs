@@ -79,8 +79,8 @@ impl VotesAsBefore {
         }
     }
 
-    /// The last committed entry that a member has acknowledged. A committed entry of the leader's own
-    /// term is in that leader's log, so an acknowledgement of a later index includes it.
+    /// Updates and returns the last committed entry that a member has acknowledged. An acknowledgement
+    /// covers the committed entries of its term up to its index, because that term's leader had them.
     fn update_acknowledged(&mut self, scene: &Scene<'_>, member: usize) -> Position {
         let last = self.acknowledged.get(&member).copied().unwrap_or_default();
         let committed = &scene.log[..scene.log.partition_point(|entry| entry.at <= last)];

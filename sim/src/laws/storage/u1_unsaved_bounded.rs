@@ -23,7 +23,7 @@ const RECORD_BYTES: u64 = 32;
 
 #[derive(Default)]
 pub(in crate::laws) struct UnsavedBounded {
-    /// For each change of the model, the bytes of all changes up to it.
+    /// For each change in the model: the total bytes of all changes up to that one.
     sums: Vec<u64>,
     checkpoints: BTreeMap<usize, Index>,
     exempt: BTreeSet<usize>,

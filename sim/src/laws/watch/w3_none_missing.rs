@@ -31,7 +31,7 @@ impl Checker for NoneMissing {
                 *next = (*next).max(*begins);
             }
             Notice::Refused(_) => {}
-            // W6 checks whether this progress is right.
+            // W6 checks the progress notification itself.
             Notice::Progress(revision) => {
                 let next = self.0.entry(spec.id).or_default();
                 *next = (*next).max(revision.next());

@@ -31,13 +31,13 @@ use crate::context::Context;
 use crate::hardware::clock::Moment;
 use crate::laws::verifier::log_place;
 
-/// The number of times that are looked up in the archive, and in each copy of it.
+/// The number of timestamps that are looked up in the archive, and in each copy of it.
 const TIMES: u64 = 6;
 
 /// The pause between two copies of the archive.
 pub(super) const COPY_PAUSE: Duration = Duration::from_secs(7);
 
-/// The archive must contain a moment after this many milliseconds without a fault.
+/// A moment must be in the archive once this many milliseconds have passed without a fault.
 const ARCHIVED_MS: u64 = 8_000;
 
 /// A request that is in the log, as its client has seen it.
@@ -71,7 +71,7 @@ impl SimArchive {
         })
     }
 
-    /// Checks that the state after the entry `last` is one that clients can have seen at `time`.
+    /// Checks that clients could have seen, at `time`, the state after the entry `last`.
     pub(super) fn check_time(
         &self,
         time: Time,
@@ -107,7 +107,7 @@ impl SimArchive {
         (before.saturating_sub(BEHIND_MAX)..=after.0 + BEHIND_MAX).contains(&time.0)
     }
 
-    /// Looks up a time, and judges the entry that the archive names. `Ok(Err(..))` is a refusal.
+    /// Looks up the archive's entry for a time, and checks it. `Ok(Err(..))` means the archive refuses.
     fn look_up(
         &self,
         objects: &Objects,
@@ -139,7 +139,7 @@ impl SimArchive {
         Ok(())
     }
 
-    /// The true times that the archive must have, unless it has a gap.
+    /// The range of true times that the archive must be able to restore, unless it has a gap.
     fn owed_times(&self, cx: &Context) -> Option<RangeInclusive<u64>> {
         let now = self.true_time(cx.now()).0;
         let begun = *self.store.borrow().begun.get(&self.timeline)?;
@@ -147,12 +147,12 @@ impl SimArchive {
             .filter(|times| !times.is_empty())
     }
 
-    /// The revisions that clients were told, for the requests that the archive must have.
+    /// The revisions in the answers to the requests that the archive must contain.
     fn owed_revisions(&self, cx: &Context) -> Vec<Revision> {
         let Some(times) = self.owed_times(cx) else { return Vec::new() };
         let owed = self.logged_requests(cx).filter_map(|LoggedRequest { step, sent, answer }| {
             let (answered, revision) = answer?;
-            // The answer to a call of several steps may name a later revision.
+            // Skips multi-step calls whose answer names a later revision than that of their command.
             let is_own = revision == cx.model().steps()[step].revision;
             (is_own && times.contains(&sent.0) && times.contains(&answered.0)).then_some(revision)
         });
@@ -171,7 +171,8 @@ impl SimArchive {
     ) -> Result<(), (&'static str, String)> {
         let Some(times) = self.owed_times(cx) else { return Ok(()) };
         let stretches = inventory.stretches();
-        // The last gapless stretch is always required. So a gap excuses only what lies before it.
+        // A gap excuses only missing data before the last gapless stretch. That stretch is always
+        // required.
         let excused = stretches
             .last()
             .filter(|_| self.may_have_gap(&stretches, cluster, cx))
@@ -199,7 +200,7 @@ impl SimArchive {
         Ok(())
     }
 
-    /// An acknowledged revision that the archive must have and offers.
+    /// Picks an acknowledged revision that the archive must contain, and does contain.
     pub(super) fn acknowledged(
         &self,
         inventory: &Inventory,

@@ -30,19 +30,19 @@ use crate::context::Context;
 use crate::context::event::Phase;
 use crate::hardware::clock::Moment;
 
-/// The limit for the log that is kept for the archive, in some seeds. Outages exceed it.
+/// A small limit, in some seeds, for the log that is kept for the archive. An outage exceeds it.
 const SMALL_WAITING_BYTES: u64 = 64 << 10;
 
-/// The longest time until an emptied archive has a snapshot again. It covers the pause after
-/// snapshots that have failed.
+/// The longest time until an emptied archive has a snapshot again. It includes the backoff after
+/// failed snapshots.
 const NOTICED: Duration = Duration::from_secs(10);
 
 pub(super) struct Losses {
     /// The most bytes of log that a member keeps for the archive.
     pub waiting_bytes: u64,
-    /// For each member that has lost its log, an entry after which it has lost none.
+    /// For each member that may have lost log entries: an index after which it has lost none.
     kept_after: BTreeMap<usize, Index>,
-    /// The members that could lose entries in their last turn.
+    /// The members that may have been losing entries in their last turn.
     losing: BTreeSet<usize>,
     /// How often the log of each member had been damaged before its last turn.
     log_damages: BTreeMap<usize, usize>,
@@ -95,7 +95,7 @@ impl SimArchive {
         let is_small = cluster[member].disk.capacity() < cx.config.storage.capacity
             || losses.waiting_bytes < PACE.waiting_bytes;
         let disk = &cluster[member].disk;
-        // A start replaces a damaged log before the first turn.
+        // A start replaces a damaged log before the first turn, so only this count shows the damage.
         let damages = disk.log_damages();
         let was_damaged = losses.log_damages.insert(member, damages).unwrap_or(0) != damages;
         let is_losing = is_small
@@ -104,7 +104,7 @@ impl SimArchive {
             || disk.has_lost_log_file()
             || driver.wal().is_full()
             || driver.node().is_installing()
-            // A snapshot that replaces a damaged state skips entries, although the log stays.
+            // A snapshot for a damaged state skips entries, although the log is kept.
             || cluster[member].is_damaged && driver.engine().is_receiving();
         if losses.losing.remove(&member) || is_losing {
             let last = driver.node().durable_last().index.max(driver.output.status.applied.index);
@@ -114,7 +114,7 @@ impl SimArchive {
         losses.losing.extend(is_losing.then_some(member));
     }
 
-    /// Whether there are gaps between these stretches, and the faults of the run excuse all.
+    /// Whether these stretches have gaps between them, and the run's faults excuse every gap.
     pub(super) fn may_have_gap(
         &self,
         stretches: &[Stretch],
@@ -130,7 +130,8 @@ impl SimArchive {
         let is_late = |stretch: &Stretch| {
             late.iter().any(|name| name.timeline == self.timeline && name.end() == stretch.first)
         };
-        // A late snapshot splits one gap in two. The first part decides whether both are excused.
+        // A snapshot that was stored late splits a gap in two. The second part needs no excuse of
+        // its own.
         let divides = |stretch: &Stretch| is_late(stretch) && stretch.first != stretches[0].first;
         let is_excused = |pair: &[Stretch]| {
             divides(&pair[0]) || kept_after.is_none_or(|kept| kept >= pair[0].first.at.index)
@@ -162,7 +163,7 @@ impl SimArchive {
         };
         match self.losses.emptying {
             Emptying::Planned(_) if !archive.is_complete() || !has_snapshot(self) => return,
-            // A later fault would leave too little time for the final checks.
+            // Emptying the archive any later would leave too little time for the final checks.
             Emptying::Planned(latest) if cx.now() > latest => {}
             Emptying::Planned(_) => {
                 cx.say(|| "the archive is emptied".to_owned());

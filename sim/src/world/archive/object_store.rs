@@ -37,15 +37,15 @@ pub(super) struct ObjectStore {
     pub rng: Rng,
     /// Whether no request fails.
     pub is_calm: bool,
-    /// Whether all requests fail or none, if a script decides that.
+    /// Set by a script: `Some(true)` makes all requests fail, and `Some(false)` none.
     pub is_away: Option<bool>,
     away_until: Moment,
     /// The earliest completion time of the requests that the member has begun in this turn.
     pub due: Moment,
     /// An object that was removed too early.
     pub missed: Option<Name>,
-    /// A timeline that a member has begun although its last listing showed that its cluster owns an
-    /// earlier one.
+    /// A timeline that a member began although its last listing showed an earlier timeline owned by
+    /// its cluster.
     pub needless: Option<Timeline>,
     /// The first snapshot whose values its member could not read from its own disk.
     pub unreadable: Option<Name>,
@@ -75,13 +75,13 @@ impl ObjectStore {
         }
     }
 
-    /// The true time. The objects are dated by it, and only listings show the store's clock.
+    /// The true time. Objects are stored with it; only listings convert it to the store's clock.
     pub(super) fn time(&self) -> Time {
         self.clocks.at(self.now)
     }
 
-    /// Removes an object that the archiver considers expired. A later snapshot must exist that is
-    /// at least as old as the retention time. Otherwise `missed` gets the object's name.
+    /// Removes an object that the archiver considers expired. That is right only if a later snapshot is
+    /// itself as old as the retention time. Otherwise the object's name is recorded in `missed`.
     fn remove(&mut self, name: &Name) {
         let now = self.time();
         let replaces = |other: &Object| {
@@ -171,7 +171,7 @@ impl ObjectStore {
         }
     }
 
-    /// Stores an object. A request that fails may have stored it, too.
+    /// Stores an object. Even a request that fails may have stored it.
     fn put(&mut self, name: Name, content: Bytes, fails: bool) -> Result<u64, ()> {
         let bytes = content.len() as u64;
         if !fails || self.rng.chance(30) {
@@ -231,7 +231,7 @@ impl ArchiveStore for StoreClient {
     fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot) {
         let mut store = self.store.borrow_mut();
         let most = if store.rng.chance(5) { 5_000 } else { 200 };
-        // Members must have time to catch up after the faults.
+        // After the faults, requests are fast, so that members can catch up in time.
         let most = if store.is_calm { 50 } else { most };
         let due = store.now.after(Duration::from_millis(1 + store.rng.below(most)));
         store.due = store.due.min(due);

@@ -59,7 +59,7 @@ impl SimArchive {
             return Target::Newest;
         }
         if rng.chance(25) {
-            // A leftover completion record may be dated far in the future by a wrong clock.
+            // Capped at now: a wrong clock may have dated a completion record in the future.
             let now = self.clocks.at(cx.now());
             let [first, last] = [stretch.first, stretch.last].map(|end| end.time.min(now).0);
             return Target::Time(Time(rng.between(first, last)));

@@ -31,7 +31,7 @@ impl World {
         let catalog = catalog(&objects);
         let (_, inventory) = catalog.timelines().next_back().filter(|(_, one)| !one.is_empty())?;
         let target = match self.archive.draw_moment(inventory, &mut rng, &self.cx) {
-            // `snapshot restore` refuses a time for clusters of several members.
+            // `snapshot restore` refuses a restore to a time if the new cluster has several members.
             Target::Time(_) => Target::Newest,
             target => target,
         };
@@ -57,8 +57,8 @@ impl World {
             // Each member may find different snapshots, and must restore the same state.
             let mut found = objects.clone();
             found.retain(|name, _| !name.contains(BASES) || rng.chance(70));
-            // A snapshot with the wanted revision may have later changes of leases. `snapshot restore`
-            // refuses to begin there if there are several members.
+            // A snapshot at the wanted revision may include later lease changes. So with several
+            // members, `snapshot restore` refuses to start from such a snapshot.
             let is_exact = |plan: &Plan| !matches!(target, Target::Revision(revision) if plan.base.name.end().revision >= revision);
             let past = self.archive.restore_state(&found, target, &Model::default(), &self.cx).ok();
             let past = past.filter(|(plan, _)| is_exact(plan));
@@ -90,8 +90,8 @@ impl World {
     }
 }
 
-/// Passes a command of the past to the model and the checkers. The entries that have granted
-/// leases have new indexes.
+/// Passes a command from before the restore to the model and the checkers. `granted` gives the new
+/// log index of each lease's grant.
 fn replay_command(
     entry: Index,
     command: &Command,

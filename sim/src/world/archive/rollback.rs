@@ -48,7 +48,7 @@ pub(in crate::world) fn follow(options: &RunOptions, report: &mut Report) {
     let mut config = quiet(options.seed, if variant % 3 == 2 { 3 } else { 1 }, 0);
     config.archives = true;
     if variant % 2 == 1 {
-        // The archive then ends before the checkpoint from which a member starts.
+        // With frequent checkpoints, the archive ends before the checkpoint from which a member starts.
         config.limits.checkpoint_entries = 4;
     }
     let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
@@ -77,12 +77,12 @@ struct Operator {
     scenario: Scenario,
     /// The keys that the cluster has now.
     keys: Keys,
-    /// All sets of keys that it has ever had.
+    /// Every set of keys that the cluster has ever had.
     readable: BTreeSet<Keys>,
     /// The newest state of the archive at each rollback.
     undone: Vec<Keys>,
     written: u64,
-    /// The states that were restored.
+    /// The number of states that were restored and compared.
     compared: Cell<u64>,
 }
 
@@ -95,7 +95,8 @@ impl Operator {
         for _ in 0..=self.draw(3) {
             self.write(4)?;
             copies.push((self.copy_disks(), self.keys.clone()));
-            // After a restart, both histories go on in the same term.
+            // With a restart here, the history before the rollback and the one after it use the
+            // same term.
             self.maybe_restart(75);
             self.write(6)?;
             self.pause();

@@ -26,8 +26,8 @@ const NOTICE: Duration = Duration::from_secs(1);
 enum Call {
     Publish,
     Put(u32),
-    /// `kept` is the number of acknowledged writes that the read must see (O2). `knows_data` is a
-    /// reachable peer with keys, so the read must not be empty (O5).
+    /// A read. It must see the first `kept` acknowledged writes (O2). If `knows_data` names a
+    /// reachable peer with keys, the read must not be empty (O5).
     Read {
         kept: usize,
         knows_data: Option<usize>,
@@ -35,7 +35,7 @@ enum Call {
     Other,
 }
 
-/// What clients and laws know of one process.
+/// What the clients and the checks have observed of one process.
 #[derive(Default)]
 pub(super) struct Observed {
     /// Its keys, in the order of their revisions.
@@ -47,9 +47,9 @@ pub(super) struct Observed {
     is_published: bool,
     /// Its term, commit index and voters after its last turn, if it leads.
     leading: Option<(Term, Index, Vec<MemberId>)>,
-    /// The last acknowledged index, by term, by peer, and by whether that peer's history agrees.
+    /// The last index that each peer has acknowledged, by term, peer, and whether its history agrees.
     acknowledged: BTreeMap<(Term, MemberId, bool), Index>,
-    /// The times of its first and its last handshake with each process.
+    /// The times of its first and its last handshake with each process that has keys.
     contacts: BTreeMap<Incarnation, (Moment, Moment)>,
 }
 
@@ -115,7 +115,7 @@ impl Site {
                     Call::Publish,
                 );
             }
-            // A cluster stays empty for a while in some runs.
+            // In some runs, a process that is empty after five seconds gets no puts.
             let is_quiet = self.config.seed % 6 == 3 && self.is_empty_beside_data(at);
             if is_published && !is_quiet && self.rng.chance(8) {
                 self.put(at);
@@ -171,7 +171,7 @@ impl Site {
         }
     }
 
-    /// A machine with keys that a process has reached for a while, and that is one of its peers.
+    /// Finds a peer with keys that the process at `at` has been in contact with for a while.
     fn peer_with_data(&self, at: usize) -> Option<usize> {
         let own = self.process(at)?;
         self.running().into_iter().find(|other| {

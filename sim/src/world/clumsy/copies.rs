@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The files of one member, as a tool has read them.
 struct Backup {
     files: Vec<(FileName, Vec<u8>)>,
-    /// The member has changed the files of its state during the copying.
+    /// Whether the member changed its state files while they were being copied.
     has_raced: bool,
 }
 
@@ -89,7 +89,7 @@ fn all_serve(site: &mut Site, all: &[usize]) -> bool {
     site.wait(PATIENCE, |site| all.iter().all(|at| serves(site, *at)))
 }
 
-/// Deletes log files and stops in order. The next start must have all writes (O9).
+/// Deletes log files, then stops gracefully. The next start must have all writes (O9).
 fn delete_log(site: &mut Site, all: &[usize]) {
     site.say(|| "the operator deletes files of the logs".into());
     for &at in all {
@@ -139,7 +139,7 @@ fn copy_and_put_back(site: &mut Site, all: &[usize]) {
     if !is_running && placing == Placing::ReplacingFiles {
         restored.iter().zip(leftovers).for_each(|(at, files)| expect_kept(site, *at, &files));
     }
-    // If a running member was copied, leftover segments may continue the copy's log.
+    // If a running member was copied, leftover segments may extend the copy's log with later writes.
     let copied = if is_running && placing != Placing::OnEmptyDisk { &original } else { copied };
     let (least, most) = match is_rollback {
         false => (&original[..], &original[..]),
@@ -147,7 +147,7 @@ fn copy_and_put_back(site: &mut Site, all: &[usize]) {
         true => (&before[..], copied),
     };
     if expect_service(site, all, is_rollback, placing) {
-        // A copy may commit a write that the original has replaced, or did not get to apply.
+        // Ignores writes that only the copy commits, because the original replaced or never applied them.
         let mut history = longest_history(site);
         history.retain(|key| original.contains(key));
         if !most.starts_with(&history) || !history.starts_with(least) {
@@ -173,9 +173,9 @@ fn expect_service(site: &mut Site, all: &[usize], is_rollback: bool, placing: Pl
     if site.running() != all || 2 * states <= all.len() {
         return false;
     }
-    // A later copy without a state installs a snapshot once the majority's log has passed its own.
-    // Its reported problem ends only then, possibly just before the first wait expires, so the wait
-    // is repeated.
+    // A member whose copy is later than the majority's and has no state installs a snapshot only
+    // when the majority's log has passed its own. Its problem may thus be resolved just before the
+    // first wait expires, so the wait is repeated.
     let has_resolved = |site: &Site| site.machines.iter().any(|it| it.resolved_at > began);
     if all_serve(site, all) || is_rollback && has_resolved(site) && all_serve(site, all) {
         return true;
@@ -184,7 +184,7 @@ fn expect_service(site: &mut Site, all: &[usize], is_rollback: bool, placing: Pl
     let waits_for_entries = processes().any(|it| it.driver.node().virtual_tail().is_some());
     let has_majority =
         2 * processes().filter(|it| it.observed.served_at > began).count() > all.len();
-    // A later copy may be fenced if the majority has elected a leader before that copy started.
+    // A member with a later copy may be fenced if the majority elected a leader before it started.
     let is_fenced = has_majority && all.iter().any(|at| site.machines[*at].message.is_some());
     if !is_rollback || !(is_fenced || placing == Placing::InPlace && waits_for_entries) {
         site.broke("O8", "the members have started from copies, and do not serve".into());
@@ -245,8 +245,8 @@ fn is_at_rest(files: &[(FileName, u64)]) -> bool {
     manifests.count() == 1
 }
 
-/// Stops a member, and gives it the files of a backup with at most `keys` keys. Returns the leftover files
-/// of a checkpoint with more keys. A power failure may change files that are not synced.
+/// Stops a member, and unpacks a backup with at most `keys` keys onto its disk. Returns the files left
+/// from a checkpoint with more keys, but only synced ones: a power failure may change the others.
 fn put_back(
     site: &mut Site,
     at: usize,

@@ -19,7 +19,7 @@ use super::MEETING;
 use super::mistakes::clone_disk;
 use super::site::{Site, advertised};
 
-/// The dials that a machine's firewall stops.
+/// Which connection attempts a machine's firewall blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Firewall {
     Inbound,

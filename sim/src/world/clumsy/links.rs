@@ -18,18 +18,18 @@ use holdfast_member::driver::DriverInput;
 use super::firewall::Firewall;
 use super::site::{Event, Process, Site, peer_url};
 
-/// A machine, and the run of its process.
+/// A machine, and the incarnation of its process.
 type End = (usize, Incarnation);
 
 /// What a process knows of the addresses of its peers.
 #[derive(Default)]
 pub(super) struct Links {
-    /// The process that gets the messages to each peer.
+    /// For each peer id: the process that receives the messages to it.
     open: BTreeMap<MemberId, End>,
-    /// For the connections in `open` that this process has dialled: whether its Hello has said that it may be a
-    /// clone.
+    /// For each connection in `open` that this process has dialled: whether its Hello said that it
+    /// may be a clone.
     dialled: BTreeMap<MemberId, bool>,
-    /// The URLs that peers have named.
+    /// The URLs that peers have reported.
     told: BTreeMap<MemberId, Vec<String>>,
     /// The URL of the last connection to each peer.
     reached: BTreeMap<MemberId, String>,
@@ -108,7 +108,7 @@ impl Site {
         }
     }
 
-    /// If the process at `from` has dialled the one at `to`: whether its Hello has said that it may be a clone.
+    /// If `from` has dialled `to`: whether its Hello said that it may be a clone.
     fn hello_of(&self, from: usize, to: usize) -> Option<bool> {
         let (links, other) = (&self.process(from)?.links, self.process(to)?);
         let is_open = links.open.get(&other.id) == Some(&(to, other.run));
@@ -210,7 +210,7 @@ impl Site {
         self.process(at).is_some_and(|process| process.run == run)
     }
 
-    /// Closes the connection for the messages to a peer. The other direction ends, too, if it uses the same one.
+    /// Closes the connection for sending to a peer. If the peer sends over it too, both directions end.
     fn hang_up(&mut self, at: usize, peer: MemberId) {
         let process = self.machines[at].process.as_mut().expect("it runs");
         let Some(other) = process.links.open.remove(&peer) else { return };
@@ -236,7 +236,7 @@ impl Site {
         let Some(&to) = process.links.open.get(&to) else { return };
         let from = (at, process.run);
         self.observe_message(at, to.0, &message);
-        // One delay for each direction keeps its messages in order.
+        // Each direction has a constant delay, which keeps its messages in order.
         let delay = Duration::from_micros(200 + 90 * at as u64 + 130 * to.0 as u64);
         self.after(delay, Event::Arrive { from, to, message: Box::new(message) });
     }

@@ -54,7 +54,7 @@ const MISTAKES: [Mistake; 15] = {
 /// The copies that the operator has made.
 #[derive(Default)]
 struct Shelf {
-    /// For each time: a copy of the disk of each founder's machine.
+    /// For each round of copying: a copy of the disk of each founder's machine.
     disks: Vec<Vec<Arc<SimDisk>>>,
     backups: Vec<MemoryStore>,
 }
@@ -143,7 +143,7 @@ impl Shelf {
             .extend(source.map(|it| backup_of(&it.driver.engine().snapshot(), &site.genesis)));
     }
 
-    /// Makes a mistake. Leaves in `machines` those that the operator starts next.
+    /// Makes a mistake. Afterwards `machines` lists the machines that the operator starts next.
     fn commit(&self, mistake: Mistake, machines: &mut Vec<usize>, site: &mut Site) {
         let (first, founders) = (machines[0], site.founders());
         match mistake {

@@ -17,7 +17,7 @@ use holdfast_core::id::MemberId;
 
 use super::site::{Site, peer_url};
 
-/// The most remedies that a cluster may need.
+/// The most remedies that may be needed until the cluster works again.
 const REMEDIES_MAX: usize = 12;
 
 /// The longest wait for a command.
@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 struct Operator<'a> {
     site: &'a mut Site,
     chosen: usize,
-    /// The history of the chosen member.
+    /// The keys of the member whose data the operator wants to keep.
     wanted: Vec<u32>,
     /// The number of members that the operator has added.
     added: u64,
@@ -72,8 +72,8 @@ impl Operator<'_> {
                     }
                 };
             };
-            // The logged remedy may not apply: a member cannot know whether others have a majority
-            // with the wanted data.
+            // The logged remedy is skipped if it assumes a lost majority although the chosen member
+            // serves. A member cannot know whether the others have a majority.
             let logged = Some(&logged)
                 .filter(|(case, _)| *case != Case::MajorityIsLost || !self.serves(self.chosen));
             let remedy = logged
@@ -194,7 +194,7 @@ impl Operator<'_> {
                     if let Some(id) = id.filter(|id| other != at && peers.contains(id)) {
                         self.site.change_disk(other, None);
                         self.replace(other);
-                        // The command names the peer, which may be listed with another machine's URLs.
+                        // Also removed by id: the peer may be listed with another machine's URLs.
                         if self.site.process(chosen).is_none_or(|it| it.id != id) {
                             self.remove(id);
                         }
@@ -234,7 +234,7 @@ impl Operator<'_> {
         (self.site.machines[at].is_in_use, self.site.machines[at].message) = (false, None);
     }
 
-    /// `ctl member replace`. If the command fails, the operator starts the machine all the same.
+    /// Imitates `ctl member replace`. The operator starts the machine even if the command fails.
     fn replace(&mut self, at: usize) {
         let chosen = self.site.process(self.chosen).map(|process| process.id);
         if self.members().iter().any(|it| Some(it.id) == chosen && it.peer_urls == [peer_url(at)]) {

@@ -36,7 +36,7 @@ use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::hardware::disk::SimDisk;
 use crate::laws::Violation;
 
-/// The period in which processes dial, and clients send requests.
+/// The interval at which processes dial, and clients send requests.
 const ROUND: Duration = Duration::from_millis(100);
 
 /// The longest wait for an orderly stop.
@@ -65,9 +65,9 @@ pub(super) struct Machine {
     /// Its disk, and the settings of its starts.
     pub slot: Slot,
     pub process: Option<Box<Process>>,
-    /// A process that runs, and has no id yet.
+    /// The machine's process, while it runs but has no member id yet.
     pub waiting: Option<Waiting>,
-    /// Its own disk, while the volume is not mounted.
+    /// The machine's real disk, while its volume is not mounted.
     pub unmounted: Option<Arc<SimDisk>>,
     /// Whether the operator starts it with all others.
     pub is_in_use: bool,
@@ -78,7 +78,7 @@ pub(super) struct Machine {
     pub resolved_at: Option<Moment>,
     /// The id and the history of the last process on its present disk.
     pub last_seen: Option<(MemberId, Vec<u32>)>,
-    /// Machines reach each other if they are on the same side.
+    /// The machine's side of a partition. Only machines on the same side reach each other.
     pub side: bool,
     pub firewall: Option<Firewall>,
     /// The name and the peer URLs in its flags.
@@ -109,7 +109,7 @@ pub(super) fn peer_url(machine: usize) -> String {
     format!("http://m{machine}:2380")
 }
 
-/// What the flags of a machine usually say.
+/// The usual name and peer URLs in a machine's flags.
 pub(super) fn advertised(machine: usize) -> Advertised {
     Advertised { name: format!("m{machine}"), peer_urls: vec![peer_url(machine)] }
 }
@@ -324,7 +324,7 @@ impl Site {
         }
     }
 
-    /// Starts a member. Peers have told it of the members `reported`.
+    /// Starts a member with this id. `reported` is the member list that peers have given it.
     pub fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
         if let Err(fault) = self.try_start_as(at, id, reported) {
             self.exit(at, &fault);

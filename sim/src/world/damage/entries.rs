@@ -45,7 +45,7 @@ impl Scenario {
 
 fn run(case: u64) -> Verdict {
     let mut config = SeedConfig { archives: false, ..quiet(case, MEMBERS, 0) };
-    // No checkpoint may hold a further copy of the entries' data.
+    // Avoids checkpoints, because they would hold another copy of the entries' data.
     (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
     config.limits.unsaved_bytes_max = 1 << 30;
     let mut scenario = Scenario::with_damage(config);

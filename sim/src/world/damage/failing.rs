@@ -50,7 +50,7 @@ impl Scenario {
     }
 }
 
-/// The disk loses the batch which says that the log continues after the snapshot.
+/// The disk loses the batch that records that the log continues after the snapshot.
 #[test]
 fn a_member_starts_if_its_disk_has_faked_a_flush_of_the_log_for_a_snapshot() {
     let mut config = SeedConfig { archives: false, ..quiet(2, MEMBERS, 0) };

@@ -28,7 +28,7 @@ const VOTERS: usize = 3;
 const PUTS: usize = 64;
 const VALUE_BYTES: usize = 16 << 10;
 
-/// Does this run, if the seed has it, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(super) fn follow(options: &RunOptions, report: &mut Report) {
     let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
     if options.seed % 12 != 9 || !is_wanted {

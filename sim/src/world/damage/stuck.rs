@@ -24,7 +24,7 @@ use crate::world::scenario::{PATIENCE, Scenario, put, quiet};
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Scenario {
-    /// Damages each of the member's files whose name has this end.
+    /// Damages each of the member's files whose name ends with `end`.
     pub(super) fn damage_all(&self, member: usize, end: &str, damage: Damage) {
         let disk = &self.world.cluster[member].disk;
         let files = disk.files().into_iter().filter(|(file, _)| file.name().ends_with(end));
@@ -55,8 +55,8 @@ fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
     scenario.laws_hold().expect("no law is broken");
 }
 
-/// Otherwise only one of the two remaining voters has the command, and losing its log would lose it
-/// unnoticed.
+/// If it counted, only one of the two remaining voters might have a committed command. The loss of
+/// that voter's log would then lose the command unnoticed.
 #[test]
 fn a_member_that_is_being_removed_does_not_count_in_the_quorum_of_later_commands() {
     let (mut scenario, leader) = Scenario::led_with(quiet(11, MEMBERS, 0));

@@ -44,7 +44,7 @@ struct Line {
     request_bytes: usize,
 }
 
-/// Does this run, if the seed has it, and adds the result to its report.
+/// Plays this run if the seed has one, and adds the result to the seed's report.
 pub(in crate::world) fn follow(options: &RunOptions, report: &mut Report) {
     let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
     if options.seed % 24 != 9 || !is_wanted {

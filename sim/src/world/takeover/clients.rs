@@ -45,7 +45,8 @@ type Request = (u32, Vec<u8>);
 pub(super) enum Waiter {
     Write(OpId),
     Read(OpId),
-    /// A client waits for the leader's answer about a lease. The revision is that of its question.
+    /// A client waits for the leader's answer about a lease. Holds the revision at the time of the
+    /// request.
     Lease(OpId, Revision),
     /// A peer's request about a lease waits until a quorum has confirmed this leader.
     Peer(usize, LeaseAsk),
@@ -154,8 +155,8 @@ impl TakeOver {
                 {
                     *token = whole_token(token, applied);
                 }
-                // The translation of a revocation without a user fails with another error than
-                // etcd's, so the etcd declines.
+                // A failed revocation is reported as declined: if it has no user, its translation
+                // for Holdfast fails with another error than etcd's.
                 if verdict.is_err()
                     && matches!(self.replay.step(applied).op, Op::LeaseRevoke { .. })
                 {
@@ -206,7 +207,7 @@ impl TakeOver {
             let fact = Fact::LeaseRenewed { id: ask.id, ttl: granted };
             self.world.cx.see(&Seen::Fact { member, fact: &fact });
         }
-        // A real etcd does not report this index. The server waits for a read index instead.
+        // A real etcd does not report its applied index. The real server waits for a read index instead.
         let applied = Index(etcd.raft.applied);
         LeaseOutcome::Alive { ttl: end.since(now).as_secs() as i64, granted, applied }
     }

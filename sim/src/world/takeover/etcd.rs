@@ -40,7 +40,7 @@ pub(super) struct Etcd {
     /// `primary`.
     pub leases: BTreeMap<i64, (Instant, i64)>,
     primary: u64,
-    /// The last term in which the checkers have seen its election.
+    /// The last term in which this member's election was shown to the checkers.
     elected: u64,
 }
 
@@ -99,7 +99,7 @@ impl TakeOver {
         self.plan(Duration::ZERO, Planned::Tick(member));
     }
 
-    /// The member starts again after `lasts`, unless it was removed.
+    /// Stops an etcd. It starts again after `lasts`, unless it was removed.
     pub(super) fn stop_etcd(&mut self, member: usize, lasts: Duration) {
         let mut raft = std::mem::take(self.etcd(member)).raft;
         raft.follow(raft.term, 0);
@@ -118,7 +118,7 @@ impl TakeOver {
         if slot.over {
             return Ok(());
         }
-        // The simulated etcd has no writes for which a crash could wait.
+        // The simulated etcd has no disk writes, so a planned crash happens at a tick.
         let (delay, crash) =
             (slot.clock.when(next).since(self.world.cx.now()), slot.planned_crash.take());
         self.plan(delay, Planned::Tick(member));
@@ -204,8 +204,8 @@ impl TakeOver {
             self.world.commit(member, Some(&entry), at, crc32fast::hash(&entry.data));
             self.extend_replay(own.clone())?;
         }
-        // A removed etcd may get entries from after the switch to Holdfast's log. It stops at its
-        // own removal.
+        // A removed etcd may receive entries from after the switch to Holdfast's log. It does not
+        // apply them, because it stops at its own removal.
         if index > self.replay.last() {
             let raft = &mut self.etcd(member).raft;
             (raft.applied, raft.commit) = (index - 1, index - 1);
@@ -223,7 +223,7 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Updates the members of Raft, and the times of leases.
+    /// Updates Raft's configuration and the lease timers after an entry.
     fn follow_entry(&mut self, member: usize, entry: &raftpb::Entry) {
         let (now, step) = (self.clock(member), self.replay.step(entry.index));
         let etcd = self.etcds.get_mut(&member).expect("it is an etcd");

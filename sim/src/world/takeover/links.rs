@@ -35,7 +35,7 @@ const OFFER_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Links {
     inbound: Inbound,
-    /// The snapshot that each member offers to its driver.
+    /// For each member: the imported etcd snapshot that is being fed to its driver.
     feeds: BTreeMap<usize, Feed>,
 }
 
@@ -45,7 +45,6 @@ struct Feed {
     route: Route,
 }
 
-/// What travels to or from an etcd.
 #[derive(Clone)]
 pub(super) enum Packet {
     Raft(raftpb::Message),
@@ -73,7 +72,7 @@ impl Links {
 }
 
 impl TakeOver {
-    /// Connects two members if one is an etcd. A removed member gets etcd's status 410 instead.
+    /// Connects two members if one is an etcd. A removed member gets etcd's HTTP status 410 instead.
     pub(super) fn dial(&mut self, a: usize, b: usize) {
         let cluster = &self.world.cluster;
         let has_etcd = cluster[a].is_etcd || cluster[b].is_etcd;
@@ -110,7 +109,7 @@ impl TakeOver {
         self.stop_etcd(member, Duration::ZERO);
     }
 
-    /// Takes a driver's message for an etcd.
+    /// Sends a message from a Holdfast driver to an etcd.
     pub(super) fn cross(&mut self, from: usize, to: usize, message: Message) -> Verdict {
         match message {
             Message::Raft(raft) => match to_etcd(&raft) {
@@ -144,7 +143,7 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Sends the snapshots that a driver wants etcds to get.
+    /// Sends the snapshots that a Holdfast driver has queued for etcds.
     pub(super) fn ship(&mut self, member: usize) -> Verdict {
         let Some(process) = &mut self.world.cluster[member].process else { return Ok(()) };
         for shipment in process.driver.take_shipments() {
@@ -277,7 +276,7 @@ impl TakeOver {
         let identity = EngineIdentity { cluster: CLUSTER, member: member_id(member) };
         let options = self.world.cx.config.engine_options(number);
         let store = Import::new(disk.clone(), identity, options).expect("the disk works");
-        // A large database fills many value files.
+        // Half of the imports use small value files, to imitate a large database that fills many.
         let store = if number.is_multiple_of(2) {
             store.with_files_of(database.len() as u64 / 8)
         } else {

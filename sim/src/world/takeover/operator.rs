@@ -32,12 +32,12 @@ use crate::hardware::clock::Moment;
 /// The time for all remaining steps after the faults have ended.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The number of unused members that a complete take-over may need. Optional steps use only the rest.
+/// The number of spare members that a complete take-over may need. Optional steps leave these unused.
 const RESERVE: usize = 6;
 
 pub(super) struct Operator {
     pub is_done: bool,
-    /// The applied entries that the etcds keep in their logs.
+    /// The number of applied entries that the etcds keep in their logs.
     pub entries_kept: u64,
     rng: Rng,
     goal: Program,
@@ -108,8 +108,8 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Moves the leadership away from an etcd. An etcd leader never resends acknowledged entries to
-    /// a damaged log, but the next leader does.
+    /// Moves the leadership away from an etcd, so that a member can repair its log. An etcd leader
+    /// never resends entries that the member has acknowledged, but the next leader does.
     fn help_damaged_log(&mut self, survey: &Survey) {
         let leads_etcd = survey.leader.is_some_and(|id| self.world.cluster[place(id)].is_etcd);
         let heir = survey.members.get(self.operator.rng.below(8) as usize);

@@ -34,7 +34,7 @@ const PRE_VOTE_RESP: i32 = 18;
 const TRANSFER: &[u8] = b"CampaignTransfer";
 const ENTRIES_PER_APPEND: usize = 32;
 
-/// One member's Raft. The id 0 means nobody.
+/// The Raft state of one etcd. In fields that hold a member id, 0 means none.
 #[derive(Default)]
 pub(super) struct Raft {
     pub id: u64,
@@ -56,7 +56,8 @@ pub(super) struct Raft {
     peers: BTreeMap<u64, Progress>,
     pending_change: u64,
     heir: u64,
-    /// The last round of heartbeats that a read has begun, and the waiting reads with their rounds.
+    /// The number of the last heartbeat round for a read. `reads` has the waiting reads with their
+    /// rounds.
     round: u64,
     reads: VecDeque<(u64, Message)>,
 }
@@ -146,7 +147,7 @@ impl Raft {
         self.beat();
     }
 
-    /// Takes a proposal or a read of this member.
+    /// Passes a proposal or a read index request of this member to Raft.
     pub fn ask(&mut self, kind: i32, entry: Entry) -> Verdict {
         self.step(Message { kind, from: self.id, entries: vec![entry], ..Message::default() })
     }
@@ -446,7 +447,7 @@ impl Raft {
         self.peers.insert(to, peer);
     }
 
-    /// The highest number that a majority of the voters has reached.
+    /// The highest value of `of` that a majority of the voters has reached. `own` is this member's.
     fn of_quorum(&self, own: u64, of: impl Fn(&Progress) -> u64) -> u64 {
         let numbers = self.members.voters.iter().map(|id| self.peers.get(id).map_or(own, &of));
         let mut numbers: Vec<u64> = numbers.collect();
@@ -482,7 +483,7 @@ impl Terms for Raft {
         self.base.index
     }
 
-    /// The checkers request entries only from Holdfast members.
+    /// Never needed, because the checkers request entries only from Holdfast members.
     fn entries(&self) -> Vec<(Position, u32)> {
         Vec::new()
     }

@@ -93,11 +93,12 @@ impl Replay {
         Ok(())
     }
 
-    /// Compares the last entry's effect with that of its translation, which is the last of the
-    /// first `steps` commands in the model `oracle`.
+    /// Checks that the last entry has the same effect in etcd as its translation has in Holdfast.
+    /// The translation is command number `steps` (counted from 1) in the model `oracle`.
     pub fn check_effect(&self, oracle: &Model, steps: usize) -> Verdict {
         let (own, other) = (self.step(self.last()), &oracle.steps()[steps - 1]);
-        // Only Holdfast refuses a login whose user has changed since the check of the password.
+        // Login answers may differ: only Holdfast refuses one if the user changed after the
+        // password check.
         let has_no_answer =
             matches!(own.op, Op::Auth(AuthOp::Status | AuthOp::Authenticate { .. }));
         let is_equal = (has_no_answer || own.verdict.as_ref().ok() == other.verdict.as_ref().ok())
@@ -151,8 +152,8 @@ impl Replay {
         }
     }
 
-    /// The records of the database at `index`. Up to the compacted revision, only each key's newest
-    /// record stays, unless it is a tombstone below that revision.
+    /// The records of the database at `index`. Of a key's records up to the compacted revision,
+    /// only the newest stays. It is dropped too if it is a tombstone below that revision.
     fn records(&self, index: u64) -> Vec<(RecordKey, Bytes)> {
         let Step { revision, compacted, .. } = *self.step(index);
         let upto = |last| self.model.changes().iter().take_while(move |it| it.at.main <= last);

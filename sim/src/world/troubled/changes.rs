@@ -33,7 +33,7 @@ pub(super) const LAW: &str = "C4";
 
 const SPARES: usize = 3;
 
-/// The groups of requests in a run.
+/// The number of request groups in a run.
 const ROUNDS: usize = 4;
 
 /// The strict check refuses most changes until the members have been connected for five seconds.
@@ -53,7 +53,7 @@ pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     })
 }
 
-/// Whether each member of the cluster has a vote.
+/// The members of the cluster, each with whether it is a voter.
 type Listed = BTreeMap<usize, bool>;
 
 impl Run {
@@ -62,7 +62,7 @@ impl Run {
         if voters < 3 || self.rng.chance(50) {
             self.scenario.add_learner(0, voters)?;
             victims.extend((voters < 3 || self.rng.chance(60)).then_some(voters));
-            // A learner that misses few of many entries passes etcd's check for a promotion.
+            // With a long log, a slightly lagging learner passes etcd's promotion check.
             (0..60).try_for_each(|_| self.must_put(0, 1))?;
             self.pause(CONNECTED);
         }
@@ -91,8 +91,8 @@ struct Operator<'a> {
     /// The members after the first `judged` commands.
     listed: Listed,
     judged: usize,
-    /// Whether no put comes between the groups of requests. Then only a member's own reports reveal
-    /// its trouble.
+    /// Whether no puts are sent between the request groups. Then only a member's own reports show
+    /// that it is troubled.
     is_idle: bool,
 }
 

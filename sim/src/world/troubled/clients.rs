@@ -49,7 +49,7 @@ pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
 struct Load<'a> {
     run: &'a mut Run,
     judged_from: Moment,
-    /// The revisions of puts that the watches need not have yet, with the times of their answers.
+    /// The revisions of recent puts, with their answer times. The watches need not have them yet.
     acknowledged: VecDeque<(Moment, i64)>,
 }
 
@@ -93,7 +93,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// Returns the voters that stay healthy.
+    /// Makes some members troubled, and returns the voters that stay healthy.
     fn begin_troubles(&mut self, voters: usize) -> Result<Vec<usize>, String> {
         let run = &mut *self.run;
         let (mut healthy, mut victims) = (Vec::from_iter(0..voters), Vec::new());

@@ -30,8 +30,8 @@ const CALLS: usize = 6;
 pub(super) fn play(options: &RunOptions, mut rng: Rng) -> Run {
     let voters = if rng.chance(20) { 1 } else { 3 };
     let mut config = config(options.seed, voters, 0);
-    // The deletes need the rest of the log's segment, and on some disks the log's reserved space.
-    // Both hold many batches on a real member.
+    // The deletes must fit into the rest of the log segment, and on some disks into the log's
+    // reserved space. So both are made to hold many batches, as on a real member.
     (config.storage.segment_bytes, config.storage.reserve_bytes) = (512 << 10, 512 << 10);
     config.storage.segments_grow = false;
     Run::play(options, config, rng, LAW, |run| {

@@ -22,11 +22,11 @@ pub(super) const LAW: &str = "C5";
 const VOTERS: usize = 3;
 const FREE_BYTES: usize = 1 << 20;
 
-/// The keys that are written, and those that the operator keeps.
+/// The number of keys that are written, and the number that the operator keeps.
 const KEYS: usize = FREE_BYTES * 3 / 2 / BALLAST_BYTES;
 const KEPT_KEYS: usize = KEYS / 5;
 
-/// The puts that the member must take in the end.
+/// The number of puts that the member must serve at the end.
 const PUTS: usize = 8;
 
 pub(super) fn play(options: &RunOptions, rng: Rng) -> Run {

@@ -18,7 +18,7 @@ const DOWN: Duration = Duration::from_secs(100_000);
 /// A disk that has taken this long for a write may still be only slow.
 const ONLY_SLOW: Duration = Duration::from_secs(2);
 
-/// More than the log of a member can take without growing.
+/// This many bytes of puts are more than a member's log can take without growing.
 const FILLING_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) enum Trouble {
     Stalled,
     /// It has restarted without its key index, and no peer sends a snapshot.
     LacksState,
-    /// Its process has ended. This case shows that the laws ask no more than a dead member allows.
+    /// Its process has ended. This control case shows that even a dead member passes the laws.
     Dead,
 }
 
@@ -44,7 +44,7 @@ impl Trouble {
 }
 
 impl Run {
-    /// Gives a member a trouble, and waits until the member could know of it. `writer` is a healthy voter.
+    /// Makes a member troubled, and waits until it could have noticed that. `writer` is a healthy voter.
     pub(super) fn afflict(&mut self, member: usize, trouble: Trouble, writer: usize) -> Verdict {
         self.troubled.insert(member, trouble);
         let world = &mut self.scenario.world;
@@ -86,8 +86,8 @@ impl Run {
         self.scenario.world.cx.see(&Seen::Full { member });
     }
 
-    /// Takes the free space of these disks. Then writes until each has refused an operation of its log, or
-    /// until an alarm stops all puts.
+    /// Uses up the free space of these members' disks. Then writes until each disk has refused a
+    /// log operation, or until an alarm stops all puts.
     pub(super) fn fill(&mut self, members: &[usize], writer: usize) -> Verdict {
         members.iter().for_each(|member| self.limit_disk(*member, 0));
         for _ in 0..FILLING_BYTES_MAX / BALLAST_BYTES {

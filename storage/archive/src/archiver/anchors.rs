@@ -19,7 +19,7 @@ use crate::catalog::Catalog;
 pub(super) type Surveyed = Box<(UnderWay, Catalog)>;
 
 impl Archiver {
-    /// The entry that must be read to find the last entry with commands up to `index`.
+    /// The entry that must be read next to find the anchor (last entry with commands) up to `index`.
     pub(super) fn unread(&self, index: Index) -> Option<Index> {
         self.backlog.anchor(index).err().filter(|_| self.copies.is_none())
     }

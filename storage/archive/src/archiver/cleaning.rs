@@ -34,7 +34,7 @@ pub(super) struct Cleaning {
     expired: VecDeque<Name>,
     is_under_way: bool,
     next: Instant,
-    /// The listings and removals that have failed since the archive was last clean.
+    /// The number of listings and removals that have failed since cleaning last succeeded.
     failures: u32,
 }
 
@@ -82,7 +82,7 @@ impl Archiver {
         }
     }
 
-    /// Reports a recent gap that the short listings have missed, because a snapshot follows it.
+    /// Reports a recent gap that has a snapshot after it. Listings of the archive's end miss such a gap.
     fn find_gap(&mut self, inventory: &Inventory) {
         let now = inventory.objects().map(|object| object.written).max().unwrap_or_default();
         let age = |base: &Object| Duration::from_millis(now.since(base.written));

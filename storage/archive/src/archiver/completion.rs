@@ -17,7 +17,7 @@ use crate::inventory::Object;
 use crate::name::{Content, Moment, Name};
 use crate::time::Time;
 
-/// With more records in the archive, their removal has failed (law 3).
+/// If the archive has more completion records than this, their removal is failing (law 3).
 const STORED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -32,11 +32,11 @@ pub(super) struct Completion {
     is_wanted: bool,
 }
 
-/// A reading of the clock that is to become a record.
+/// A reading of the wall clock that is to become a completion record.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     time: Time,
-    /// Whether the member has applied its log up to a later read index.
+    /// Whether the member has applied its log up to a read index that it requested after the reading.
     is_confirmed: bool,
 }
 
@@ -51,8 +51,8 @@ impl Completion {
         !self.is_wanted && self.claim.is_none()
     }
 
-    /// Postpones the next record after a log object was written, whose entries show how far the
-    /// archive is complete.
+    /// Postpones the next record after a log object was written. That object's entries already show
+    /// up to which time the archive is complete.
     pub(super) fn postpone(&mut self, now: Instant, pace: &Pace) {
         (self.idle_since, self.next) = (now, now + pace.pause);
     }
@@ -88,7 +88,7 @@ impl Archiver {
                 Some(Order::Complete { name, replaces })
             }
             Some(_) => {
-                // The clock reading is dropped, because the next log object has later times.
+                // The reading is dropped, because the next log object will show a later time anyway.
                 (completion.claim, completion.is_wanted) = (None, self.stop.is_some());
                 None
             }

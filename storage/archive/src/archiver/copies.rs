@@ -22,7 +22,7 @@ use holdfast_core::time::Instant;
 use super::{Archiver, Pace, Question};
 use crate::log_object::ENTRY_HEAD;
 
-/// Replaces the default of [`Pace::waiting_bytes`], which is meant for a disk.
+/// The limit for the copies if [`Pace::waiting_bytes`] has its default, which is meant for a disk.
 const BYTES_MAX_DEFAULT: u64 = 64 << 20;
 
 /// The applied entries that the archive may lack.

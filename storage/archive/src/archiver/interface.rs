@@ -21,12 +21,12 @@ pub struct Pace {
     pub piece_bytes: u64,
     /// The most versions of one log object, each longer than the one before.
     pub piece_versions: u32,
-    /// The largest size of the log files that a member keeps only because the archive lacks their
-    /// entries. A small disk lowers it. If the caller provides no log, it limits the entries that
-    /// wait in memory, and the default value means 64 MiB.
+    /// The most bytes of log files that a member keeps only because the archive lacks their
+    /// entries. A small disk lowers this limit. If the caller provides no log, the limit applies to
+    /// the entries in memory instead, and its default is 64 MiB.
     pub waiting_bytes: u64,
-    /// A snapshot is made when the log after the last snapshot has at least this size, and at least
-    /// the size of that snapshot.
+    /// A snapshot is made when the log since the last snapshot reaches both this size and the size
+    /// of that snapshot.
     pub base_bytes: u64,
     /// A snapshot is also made when the last one is this old and the log has grown since.
     pub base_age: Duration,
@@ -68,7 +68,7 @@ pub struct Seen {
     pub is_current: bool,
     /// The last entry of the log on its disk.
     pub durable: Index,
-    /// The last entry that its published state has applied.
+    /// The last entry that is applied in its published state.
     pub applied: Position,
     /// The newest revision in that state.
     pub revision: Revision,
@@ -110,7 +110,7 @@ pub enum Question {
         from: Index,
         /// The end of the range, exclusive.
         below: Index,
-        /// The largest size of the entries. The first entry is read whatever its size.
+        /// The most bytes to read. The first entry is read whatever its size.
         bytes_max: u64,
     },
     /// Ask for a read index. Call [`Archiver::confirmed`](super::Archiver::confirmed) when the
@@ -118,15 +118,15 @@ pub enum Question {
     ReadIndex,
 }
 
-/// The result of an order. `Err` stands for a failure that the caller has reported.
+/// The result of an order. `Err` is a failure that the caller has already reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     Listed(Result<Listing, ()>),
-    /// For [`Order::Write`]: the size.
+    /// The result of [`Order::Write`]: the size of the object.
     Written(Result<u64, ()>),
     Removed(Result<(), ()>),
     Signed(Result<(), ()>),
-    /// For [`Order::Save`]: the size.
+    /// The result of [`Order::Save`]: the size of the snapshot.
     Saved(Result<u64, ()>),
     Surveyed(Result<Listing, ()>),
     /// Follows [`Done::Written`] if a replaced object could not be removed.
@@ -136,7 +136,7 @@ pub enum Done {
 /// Why some moments cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
-    /// The member's log no longer has the entries after this moment, and the archive lacks them.
+    /// Entries after this moment are missing from both the archive and the member's log.
     After(Moment),
     /// The archive has lost all its snapshots, or another archive has replaced it.
     Emptied,

@@ -32,7 +32,7 @@ pub(super) struct OpenLogObject {
     bytes: u64,
     /// Whether the next entry did not fit.
     is_full: bool,
-    /// The version that the archive has, and its size.
+    /// The name and size of the version of this object that the archive already has.
     stored: Option<(Name, u64)>,
     versions: u32,
 }
@@ -44,7 +44,7 @@ impl OpenLogObject {
 }
 
 impl Archiver {
-    /// Orders the write of the entries that were read, or asks for the next entries.
+    /// Returns an order to write the entries that were read, or requests the next entries.
     pub(super) fn write(&mut self, durable: Index) -> Option<Order> {
         let log_object = self.charge.as_ref()?.log_object.as_ref();
         if let Some(log_object) =
@@ -120,7 +120,7 @@ impl Archiver {
     fn dated(&self, entries: Vec<Entry>) -> Vec<Dated> {
         let mut before = self.archived.time;
         let dated = entries.into_iter().map(|entry| {
-            // An entry without a time of its own is no later than the next applied entry.
+            // An entry without a time of its own is dated no later than the next applied entry.
             let applied = self.backlog.note_from(entry.at.index).and_then(|note| note.time);
             let dated = Dated::new(entry, Some(before), applied.unwrap_or(self.time));
             before = dated.time;
@@ -155,8 +155,8 @@ impl Archiver {
         self.next = if is_urgent { now } else { now + self.pace.pause };
     }
 
-    /// Handles a replaced log object that could not be removed, and stays until it expires. The
-    /// next entries begin a new log object, because each further version would stay, too.
+    /// Handles a failure to remove a replaced log object, which then stays until it expires. The
+    /// next entries begin a new log object, because further replaced versions would stay, too.
     pub(super) fn left(&mut self) {
         self.counts.failures += 1;
         self.counts.failed_deletes += 1;

@@ -46,8 +46,8 @@ impl Archiver {
         Some(self.look())
     }
 
-    /// When to repeat a listing that begins now. After a failure the pause is longer, to leave time
-    /// for a write.
+    /// The time at which to repeat a listing that begins now. After a failure the pause is longer,
+    /// to leave time for a write.
     fn after_look(&self, now: Instant) -> Instant {
         now + self.pace.look + if self.failures > 0 { self.pace.patience } else { Duration::ZERO }
     }
@@ -85,8 +85,8 @@ impl Archiver {
         }
     }
 
-    /// Whether the member's timeline has lost owner objects and its oldest snapshot. The timeline
-    /// may have a newer snapshot, which the member has written since.
+    /// Whether the archive was emptied: the member's timeline has lost owner objects and its oldest
+    /// snapshot. A newer snapshot may exist, because the member may have written one since.
     fn is_emptied(&self, catalog: &Catalog) -> bool {
         let Some((own, oldest)) = self.timeline().zip(self.oldest_base) else { return false };
         let has_oldest = catalog.inventory(own).and_then(oldest_base) == Some(oldest);
@@ -108,8 +108,8 @@ impl Archiver {
         self.resume = Some((timeline, after));
     }
 
-    /// Continues the archive with the first entry that it lacks, if this member's log leads from the
-    /// newest snapshot to its last entry. Otherwise the archive needs a snapshot.
+    /// Resumes archiving at the first entry that the archive lacks. If this member's log cannot
+    /// continue the archive without a gap, the archive needs a new snapshot instead.
     fn resumed(&mut self, now: Instant, timeline: Timeline, catalog: &Catalog) {
         if !self.timelines.continues(catalog, &self.backlog) {
             // The archive has changed since the listing of all timelines, or is ahead of this member.
@@ -127,8 +127,8 @@ impl Archiver {
             self.forget_archive();
             self.charge = Some(Charge::default());
             if !self.leads {
-                // A follower writes no snapshot unless a leader gave its last entry a time. So it
-                // soon searches again, for a snapshot of another member.
+                // A follower can write a snapshot only if a leader has dated the follower's last
+                // entry. So it soon lists the archive again, to find another member's snapshot.
                 self.next_search = self.next_look;
             }
             match end {
@@ -179,7 +179,8 @@ impl Archiver {
             return;
         };
         self.next_look = now + self.pace.look;
-        // A later snapshot proves nothing: another member may have written it to an emptied archive.
+        // Only the known snapshot shows that the archive was not emptied. Another member may have
+        // written a later snapshot to an emptied archive.
         let has_base = |inventory: &&Inventory| {
             inventory.bases().iter().any(|one| one.name.end().at == base.at)
         };
@@ -197,19 +198,18 @@ fn oldest_base(inventory: &Inventory) -> Option<Name> {
     inventory.bases().first().map(|base| base.name)
 }
 
-/// The moment up to which the timeline needs nothing from a log that begins after the entry
-/// `before`. `None` if the timeline has neither that entry nor a later snapshot.
+/// Returns the moment after which a member must continue the timeline, if its log begins after the
+/// entry `before`. `None` if the timeline has neither that entry nor a later snapshot.
 fn reach(inventory: &Inventory, before: Index) -> Option<Moment> {
     let is_later = |base: &&Object| base.name.end().at.index > before;
-    // The log before the first snapshot has expired.
+    // Entries before the oldest snapshot count as expired, so they are not archived again.
     let first = inventory.bases().first().filter(is_later);
     let next = || inventory.bases().iter().find(is_later);
     let start = first.or_else(|| with_entry(inventory, before)).or_else(next)?;
     Some(inventory.log_objects_after(start.name.end().at).last().unwrap_or(start).name.end())
 }
 
-/// The object that leads furthest among those that end with an entry, contain it, or begin right
-/// after it.
+/// Of the objects that contain the entry `index` or begin right after it, the one that ends last.
 fn with_entry(inventory: &Inventory, index: Index) -> Option<&Object> {
     let has_it = |object: &&Object| match object.name.content {
         Content::Log { first, end } => first <= index.next() && index <= end.at.index,

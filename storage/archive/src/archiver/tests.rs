@@ -81,8 +81,7 @@ impl Place {
         Listing { objects, owners: if after.is_none() { self.owners.clone() } else { Vec::new() } }
     }
 
-    /// Carries out an order, unless it `fails`. A failed write stores its object if `leaves` is
-    /// set.
+    /// Carries out an order, unless it `fails`. With `leaves`, a failed write still stores its object.
     fn carry_out(&mut self, order: Order, fails: bool, leaves: bool) -> Done {
         match order {
             Order::List(_) if fails => Done::Listed(Err(())),
@@ -132,14 +131,13 @@ impl Place {
         catalog.timelines().next_back().map(|(_, inventory)| inventory.clone()).unwrap_or_default()
     }
 
-    /// The first and the last entry of each stretch that can be restored.
+    /// The first and the last index of each gapless range of entries that can be restored.
     fn stretches(&self) -> Vec<(u64, u64)> {
         let stretches = self.inventory().stretches();
         stretches.iter().map(|one| (one.first.at.index.0, one.last.at.index.0)).collect()
     }
 
-    /// The index of the last entry that a restore of the newest moment gives. Checks every entry on
-    /// the way.
+    /// Restores the newest moment, checks every entry, and returns the index of the last one.
     fn restore(&self) -> Option<u64> {
         let plan = Catalog::new(self.listed(None)).plan(Target::Newest, None).ok()?;
         let mut at = plan.base.name.end().at;

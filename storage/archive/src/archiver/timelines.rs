@@ -32,12 +32,12 @@ use crate::catalog::Catalog;
 use crate::inventory::Inventory;
 use crate::name::{Moment, Owner, Timeline};
 
-/// A leader begins a new timeline after this number of listings, even if it has committed nothing,
-/// because its cluster may be idle. A leader without a majority steps down long before.
+/// A leader that commits nothing may just be idle, so it begins a new timeline after this many
+/// listings anyway. A leader without a majority steps down long before that.
 pub(super) const LISTINGS_MIN: u32 = 20;
 
-/// Why a member has begun a new timeline instead of continuing the given one, although nobody has
-/// asked for a new history.
+/// Why a member has begun a new timeline although no operator has asked for a new history. Each
+/// variant holds the timeline that was not continued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fork {
     /// The timeline is of this cluster, and has entries that the member's log lacks.
@@ -50,7 +50,7 @@ pub enum Fork {
 pub(super) struct Timelines {
     /// The timeline with this cluster's history, once it is known.
     own: Option<Timeline>,
-    /// The births (ids of data directories) with which the timeline `own` is signed.
+    /// The births (ids of data directories) that the owner objects of the timeline `own` name.
     signed: BTreeSet<u64>,
     /// A timeline of this cluster that may hold another history (law 3).
     suspect: Option<Suspect>,
@@ -58,7 +58,7 @@ pub(super) struct Timelines {
     births: Vec<u64>,
     /// The id that the last `--force-new-cluster` has given the history.
     forced: Option<u64>,
-    /// The last entry before the forced start, if this run has applied it. Otherwise 0.
+    /// The last entry before `--force-new-cluster`, if this process has applied that start. Otherwise 0.
     before_forced: Index,
     /// The id that a restore has given the history.
     restored: Option<u64>,
@@ -71,7 +71,7 @@ pub(super) struct Timelines {
 #[derive(Clone, Copy, Debug)]
 struct Suspect {
     timeline: Timeline,
-    /// The end of the leader's log when a listing first had these entries.
+    /// The end of the leader's log when a listing first showed the entries that it lacks.
     log_last: Index,
     listings: u32,
 }
@@ -176,7 +176,7 @@ impl Timelines {
         })
     }
 
-    /// Whether this cluster may own a timeline. An archive from before timelines has no owners.
+    /// Whether this cluster may own `timeline`. Archives older than the timeline feature have no owners.
     fn may_own(&self, catalog: &Catalog, timeline: Timeline) -> bool {
         let mut owners = catalog.owners_of(timeline).peekable();
         let was_own = |birth| self.own == Some(timeline) && self.signed.contains(&birth);
@@ -194,7 +194,7 @@ impl Timelines {
         })
     }
 
-    /// The timeline that this member's log continues.
+    /// Finds the timeline that this member's log continues, if any.
     fn continued(&self, catalog: &Catalog, backlog: &Backlog) -> Option<Timeline> {
         let before = backlog.before();
         let is_before_log =
@@ -216,8 +216,8 @@ impl Timelines {
                         u32::from(is_owned && newest == Some(timeline))
                     }
                 }
-                // The owners of the newest timeline were written, and nothing else yet. An older
-                // empty timeline has expired.
+                // A newest timeline that has only owner objects has just been begun. An older one
+                // has expired.
                 None if newest == Some(timeline) => 2,
                 _ => 0,
             };
@@ -230,7 +230,7 @@ impl Timelines {
     fn begin(&mut self, catalog: &Catalog, backlog: &Backlog) -> Option<Timeline> {
         let newest = catalog.timelines().next_back();
         let new = newest.map_or(Timeline::FIRST, |(newest, _)| newest.next());
-        // In an archive that was emptied, the other members look for the same timeline as before.
+        // If the archive was emptied, keep the timeline's number: the other members still look for it.
         let new = new.max(self.own.unwrap_or(new));
         let mut newest_first = catalog.timelines().rev();
         let Some((timeline, inventory)) = newest_first.find(|one| self.may_own(catalog, one.0))

@@ -28,12 +28,12 @@ use crate::log_object::{Dated, LogObject};
 use crate::name::Moment;
 use crate::time::Time;
 
-/// A clock that differs from another one by more than this is broken, not just inexact.
+/// A clock counts as broken if it differs from another one by more than this many milliseconds.
 pub(crate) const FAR_MS: u64 = 60 * 60 * 1000;
 
 pub type ReadLogObject<'a> = dyn Fn(&Object) -> Result<LogObject, String> + 'a;
 
-/// The place in the log that a time stands for.
+/// The position in the log that corresponds to a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located {
     /// The objects that lead there.
@@ -45,7 +45,7 @@ pub struct Located {
     pub is_next_undated: bool,
 }
 
-/// Where a time was read. Several readings for one entry sort in the order of these variants.
+/// Where a time comes from. Several times for one entry sort in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     /// An entry with the time of its leader.
@@ -60,7 +60,7 @@ enum Source {
     Snapshot,
 }
 
-/// A time at a place of the log.
+/// A time that was found for a position in the log.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     at: Position,
@@ -77,7 +77,7 @@ impl Reading {
     }
 
     fn of_entry(Dated { entry, time }: &Dated) -> Reading {
-        // Earlier releases have archived an entry with the time at which they applied it.
+        // Prefer the time inside the entry: earlier releases archived the time at which they applied it.
         let (time, source) = match codec::time_of(&entry.data) {
             Some(own) => (Time(own), Source::Change),
             None if entry.kind != EntryKind::Normal || entry.data.is_empty() => {
@@ -101,7 +101,7 @@ fn correct(readings: &mut [Reading]) {
         let (before, time) = (readings[place - 1].time, readings[place].time);
         longest_rise = longest_rise.max(time.since(before));
         let fall = before.since(time).saturating_sub(SKEW_MS_MAX);
-        // A step back that undoes an earlier step forward is the return of a clock that was ahead.
+        // A step back that undoes an earlier step forward only corrects a clock that was ahead.
         if fall > FAR_MS.max(longest_rise) {
             let rest = &mut readings[place..];
             let back = rest.iter().position(|one| before.since(one.time) <= SKEW_MS_MAX);
@@ -120,10 +120,10 @@ fn correct(readings: &mut [Reading]) {
     }
 }
 
-/// The known times in the names of a timeline's objects.
+/// The trusted times in the names of a timeline's objects.
 pub(crate) struct Dates<'h> {
     inventory: &'h Inventory,
-    /// In the order of the log, and of their times.
+    /// Sorted by log position, and thereby also by time.
     known: Vec<Reading>,
 }
 
@@ -160,8 +160,8 @@ impl<'h> Dates<'h> {
         let to = self.known.partition_point(|one| one.at <= last.at);
         let begins = self.known[from..to].first().map_or(otherwise, |one| one.time);
         let log_object = self.known[..to].iter().rfind(|one| one.source == Source::LogObject);
-        // A completion record that is later than the entries after a gap comes from a clock that
-        // was ahead.
+        // Sets the times of a stretch to the first and the last time that it can restore. A stretch
+        // without a trusted time gets `otherwise`.
         let next = self.known.get(to).map_or(Time(u64::MAX), |next| next.time);
         let records =
             recorded(self.inventory, last.at).filter(|time| time.since(next) <= SKEW_MS_MAX);
@@ -172,7 +172,8 @@ impl<'h> Dates<'h> {
 
     /// The objects that restore a time, as far as their names tell.
     pub(crate) fn plan(&self, time: Time) -> Result<Plan, String> {
-        // If the time of the first snapshot is unknown, only the entries after it can tell.
+        // Ignore completion records that are dated later than the entries after the gap: their
+        // clock was ahead.
         let is_unknown = |base: &&Object| self.known.iter().all(|one| one.at != base.name.end().at);
         let Some(base) = self.base_for(time).or(self.inventory.bases().first().filter(is_unknown))
         else {
@@ -207,7 +208,7 @@ fn names(inventory: &Inventory) -> Vec<Reading> {
     names
 }
 
-/// The times at which, by the completion records, no entry after `at` was committed.
+/// The times at which no entry after `at` had been committed, according to the completion records.
 fn recorded(inventory: &Inventory, at: Position) -> impl Iterator<Item = Time> {
     let records = inventory.completions().iter().map(|record| record.name.end());
     records.filter(move |record| record.at == at).map(|record| record.time)
@@ -268,8 +269,8 @@ impl Inventory {
             let Some(proof) = next.map(|next| rest[next].time).or(record) else {
                 return Err(incomplete(self, &Moment { time: last.time, ..end }));
             };
-            // If a clock was still ahead when the archive ended, no step back reveals that. So
-            // `now` is compared.
+            // If the clock was still ahead when the archive ended, no later step back reveals that.
+            // So compare with `now`.
             let is_ahead = time <= now && proof.since(now) > FAR_MS;
             if is_ahead || between.any(|one| !one.is_known && one.at > last.at) {
                 return Err(unknown(time));
@@ -294,8 +295,8 @@ impl Inventory {
     }
 }
 
-/// The times of the entries after `from`. Reads the first `needed` log objects, and goes on until an
-/// entry is later than `time`. One more log object may show that the clock was ahead there.
+/// Reads the times of the entries after `from`: from the first `needed` log objects, and on until an
+/// entry is later than `time`. Then reads one more object, which may show that the clock was ahead.
 fn entries(
     logs: &[Object],
     needed: usize,
@@ -307,7 +308,7 @@ fn entries(
     for (place, log) in logs.iter().enumerate() {
         let is_extra = place >= needed && readings.last().is_some_and(|last| last.time > time);
         let log_object = match read(log) {
-            // The state before a damaged log object can still be restored.
+            // The extra log object is optional, so its damage does not prevent the restore.
             Err(_) if is_extra => break,
             read => read?,
         };

@@ -18,7 +18,7 @@ fn flat(content: &Content) -> Vec<u8> {
     flat
 }
 
-/// The length of the part of `good` that differs in `found`, between their common prefix and suffix.
+/// The number of bytes of `good` that lie between its common prefix and common suffix with `found`.
 fn changed(good: &[u8], found: &[u8]) -> usize {
     let before = good.iter().zip(found).take_while(|(good, found)| good == found).count();
     let (good, found) = (good[before..].iter().rev(), found[before..].iter().rev());
@@ -34,7 +34,7 @@ fn checked(bytes: &[u8]) -> Option<Vec<u8>> {
     content.ok().filter(|_| checked.is_ok()).as_ref().map(flat)
 }
 
-/// The state before the last transaction, which is right if the newer meta page is damaged.
+/// The content before the last transaction. A reader gets it if the newer meta page is damaged.
 fn older(bytes: &[u8]) -> Vec<u8> {
     let reader = Reader::open(bytes).expect("it is sound");
     let newer = (reader.transaction() % 2) as usize * reader.page_size() as usize;

@@ -104,7 +104,7 @@ fn invalid_page_elements_are_refused() {
 
 #[test]
 fn a_bucket_that_holds_itself_is_found() {
-    // The value of the only element of the root follows its key of 6 bytes.
+    // The root page has one element. Its value follows its 6-byte key.
     let root_of_bucket = element(ROOT, 1) + 6;
     let found = error(&[(root_of_bucket, &ROOT.to_le_bytes())]);
     assert_eq!(found, format!("{}page 34 is in use at two places", place(ROOT)));
@@ -129,7 +129,7 @@ fn files_of_another_kind_are_refused() {
     assert_eq!(open(&[0; 9000]), zeros);
 }
 
-/// A file of 300 MB that consists of zeros but for a few pages.
+/// A file of 300 MB that is all zeros except for a few pages.
 struct Sparse {
     pages: BTreeMap<u64, Vec<u8>>,
     size: u64,

@@ -12,7 +12,7 @@ use crate::{
 
 const VERSIONS: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 
-/// The member whose snapshot it is.
+/// The id of the member that the snapshots were taken from.
 const MEMBER: u64 = 0x2e12_59d4_15f2_a040;
 
 fn snapshot(version: &str) -> Vec<u8> {

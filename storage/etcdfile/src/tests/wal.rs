@@ -9,7 +9,7 @@ use crate::{Error, Log, MemberChange};
 
 const NAME: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
-/// The member whose log it is, and its cluster.
+/// The ids of the member that wrote the log, and of its cluster.
 const OWNER: (u64, u64) = (0x2e12_59d4_15f2_a040, 0x0482_76a8_f75b_6a87);
 
 fn file(version: &str) -> Vec<u8> {
@@ -123,7 +123,7 @@ fn the_error_names_missing_log_files() {
 enum Written {
     /// An entry with an index and a term.
     Entry(u8, u8),
-    /// A snapshot up to an index, of a term.
+    /// A snapshot with its last index and its term.
     Snapshot(u8, u8),
     /// The hard state with a commit index.
     Commit(u8),

@@ -37,7 +37,7 @@ pub(super) struct Request {
     /// The leader's time in a `SYNC`, which removes expired keys.
     #[prost(int64, tag = "15")]
     time: i64,
-    /// The request changes only the expiry.
+    /// Whether the request changes only the expiry.
     #[prost(bool, tag = "17")]
     is_refresh: bool,
 }
@@ -80,7 +80,7 @@ impl Keys {
         Ok(keys)
     }
 
-    /// The number of keys of clients. Directories do not count.
+    /// The number of keys that clients have stored, without directories.
     pub(super) fn count(&self) -> u64 {
         self.below(b"/1").filter(|(_, node)| node.sum.is_some()).count() as u64
     }
@@ -184,7 +184,7 @@ impl Keys {
     }
 
     fn below(&self, directory: &[u8]) -> impl Iterator<Item = (&Vec<u8>, &Node)> {
-        // `0` is the character after `/`.
+        // `0` is the character after `/`, so this range has all paths below the directory.
         self.nodes.range([directory, b"/"].concat()..[directory, b"0"].concat())
     }
 }
@@ -194,7 +194,7 @@ impl Request {
         self.previous_index > 0 || !self.previous_value.is_empty()
     }
 
-    /// Whether a key meets the conditions.
+    /// Whether `key` meets this request's conditions on the previous index and value.
     fn accepts(&self, key: Node) -> bool {
         let value = &self.previous_value;
         (self.previous_index == 0 || self.previous_index == key.modified)
@@ -227,7 +227,7 @@ fn nanoseconds(text: &str) -> Option<i64> {
     seconds.checked_mul(1_000_000_000)?.checked_add(fraction)
 }
 
-/// The number of 1 January 1970, if 1 March of the year 0 is day 1.
+/// The day number of 1 January 1970, counting 1 March of the year 0 as day 1.
 const DAYS_UP_TO_1970: i64 = 719_469;
 
 #[cfg(test)]

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use crate::data_files::Formats;
 use crate::values::sealed::Sealed;
 
-/// The number of files that become one.
+/// The number of files that are merged into one.
 const TOGETHER: usize = 8;
 
-/// Chooses the files to rewrite, if any. Their records have at most `bytes_max` bytes. The
-/// exception is a single compressed file that older members cannot read.
+/// Chooses the files to rewrite, if any. Their records total at most `bytes_max` bytes. Only a
+/// single compressed file that older members cannot read may be larger.
 pub(crate) fn choose(
     value_files: &[Arc<Sealed>],
     bytes_max: u64,
@@ -39,8 +39,8 @@ pub(crate) fn choose(
     Some(first..first + 1 + more.count())
 }
 
-/// The newest neighbours that have fewer than `small_bytes` each, and together at least four times
-/// as many as the largest.
+/// Finds the newest `TOGETHER` adjacent files that are each smaller than `small_bytes`, and whose
+/// total size is at least four times that of the largest.
 fn small_group(sizes: &[u64], small_bytes: u64) -> Option<Range<usize>> {
     let start = sizes.windows(TOGETHER).rposition(|group| {
         let largest = *group.iter().max().expect("a window is not empty");

@@ -16,7 +16,7 @@ use crate::values::sealed::Sealed;
 use crate::values::writer::ValueFileWriter;
 
 pub(crate) struct Rewriting {
-    /// The position of the new file among those that stay.
+    /// The position of the new file in the list of the value files that are kept.
     pub(crate) position: usize,
     old: Values,
     readable: Readable,
@@ -37,8 +37,8 @@ impl Rewriting {
         Rewriting { position, old, readable, next: RevSub::default(), sizes, writer }
     }
 
-    /// Appends the next bytes to `out`, which must be empty. Returns whether they are the last.
-    /// Appends nothing if many records were read and few of them are readable.
+    /// Appends the next bytes to `out`, which must be empty. Returns whether they are the last. May
+    /// append nothing if most of the records read are reclaimed.
     pub(crate) fn next(&mut self, out: &mut Buffer) -> Result<bool, Fault> {
         let Rewriting { old, readable, next, sizes, writer, .. } = self;
         let Sizes { piece_bytes, step_bytes, .. } = *sizes;

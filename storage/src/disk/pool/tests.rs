@@ -88,7 +88,7 @@ fn reap(pool: &Pool, count: usize) -> Vec<Completion> {
     done
 }
 
-/// A pool whose log thread waits in a write of byte 1, with the files `wal/a` and `wal/b`.
+/// A pool with the files `wal/a` and `wal/b`. Its log thread is blocked in a write of the byte 1.
 fn stuck() -> (Arc<Latch>, Pool, FileName, FileName) {
     let latch = Arc::new(Latch::default());
     let (a, b) = (FileName::new("wal", "a"), FileName::new("wal", "b"));

@@ -19,7 +19,7 @@ use crate::wal::{Wal, WalOptions};
 /// The longest time that the file system may take to free space.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A small btrfs in a file. Dropping it unmounts it.
+/// A small btrfs in a file. It is unmounted when this is dropped.
 struct Btrfs(PathBuf);
 
 impl Btrfs {

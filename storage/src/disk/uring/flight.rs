@@ -40,7 +40,6 @@ use crate::disk::{Buffer, Completion, Done, FileName, NoRoom, Token, is_full};
 /// short, interrupted or refused write.
 const ATTEMPTS_MAX: u32 = 1_000;
 
-/// A write of the log that is in flight.
 pub(super) struct Flight {
     pub token: Token,
     file: FileName,
@@ -66,7 +65,7 @@ struct Part {
 /// A request to the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Piece {
-    /// The rest of the part with this number.
+    /// Writes what remains of the part with this number.
     Write(usize),
     /// The flush of an operation without parts.
     Flush,
@@ -79,7 +78,7 @@ pub struct Rest<'a> {
 }
 
 impl Flight {
-    /// Returns an operation with these parts, and the pieces to submit first.
+    /// Creates the operation for these parts. Also returns the pieces to submit first.
     pub fn new(
         token: Token,
         file: FileName,
@@ -100,13 +99,13 @@ impl Flight {
         (Flight { token, file, handle, sync, parts, pending, failed, doubt }, pieces)
     }
 
-    /// The part with this number, as far as it is not written yet.
+    /// The unwritten rest of part `nth`.
     pub fn rest(&self, nth: usize) -> Rest<'_> {
         let Part { offset, bytes, written, direct, .. } = &self.parts[nth];
         Rest { offset: offset + *written as u64, bytes: &bytes[*written..], direct: *direct }
     }
 
-    /// Call this when the kernel gets a piece.
+    /// Counts a piece as pending. Call this when the piece is queued for the kernel.
     pub fn begun(&mut self) {
         self.pending += 1;
     }
@@ -135,7 +134,7 @@ impl Flight {
         self.fail(error);
     }
 
-    /// Fails the operation. The first error is the one that it reports.
+    /// Fails the operation. Only the first error is reported.
     pub fn fail(&mut self, error: io::Error) {
         self.failed.get_or_insert(error);
     }

@@ -38,8 +38,7 @@ const ENTER_GETEVENTS: u32 = 1;
 
 pub(super) struct Ring {
     uring: IoUring,
-    /// Operations by slot. There are as many slots as there were operations in flight at the same
-    /// time.
+    /// The operations in flight, by slot. The number of slots is the peak number of such operations.
     flights: Vec<Option<Flight>>,
     /// Pieces in the submission queue that the kernel has not taken yet.
     unsent: VecDeque<Tag>,
@@ -47,7 +46,7 @@ pub(super) struct Ring {
     broken: Option<Errno>,
 }
 
-/// Identifies a piece to the kernel.
+/// Identifies a piece in the kernel's requests and completions.
 #[derive(Clone, Copy)]
 struct Tag {
     slot: usize,
@@ -144,12 +143,12 @@ impl Ring {
         if self.is_busy() { self.enter(1) } else { Ok(()) }
     }
 
-    /// Whether any operation has not ended.
+    /// Whether any operation is still in flight.
     pub fn is_busy(&self) -> bool {
         self.flights.iter().any(Option::is_some)
     }
 
-    /// Makes the kernel report its completions, at least this many.
+    /// Enters the kernel, and waits for at least `completions_min` completions.
     fn enter(&self, completions_min: u32) -> io::Result<()> {
         let submitter = self.uring.submitter();
         // SAFETY: nothing is submitted, and no argument is passed.
@@ -172,7 +171,7 @@ impl Ring {
         // taken it and never will (law 2).
         let mut pushed = unsafe { self.uring.submission().push(&entry) };
         if pushed.is_err() {
-            // The queue is full. The kernel takes its entries first.
+            // The submission queue is full. Submit its entries to make room.
             if let Ok(count) = self.uring.submit() {
                 drop(self.unsent.drain(..count));
             }
@@ -206,8 +205,8 @@ impl Ring {
 
 impl Drop for Ring {
     fn drop(&mut self) {
-        // The owner has waited for all operations. If that failed, the kernel may still read these
-        // buffers.
+        // Leak the buffers of unfinished operations. They remain only if the owner's wait has
+        // failed, and the kernel may still read them.
         self.flights.drain(..).for_each(std::mem::forget);
     }
 }
@@ -229,7 +228,7 @@ fn entry(flight: &Flight, piece: Piece) -> squeue::Entry {
     }
 }
 
-/// The largest size of one piece. The rest follows as after a short write.
+/// The most bytes that one request writes. The rest is then written as after a short write.
 const PIECE_MAX: u32 = 1 << 30;
 
 impl Tag {

@@ -126,7 +126,7 @@ fn a_failed_piece_fails_only_its_own_operation() {
     assert_eq!(bytes(&disk, &file, 3)[1..], [2, 2]);
 }
 
-/// A write that the limit on file sizes cuts short is continued, and fails when no more fits.
+/// A write that the file size limit cuts short is continued, and fails when nothing more fits.
 #[test]
 fn a_full_file_fails() {
     let scratch = tempfile::tempdir().expect("a folder");
@@ -151,8 +151,8 @@ const ALONE: &str = "HOLDFAST_TEST_ALONE";
 /// other tests in this process.
 fn run_alone(test: &str) {
     let own = std::env::current_exe().expect("is running");
-    // `ulimit -f` counts units of 512 bytes. The signal of this limit would kill the process. If it
-    // is ignored, the write fails instead.
+    // `ulimit -f` counts units of 512 bytes. SIGXFSZ would kill the process, so it is ignored. The
+    // write then fails instead.
     let script = r#"trap "" XFSZ; ulimit -f 80; exec "$0" --exact "$1" --nocapture"#;
     let mut again = std::process::Command::new("sh");
     again.args(["-c", script]).arg(own).arg(test).env(ALONE, "1");

@@ -64,7 +64,7 @@ impl Rows {
         Ok(rows)
     }
 
-    /// Loads the page file alone, because it is unknown which change files follow it.
+    /// Loads only the page file. Without a manifest, it is unknown which change files follow it.
     pub(super) fn without_manifest(
         disk: &dyn Disk,
         files: &[(FileName, u64)],
@@ -218,7 +218,8 @@ const LONG_VALUE: u8 = 4;
 const WIDE_LENGTHS: u8 = 8;
 
 impl Pages<'_> {
-    /// The rows of all intact leaves. Parents follow their children, so the file is read backwards.
+    /// The rows of all intact leaves. The file is read backwards, because parents are stored after
+    /// their children.
     fn rows(&self, root: PageRef, findings: &mut Vec<Fault>) -> Rows {
         if is_missing(self.disk, &self.file.name) {
             findings.push(missing(&self.file.name));

@@ -18,8 +18,8 @@ use crate::state_files::superblock::Superblock;
 use crate::tree::Tree;
 use crate::values::sealed::Sealed;
 
-/// The most orders of change files that are tried. A wrong one has the right checksum with a chance
-/// of 1 in 2^32.
+/// The most permutations of the change files that are tried. A wrong one has the right checksum
+/// with a chance of 1 in 2^32.
 const ATTEMPTS_MAX: u32 = 50_000;
 
 pub(super) fn files_of(files: &[(FileName, u64)], kind: Kind) -> impl Iterator<Item = DataFile> {
@@ -28,8 +28,8 @@ pub(super) fn files_of(files: &[(FileName, u64)], kind: Kind) -> impl Iterator<I
     wanted.map(|(name, len)| DataFile { name: name.clone(), len: *len })
 }
 
-/// The newest intact manifest that includes the entry `least`, and whose page file exists. A
-/// transfer writes the page file last, so an interrupted transfer does not count.
+/// The newest intact manifest whose state has applied `least`, and whose page file exists. This
+/// excludes an interrupted transfer, because a transfer writes the page file last.
 pub(super) fn newest(
     disk: &dyn Disk,
     files: &[(FileName, u64)],
@@ -46,7 +46,7 @@ pub(super) fn newest(
     usable.filter(|one| one.mark.applied >= least).max_by_key(|one| one.mark.applied)
 }
 
-/// The manifest that `superblock` names, made from the other files.
+/// Rebuilds the manifest that `superblock` names from the other files.
 pub(super) fn rebuilt(
     disk: &dyn Disk,
     files: &[(FileName, u64)],
@@ -71,7 +71,7 @@ pub(super) fn rebuilt(
     arrange(&mut manifest, &mut changes, superblock.manifest, &mut attempts).then_some(manifest)
 }
 
-/// A change file, and the highest revision among its rows of keys.
+/// A change file, and the highest revision among its key index rows.
 type ChangeFile = (FileRef, Option<RevSub>);
 
 fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
@@ -83,8 +83,8 @@ fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
     Some((reference, newest_row(&tree)))
 }
 
-/// Tries orders of the files in `left`, appending them to the manifest until it matches `wanted`.
-/// Returns whether it matches. A file without rows of keys can have any place in the order.
+/// Appends the change files in `left` to the manifest in different orders, until the manifest
+/// matches `wanted`. Returns whether it does. A file without key index rows can be at any position.
 fn arrange(
     manifest: &mut Manifest,
     left: &mut Vec<ChangeFile>,

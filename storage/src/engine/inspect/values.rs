@@ -25,7 +25,8 @@ use crate::values::damaged::successor;
 use crate::values::gaps::{Gap, Patch};
 use crate::values::sealed::{Sealed, Source};
 
-/// The most bytes of records that are kept from damaged blocks. Further such blocks are lost as a whole.
+/// The most bytes of records that are salvaged from damaged blocks. Further damaged blocks are lost
+/// entirely.
 const PATCH_BYTES_MAX: usize = 256 << 20;
 
 /// The first position that can have a record. Revision 1 is the empty store.
@@ -34,7 +35,7 @@ const FIRST: RevSub = RevSub::new(2, 0);
 /// The files that have records, and the lost ranges.
 type Readable = (Vec<Arc<Sealed>>, Vec<Range<RevSub>>);
 
-/// A file with the blocks that are known, and whether further blocks may be lost.
+/// An opened file with its known blocks, and whether it may have lost further blocks.
 type Opened = (Sealed, bool);
 
 pub(super) fn of_manifest(
@@ -147,7 +148,7 @@ impl Walk<'_> {
         }));
     }
 
-    /// The readable records of a damaged block. Notes the ranges between them that are lost.
+    /// Returns the readable records of a damaged block, and notes the lost ranges between them.
     fn remains(&mut self, file: &Sealed, number: usize) -> Vec<Record> {
         let (wanted, has_room) = (file.revisions(number), self.patch_bytes < PATCH_BYTES_MAX);
         let found = if has_room { file.remains(&*self.source.disk, number) } else { vec![None] };
@@ -167,7 +168,8 @@ impl Walk<'_> {
     }
 }
 
-/// The number of intact blocks that one read finds from `first` on. Fails if block `first` is damaged.
+/// The number of consecutive intact blocks in one read from `first` on. Fails if block `first` is
+/// damaged.
 fn whole_blocks(file: &Sealed, source: &Source, first: usize) -> Result<usize, Fault> {
     let blocks = file.blocks(source, first, source.piece_bytes)?;
     let is_whole = |block: &&Block| block.raw_records().all(|record| record.verify().is_ok());

@@ -17,8 +17,8 @@ impl ValueCache {
     #[doc(hidden)]
     pub const AGEING_PERIOD: Duration = Duration::from_secs(10);
 
-    /// Drops the items that are unused for too long (law 4 of the cache). Call it every
-    /// [`ValueCache::AGEING_PERIOD`], on a thread that has the time to free and copy them.
+    /// Drops the items that have been unused for too long (law 4 of the cache). Call it every
+    /// [`ValueCache::AGEING_PERIOD`], on a background thread, because it frees and copies items.
     #[doc(hidden)]
     pub fn age(&self) {
         let newest = Generation(self.generations.load(Relaxed).wrapping_sub(1));
@@ -30,13 +30,15 @@ impl ValueCache {
             drop(shard);
             drop(dropped);
         }
-        // A cache that was cut down to its limit has no room for the copies.
+        // Pack only below half the limit: a cache that was just trimmed to its limit has no room
+        // for the copies.
         if bytes < peak_bytes / 3 * 2 && bytes <= self.limit() / 2 {
             self.pack();
         }
     }
 
-    /// Copies the records in the order of their addresses, so that later copies reuse the pages of earlier ones.
+    /// Defragments the cache: copies the records in address order, so that later copies reuse the
+    /// freed pages.
     fn pack(&self) {
         let mut records = Vec::new();
         for shard in &self.shards {
@@ -70,7 +72,7 @@ mod tests {
         for main in 1..=100 {
             cache.insert_written(generation, id(main), &block(&[(main, None)], 4000), true);
         }
-        // Version 1 is replaced, and is then read as a previous pair. 200 and 201 are read from a file.
+        // Revision 1 is replaced, and then read as a previous value. 200 and 201 are read from a file.
         cache.insert_written(generation, id(101), &block(&[(101, Some(1))], 4000), true);
         assert!(has(&cache, generation, 1));
         for main in [200, 201] {

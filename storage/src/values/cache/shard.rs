@@ -16,15 +16,15 @@ use holdfast_core::store::Record;
 
 use crate::values::block::Block;
 
-/// About the bytes of an item beside its content: its slot, its place in the table, its reference
-/// count, and what the allocator rounds up.
+/// The approximate overhead of an item in bytes: its slot, its table entry, its reference count,
+/// and the allocator's rounding.
 pub(crate) const ITEM_OVERHEAD: usize = 192;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Key(pub u64, pub u32, pub u32);
 
 impl Key {
-    /// A hash. The server chooses the keys, so it need not resist chosen collisions.
+    /// The key's hash. It need not resist collision attacks, because clients do not choose these keys.
     pub(super) fn mixed(self) -> u64 {
         let mix = |number: u64| {
             let product = u128::from(number) * 0x9e37_79b9_7f4a_7c15;
@@ -78,11 +78,11 @@ impl Item {
 pub(super) enum Admission {
     /// A read has missed the cache.
     Missed,
-    /// A list has missed the cache. A full shard admits one in [`LISTED_SHARE`] of these.
+    /// A range request has missed the cache. A full shard admits one in [`LISTED_SHARE`] such items.
     Listed,
-    /// Like `Listed`, but the item came with the disk read for another one.
+    /// Like `Listed`, but the item was in a block that was read for another item.
     ListedNeighbour,
-    /// The item will probably be read, and came with the disk read for another one.
+    /// The item will probably be read. It was in a block that was read for another item.
     Likely,
     /// The item is a record that was just written, and will probably be read.
     Written,
@@ -104,8 +104,8 @@ struct Slot {
     idle_periods: u16,
 }
 
-/// How many calls of [`Shard::age`] an unused item survives: any item, and the newest record of a
-/// key. The latter expires too, because the cache may miss that it was replaced.
+/// How many calls of [`Shard::age`] an unused item survives. A key's newest record survives longer,
+/// but also expires, because the cache may not learn that it was replaced.
 const IDLE_PERIODS_MAX: u16 = 2;
 const NEWEST_IDLE_PERIODS_MAX: u16 = 360;
 
@@ -126,8 +126,8 @@ pub(super) struct Shard {
     hand: usize,
     spares: VecDeque<u32>,
     spare_bytes: usize,
-    /// Partial hashes of evicted items, about as many as there are items. A new hash overwrites an
-    /// older one in the same position.
+    /// Partial hashes of evicted items, about as many as the shard has items. A new hash overwrites
+    /// an older one in the same position.
     dropped: Vec<u32>,
     pub bytes: usize,
     /// The peak of `bytes` since the records were last packed (`ageing.rs`).
@@ -135,7 +135,7 @@ pub(super) struct Shard {
     pub hits: u64,
     /// Counts the records that lists have offered while the shard was full.
     listed: u64,
-    /// Missed items that were found in `dropped`.
+    /// The number of cache misses for items that were found in `dropped`.
     pub avoidable_reads: u64,
 }
 
@@ -232,7 +232,7 @@ impl Shard {
         let Some(&place) = self.places.get(&key) else { return };
         let slot = self.slots[place as usize].as_mut().expect("law 1");
         if std::mem::take(&mut slot.is_newest) {
-            // Watchers may still want it as a previous pair.
+            // Watchers may still need the record as the previous value of its key.
             slot.idle_periods = 0;
         }
         if !slot.is_spare {
@@ -277,8 +277,8 @@ impl Shard {
         slot
     }
 
-    /// Removes the items that are unused for too long, and returns them. Only items for which `is_present`
-    /// is true belong to the present state.
+    /// Removes and returns the items that have been unused for too long. `is_present` tells whether
+    /// an item belongs to the current state.
     pub(super) fn age(&mut self, is_present: impl Fn(Key) -> bool) -> Vec<Item> {
         let mut dropped = Vec::new();
         for place in 0..self.slots.len() {

@@ -20,8 +20,8 @@ use crate::wal::recover::scan::{Found, Scan, scan};
 use crate::wal::segment::{FOLDER, sequence_of};
 
 impl LogInspection {
-    /// The files that a salvage of the checkpoint at `at` does not need, with their lengths. They
-    /// must be removed in this order.
+    /// The log files that a salvage of the checkpoint at `at` does not need, with their lengths.
+    /// They must be removed in the returned order.
     ///
     /// # Errors
     /// A file cannot be read, or is of another member than the others.

@@ -52,7 +52,7 @@ pub enum Descriptor {
 pub struct Seen {
     pub body: Body,
     pub descriptor: Descriptor,
-    /// Whether its chain is the checksum of the header of the batch before it.
+    /// Whether its `chain` field is the checksum of the previous batch's header.
     pub chained: bool,
     /// Whether a later header or the witness file shows that the batch was durable.
     pub proven: bool,
@@ -80,8 +80,8 @@ pub fn classify(seen: Seen) -> Verdict {
         (Body::Whole, Descriptor::Other | Descriptor::Absent, true, _, _) => {
             Verdict::KeepAndDescribe
         }
-        // The chain of checksums is broken. No crash leaves this state, because cuts are durable
-        // before anything is appended. So a write was lost, or went to the wrong place.
+        // The chain of checksums is broken. No crash causes that, because recovery durably erases torn
+        // batches before anything is appended. So a write was lost, or went to the wrong place.
         (Body::Whole, _, false, _, _) => Verdict::Damaged,
         (Body::Broken | Body::Absent, _, _, true, _) => Verdict::Damaged,
         (Body::Absent, Descriptor::Absent, _, false, false) => Verdict::End,

@@ -10,7 +10,6 @@ use holdfast_core::id::{Index, Position};
 use crate::disk::FileName;
 use crate::wal::witness::Witness;
 
-/// A remark on something that recovery has found or changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryNote {
     /// The log was cut. The lost batches were never acknowledged, unless the disk has damaged
@@ -46,18 +45,18 @@ pub enum RecoveryNote {
         /// Whether entries are missing that the member may have acknowledged.
         has_lost: bool,
     },
-    /// A forced start has given up the entries that a damaged log had lost.
+    /// A forced start has accepted the loss of the entries that a damaged log lacks.
     GivenUp {
         /// The last entry that is kept.
         after: Position,
     },
-    /// The files are a copy of a running member, or a backup among newer files.
+    /// The files were copied from a running member, or mix a backup with newer files.
     Copy {
         /// The end of the log.
         last: Position,
-        /// The latest entry that a file names, if the log lacks it.
+        /// The latest entry that any file refers to, if the log lacks that entry.
         tail: Option<Position>,
-        /// The folder in which this start has kept the files.
+        /// The folder in which this start has preserved the original files.
         aside: Option<String>,
     },
 }

@@ -26,7 +26,6 @@ use crate::wal::terms::Terms;
 #[derive(Debug)]
 pub struct Replay {
     pub terms: Terms,
-    /// The places of the entries on the disk.
     pub spans: Spans,
     /// The entries above the checkpoint.
     pub entries: BTreeMap<Index, Entry>,

@@ -37,7 +37,7 @@ const SHORTEST_BLOCKS: u64 = 7;
 /// A batch that a header or a descriptor in the file describes.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// From the data area, or else from the directory.
+    /// The batch's header from the data area, or else its descriptor from the directory.
     pub header: Header,
     /// Its state in the data area; never `Absent`.
     pub body: Body,
@@ -66,11 +66,10 @@ impl Found {
     }
 }
 
-/// What a scan has found in a file.
 #[derive(Debug)]
 pub struct Scan {
     pub file: FileName,
-    /// The number in its name.
+    /// The number in the file's name.
     pub sequence: u64,
     /// The actual size of the file, in bytes.
     pub len: u64,
@@ -138,8 +137,8 @@ pub fn scan_damaged(
     Ok(scan)
 }
 
-/// Reads a whole file. Unreadable blocks of the data area become zeros (law 4). `data` is the
-/// offset of the data area.
+/// Reads a whole file. Unreadable blocks of the data area, which begins at offset `data`, become
+/// zeros (law 4).
 fn read_whole(disk: &dyn Disk, file: &FileName, data: u64, bytes: &mut [u8]) -> io::Result<()> {
     if disk.read(file, 0, bytes).is_ok() {
         return Ok(());
@@ -200,8 +199,8 @@ fn read_head(bytes: &[u8], file: &FileName, sequence: u64) -> Result<Option<Segm
     for copy in [0, BLOCK] {
         match SegmentHeader::decode(&bytes[copy..]) {
             Ok(head) if head.sequence != sequence || Geometry::of(head.len).is_none() => {}
-            // If the two copies differ, the file was reused, and one copy is from before that. The
-            // newer one counts.
+            // If the two copies differ, the file was reused, and one copy is from its earlier use.
+            // Take the newer one.
             Ok(head) => {
                 if best.as_ref().is_none_or(|best| best.first_number < head.first_number) {
                     best = Some(head);
@@ -267,8 +266,7 @@ impl Scan {
                 let counts = self.head.is_some() && self.is_own(&header);
                 if counts && !self.found.contains_key(&header.number) {
                     let entries = self.read_body(&header, rest);
-                    // A complete body contains the bytes of entries, which must not be taken for
-                    // headers.
+                    // Skip a complete body: its entries could contain bytes that look like headers.
                     step = if entries.is_some() { header.extent() } else { step };
                     let body = if entries.is_some() { Body::Whole } else { Body::Broken };
                     let mut found = Found::new(header, body, Descriptor::Absent);
@@ -310,8 +308,8 @@ impl Scan {
         }
     }
 
-    /// Whether the descriptor of a batch was written. That happens with the batch that fills the
-    /// directory block.
+    /// Whether a batch's descriptor was written. A directory block is written with the batch that
+    /// fills it.
     pub fn has_described(&self, number: u64) -> bool {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let nth = number - first;
@@ -319,10 +317,10 @@ impl Scan {
         self.found.contains_key(&(first + last))
     }
 
-    /// Whether the directory looks like that of a full segment: both the last batch and the newest
-    /// batch that fills no directory block have a descriptor. An unfinished segment looks the same
-    /// at the last batch of a group of descriptors. It also does at the three batches before that,
-    /// if a recovery has just written the other descriptors.
+    /// Whether the directory looks like that of a full segment: the last batch has a descriptor,
+    /// and so has the newest batch that fills no directory block. An unfinished segment looks the
+    /// same if its last batch completes a group of descriptors, or is one of the three before that
+    /// and a recovery has just written the other descriptors.
     pub fn may_have_ended(&self) -> bool {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let fills_block = |number: u64| (number - first) % (LANES * SLOTS) >= LANES * (SLOTS - 1);
@@ -332,7 +330,7 @@ impl Scan {
         telling.into_iter().flatten().all(is_described)
     }
 
-    /// The number of batches in the file's current use, and the offset where they end.
+    /// The number of batches since the file was last reused, and the offset where they end.
     pub fn extent(&self) -> (u64, u64) {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let last = self.found.values().next_back().map(|found| &found.header);

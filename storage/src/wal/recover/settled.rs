@@ -40,7 +40,7 @@ pub fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
     settled
 }
 
-/// Whether an unbroken chain of checksums leads from this file's header to the next one's (law 1).
+/// Whether an unbroken chain of checksums leads from the header of `scan` to that of `next` (law 1).
 fn is_linked(scan: &Scan, next: &Scan) -> bool {
     let (Some(head), Some(next)) = (&scan.head, &next.head) else { return false };
     let mut chain = head.chain;

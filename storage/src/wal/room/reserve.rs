@@ -21,12 +21,12 @@ use holdfast_core::support::rng::Rng;
 use crate::disk::{Buffer, DiskOp, FileName, Job};
 use crate::wal::segment::FOLDER;
 
-/// The size of each part of the write that fills the file, in bytes.
+/// The file is filled in parts of this many bytes.
 const PIECE_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub struct Reserve {
-    /// The size of the file, in bytes; 0 if there is to be none.
+    /// The size of the file, in bytes; 0 if the log keeps no reserve.
     bytes: u64,
     state: State,
 }
@@ -35,7 +35,7 @@ pub struct Reserve {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Missing,
-    /// Missing, and not to be made before [`Reserve::retry`], because the disk is full.
+    /// The file is missing because the disk was full. It is not created again before [`Reserve::retry`].
     Refused,
     Creating,
     Filling,
@@ -45,13 +45,12 @@ enum State {
 }
 
 impl Reserve {
-    /// The reserve of a log, with a size of `bytes`. The file does not exist yet.
     pub fn new(bytes: u64) -> Reserve {
         Reserve { bytes, state: State::Missing }
     }
 
-    /// Call this for an existing file with the reserve's name. Accepts it as the reserve if it has
-    /// the right length, and returns whether it has.
+    /// Call this for an existing file with the reserve's name. Adopts the file if it has the right
+    /// length, and returns whether it did.
     pub fn find(&mut self, len: u64) -> bool {
         let found = self.bytes > 0 && len == self.bytes;
         if found {
@@ -82,7 +81,7 @@ impl Reserve {
         Some(DiskOp::Create { file: Reserve::unfinished(), len: 0 })
     }
 
-    /// Handles the end of a step. Returns the next step.
+    /// Handles a completed step in creating the file. Returns the next step.
     pub fn made(&mut self) -> Option<DiskOp> {
         let (next, op) = match self.state {
             State::Creating => (State::Filling, Some(noise(self.bytes))),
@@ -115,7 +114,7 @@ impl Reserve {
         self.state = State::Refused;
     }
 
-    /// Allows another attempt to make it.
+    /// Allows another attempt to create the file.
     pub fn retry(&mut self) {
         if self.state == State::Refused {
             self.state = State::Missing;
@@ -123,8 +122,8 @@ impl Reserve {
     }
 }
 
-/// Fills the unfinished file. The noise is computed on the disk's thread, because that takes some
-/// milliseconds.
+/// Fills the unfinished file with random bytes. They are computed on the disk's thread, because
+/// that takes some milliseconds.
 fn noise(bytes: u64) -> DiskOp {
     DiskOp::Compute(Job::new(move || {
         let mut rng = Rng::new(bytes);

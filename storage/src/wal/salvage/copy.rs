@@ -34,9 +34,9 @@ use crate::wal::{WalIdentity, WalOptions};
 
 /// A log whose witness file (`wal/end`, which records its durable end) has two valid copies.
 pub struct CopiedLog<'a> {
-    /// Both the witness and the superblock have other file ids than those that the witness records.
+    /// Whether the file ids of both the witness file and the superblock differ from the recorded ones.
     pub is_moved: bool,
-    /// The witness was written at an orderly stop.
+    /// Whether the witness file was written at a clean shutdown.
     pub is_stopped: bool,
     /// The term in the witness.
     pub term: Term,
@@ -48,9 +48,9 @@ pub struct CopiedLog<'a> {
 /// The best log that can be read from the files.
 pub struct CopiedRest {
     pub left: Salvage,
-    /// The log reaches the last durable batch according to the witness file (`wal/end`).
+    /// Whether the log reaches the last durable batch that the witness file (`wal/end`) records.
     pub has_witnessed: bool,
-    /// The files show a loss that no copying explains.
+    /// Whether the files show a loss that copying cannot explain.
     pub is_damaged: bool,
     /// No batch continues the checkpoint, so a needed segment is missing.
     pub lacks_start: bool,
@@ -64,8 +64,8 @@ impl<'a> CopiedLog<'a> {
         Some(CopiedLog { is_moved, is_stopped, term, reached, disk, identity })
     }
 
-    /// A token for the current end of this log. An operator's consent names it, so that the consent
-    /// does not cover a later loss.
+    /// A token that identifies the current end of this log. An operator passes it to accept a loss,
+    /// so that the consent does not cover a later loss.
     pub fn token(&self) -> u32 {
         let Reached { number, last, seq, .. } = self.reached;
         let fields = [self.identity.member.0, self.term.0, number, last.0, seq.0];
@@ -77,7 +77,6 @@ impl<'a> CopiedLog<'a> {
         self.reached.last
     }
 
-    /// The files of all segments.
     pub fn segments(&self) -> Result<Vec<(FileName, u64)>, Fault> {
         let mut files = list(self.disk)?;
         files.retain(|(file, _)| sequence_of(file).is_some());
@@ -85,8 +84,8 @@ impl<'a> CopiedLog<'a> {
     }
 
     /// Whether a segment is newer than the [`witness`](crate::wal::witness) file: it has an
-    /// acknowledged batch of a later segment or term than the witness records (its laws 2 and 5).
-    /// After an orderly stop, an unacknowledged batch counts too.
+    /// acknowledged batch, and begins after the recorded batch or term (laws 2 and 5 of the
+    /// witness). After a clean shutdown, an unacknowledged batch counts too.
     ///
     /// # Errors
     /// The files are of another member or of a newer release, or cannot be listed.
@@ -102,8 +101,8 @@ impl<'a> CopiedLog<'a> {
         Ok(false)
     }
 
-    /// The number of the segment's first batch, if that is later than `wal/end` records. Reads only
-    /// two headers, because this runs at each start.
+    /// The number of the segment's first batch, if that batch has a higher number or term than
+    /// `wal/end` records. Reads only two headers, because this runs at each start.
     fn first_number_if_later(&self, file: &FileName) -> Option<u64> {
         let mut bytes = [0; BLOCK];
         self.disk.read_medium(file, 0, &mut bytes).ok()?;
@@ -127,7 +126,7 @@ impl<'a> CopiedLog<'a> {
     pub fn rest(&self, after: Position, newest: Position) -> Result<CopiedRest, Fault> {
         let (files, mut bytes) = (self.segments()?, Vec::new());
         let (mut is_damaged, mut headers, mut batches) = (files.is_empty(), Vec::new(), Vec::new());
-        // The checkpoint's own entry is read, because the next one must name its term.
+        // Also read the checkpoint's last entry, because the next entry must follow its term.
         let skipped = Index(after.index.0.saturating_sub(1));
         for file in files {
             let scan = scan_damaged(self.disk, file, &self.identity, skipped, &mut bytes)?;
@@ -156,8 +155,8 @@ impl<'a> CopiedLog<'a> {
         Ok(CopiedRest { left, has_witnessed, is_damaged, lacks_start })
     }
 
-    /// The log in a chain of batches, if it continues the checkpoint. Also returns whether it
-    /// includes the batch that `wal/end` names.
+    /// Builds the log from a chain of batches, if the chain continues the checkpoint. Also returns
+    /// whether it includes the batch that `wal/end` names.
     fn log_of(&self, mut run: Vec<Batch>, after: Position) -> Option<(bool, Salvage)> {
         let mut fragments = fragments_of(&mut run);
         fragments.forget_upto(after.index);
@@ -176,7 +175,7 @@ impl<'a> CopiedLog<'a> {
 }
 
 /// Whether a needed batch has damage that copying cannot explain. A backup tool reads a file from
-/// front to back, directory first. So it can copy half a batch only where the member is writing.
+/// front to back, directory first. So only a batch that was still being written can be half copied.
 fn has_rot(scan: &Scan, after: Position) -> bool {
     let is_proven = |number: u64| {
         let mut next = scan.found.range(number + 1..=number + LANES).map(|(_, found)| found);

@@ -67,7 +67,7 @@ impl Life {
         self.world.wal.retry(&mut self.world.waiting);
     }
 
-    /// The highest index that every state of the log since the last synced one has.
+    /// The highest index that is in every state of the log since the last synced state.
     fn safe_last(&self) -> u64 {
         let synced = self.world.wal.synced().0 as usize;
         self.world.states[synced..].iter().map(State::last).min().expect("there is one")
@@ -141,8 +141,8 @@ impl Life {
         self.world.wal.purge(at.index, &mut self.world.waiting);
     }
 
-    /// A crash before the snapshot is in use. The term of the restart may stay, but its commit
-    /// index must not.
+    /// Crashes before the snapshot is installed. Recovery may keep the restart's term, but not its
+    /// commit index.
     fn crash_in_restart(&mut self, at: Position) {
         let image = self.world.torn_image(&mut self.rng);
         let mut probe = World::new(64 << 10, 1);
@@ -164,7 +164,7 @@ impl Life {
         let image = self.world.torn_image(&mut self.rng);
         let log = self.world.restart_checked(image);
         self.cuts += u64::from(log.notes.iter().any(|note| note.to_string().contains("was cut")));
-        // Another recovery, as after a crash that follows at once, gives the same log.
+        // A second recovery, as after another immediate crash, must give the same log.
         let again = MemoryDisk::from_image(self.world.disk.image());
         let identity = super::world::identity(self.world.incarnation + 5_000);
         let (_, twice) = Wal::recover(&again, identity, self.world.options, self.world.after)

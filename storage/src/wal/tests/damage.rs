@@ -278,8 +278,7 @@ fn recovery_survives_random_damage_to_the_segments() {
     }
 }
 
-/// The data area of a file without header and directory still shows that the log has continued
-/// there.
+/// A file has lost its header and directory. Its data area still shows that the log continued in it.
 #[test]
 fn the_loss_of_the_newest_segment_header_is_not_mistaken_for_the_end_of_the_log() {
     let world = lived(true);

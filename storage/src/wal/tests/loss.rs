@@ -218,7 +218,7 @@ fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
         check.perform(&world.disk);
         world.wal.files_checked(check, &mut world.waiting)
     };
-    // The first and the last byte of both parts of a copy.
+    // Damage the first and the last byte of both parts in each copy of the witness.
     for (copy, byte) in [0, 63, 64, 95].into_iter().flat_map(|byte| [(0, byte), (BLOCK, byte)]) {
         let mut world = with_entries(3);
         let mut image = world.disk.image();
@@ -278,7 +278,7 @@ fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
     let left = left_of(image.clone()).expect("is read").expect("has the vote");
     assert_eq!((left.hard_state.term, left.hard_state.vote), (voted.term, voted.vote));
     assert_eq!(left.tail, Some(Position { term: voted.term, index: UNKNOWN_END }));
-    // Each copy may be the newer one.
+    // Either copy may be the newer one, so losing either loses the vote.
     for lost in [0..BLOCK, BLOCK..2 * BLOCK] {
         let mut image = image.clone();
         image.get_mut(&Witness::file()).expect("it is there")[lost].fill(0);

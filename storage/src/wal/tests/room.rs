@@ -32,7 +32,6 @@ fn has_reserve(world: &World) -> bool {
     world.disk.image().keys().any(|file| file.name() == "reserve")
 }
 
-/// Leaves this many bytes free.
 fn leave(world: &World, bytes: u64) {
     let DiskSpace { free, total } = world.disk.space().expect("is known");
     world.disk.set_capacity(total - free + bytes);
@@ -69,7 +68,7 @@ fn no_later_batch_is_acknowledged_while_a_refused_write_waits() {
     world.append(entries(4), hard_state(1, 0, 0));
     world.append(entries(5), hard_state(1, 0, 0));
     world.perform(0);
-    // The other write is performed while there is room only for that one.
+    // Leave room for only the second write.
     leave(&world, 4096);
     world.perform_all();
     world.append(entries(6), hard_state(1, 0, 0));
@@ -102,7 +101,7 @@ fn the_log_reports_room_again_only_when_its_next_segment_and_reserve_exist() {
     assert!(matches!(events[..], [WalEvent::NoSpace { .. }, WalEvent::SpaceAgain]), "{events:?}");
 }
 
-/// A start must cut the batches that were not complete, and even that needs room.
+/// Recovery must erase incomplete batches, and even that needs room.
 #[test]
 fn a_start_on_a_full_disk_cuts_before_it_appends() {
     let mut world = ready();
@@ -213,7 +212,8 @@ fn removing_the_files_that_a_checkpoint_includes_loses_no_later_entry() {
     }
 }
 
-/// A log whose last entry begins the second segment. The disk has refused the directory of the first.
+/// A log whose last entry begins the second segment. The full disk has refused to write the first
+/// segment's directory.
 fn with_refused_directory() -> (World, u64) {
     let (mut world, mut refused) = (ready(), false);
     let old = file_name(world.wal.segments[0].sequence);
@@ -231,7 +231,7 @@ fn with_refused_directory() -> (World, u64) {
     (world, index)
 }
 
-/// If the next segment is lost, only the complete directory of the previous one shows that it has existed.
+/// If the next segment is lost, only the previous segment's complete directory shows that it existed.
 #[test]
 fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
     let (mut world, index) = with_refused_directory();

@@ -138,7 +138,7 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
 #[test]
 fn a_scrub_reads_whole_batches_until_they_reach_the_allowed_bytes() {
     let mut world = World::new(SMALL, 2);
-    // With its header, each batch has as many blocks as its index says.
+    // The batch with entry N takes N blocks, including its header.
     for index in 1..=3 {
         world.append(vec![entry(index, 1, (index as usize - 1) * BLOCK)], hard_state(1, 0, 0));
         world.perform_all();

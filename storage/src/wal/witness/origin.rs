@@ -12,7 +12,6 @@ use crate::disk::{Disk, FileId};
 use crate::state_files::superblock::Superblock;
 use crate::wal::batch::{Reader, Writer};
 
-/// The size of this part, in bytes.
 pub(super) const BYTES: usize = 56;
 const FORMAT: u32 = 1;
 const STOPPED: u64 = 1;
@@ -20,7 +19,8 @@ const COPY: u64 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::wal) struct Origin {
-    /// Counts the writes of the file. It orders two copies that name the same batch.
+    /// The number of writes of the file. It tells which of two copies is newer if both record the
+    /// same batch.
     pub writes: u64,
     /// The file ids of the witness file and of the superblock, if they are known.
     pub files: Option<[FileId; 2]>,
@@ -35,8 +35,7 @@ impl Origin {
         Some([disk.file_id(&Witness::file())?, disk.file_id(&Superblock::file())?])
     }
 
-    /// Whether the ids of both files have changed. A repair, or an older log that is put back,
-    /// changes only one.
+    /// Whether the ids of both files have changed. A repair, or restoring an older log, changes only one.
     pub fn is_moved(&self, found: Option<[FileId; 2]>) -> bool {
         let differ = |(noted, found): ([FileId; 2], [FileId; 2])| {
             noted.into_iter().zip(found).all(|(noted, found)| noted.differs(found))
@@ -44,7 +43,7 @@ impl Origin {
         self.files.zip(found).is_some_and(differ)
     }
 
-    /// `first` is the checksum of the first part, which binds this part to it.
+    /// Encodes this part. It includes `first`, the checksum of the first part, to bind the two together.
     pub(super) fn encode(&self, first: u32) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         let mut writer = Writer { bytes: &mut bytes, at: 4 };

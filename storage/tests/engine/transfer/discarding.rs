@@ -53,8 +53,8 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
         pair.rigs[1].reopen(seed);
     }
     assert!(removed_at_start > 40, "{removed_at_start} files were left to a start");
-    // The discarding is forgotten only by a crash between removing the `.discarded` file and
-    // recreating it.
+    // The member forgets that it has discarded its state only if it crashes between removing the
+    // `.discarded` file and recreating it.
     assert!(remembered > 50, "{remembered}");
 }
 

@@ -108,7 +108,8 @@ fn again(Pair { rigs: [sender, _], .. }: Pair, rng: &mut Rng) -> Pair {
     pair
 }
 
-/// The largest block of values in these tests, and the chunk that was on its way.
+/// The most bytes that a restart may lose: the largest block of values in these tests, plus one
+/// chunk in flight.
 const LOST_MAX: usize = 24 << 10;
 
 #[test]

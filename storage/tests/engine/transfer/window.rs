@@ -17,8 +17,8 @@ fn sending(buffers_chunks: bool, rng: &mut Rng) -> Pair {
     pair
 }
 
-/// Completes the transfer over a link that needs the same time for any number of messages. Returns the
-/// most chunks that were in flight.
+/// Completes the transfer over a link with a fixed round-trip time and unlimited bandwidth. Returns
+/// the most chunks that were in flight.
 fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) -> u64 {
     let mut widest = 0;
     for step in 1..100_000 {

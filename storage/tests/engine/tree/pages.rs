@@ -31,8 +31,7 @@ fn load(pages: &[[u8; 4096]], root: PageRef) -> Result<Tree, Fault> {
     Tree::load(&mut next, root, "tree/1")
 }
 
-/// Corrects the checksums of all pages, and those in the references to them. So loading gets past
-/// the checksums to its other checks.
+/// Recomputes the checksums of all pages and page references, so that loading reaches its other checks.
 fn reseal(pages: &mut Pages, root: &mut PageRef) {
     for index in 0..pages.len() {
         let crc = crc32fast::hash(&pages[index][4..]).to_le_bytes();

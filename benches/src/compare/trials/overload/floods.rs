@@ -14,11 +14,11 @@ pub(super) enum Flood {
     Watches,
     Logins,
     Connections,
-    /// Transactions with 100 ranges over 8 MB.
+    /// Transactions of 100 ranges, each of which reads 8 MB.
     Ranges,
     /// Lists of 600 MB.
     LongLists,
-    /// A watcher wants previous values, and 600 MB are deleted again and again.
+    /// Repeated deletes of 600 MB, while a watcher asks for the previous values.
     Deletes,
     /// Four connections with 3,000 puts of 100 KB each.
     ManyPuts,

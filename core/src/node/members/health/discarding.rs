@@ -33,8 +33,8 @@ use crate::node::output::{Effect, Output};
 use crate::store::Store;
 use crate::time::Instant;
 
-/// Election timeouts for which a member asks to discard its state after a snapshot did not fit. After a
-/// permission, the leader waits as long for the member to report that it lacks its state (law 2).
+/// Election timeouts for which a member asks to discard its state after a snapshot did not fit. After
+/// permitting that, the leader waits equally long for the report that the state is gone (law 2).
 const REQUEST_TIMEOUTS: u32 = 2;
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(in crate::node) struct Discarding {
     survey: Option<Survey>,
     /// The member that got this leader's last permission, until it works again.
     permitted: Option<MemberId>,
-    /// The peers that have reported a full disk since the last tick, and the bytes that they keep.
+    /// The peers that have reported a full disk since the last tick, and the bytes of their records.
     full_peers: BTreeMap<MemberId, u64>,
     /// A snapshot would help a peer with a full disk if this leader first reclaimed its dead records.
     pub wants_reclaim: bool,
@@ -58,7 +58,7 @@ struct OwnRequest {
     is_permitted: bool,
 }
 
-/// The leader's questions to the voters about one request.
+/// The leader's poll of the voters about one request to discard a state.
 #[derive(Debug)]
 struct Survey {
     /// The asking member, and the number of its request.
@@ -84,7 +84,7 @@ impl Discarding {
 }
 
 impl Node {
-    /// A snapshot has found no room. `fits_in_place` says that it would fit in place of the state.
+    /// Notes that a snapshot did not fit. `fits_in_place` says that it would if the state were deleted.
     pub(in crate::node) fn snapshot_lacks_room(&mut self, now: Instant, fits_in_place: bool) {
         self.health.no_room_at = Some(self.raft.last().index);
         let until = now + self.config.limits.election_timeout * REQUEST_TIMEOUTS;
@@ -96,7 +96,8 @@ impl Node {
         });
     }
 
-    /// Once per heartbeat: a member repeats its request, and a leader sends the snapshots that help.
+    /// Once per heartbeat: a member repeats its request to discard its state, and a leader sends
+    /// its snapshot to each full peer whose state it would shrink.
     pub(in crate::node) fn tick_discarding(
         &mut self,
         now: Instant,
@@ -145,8 +146,8 @@ impl Node {
         out.facts.push(Fact::StateDiscarded { at });
     }
 
-    /// Waits for a snapshot after the state up to `applied` was discarded. Further entries would
-    /// use the snapshot's disk space.
+    /// Waits for a snapshot after the state up to `applied` was discarded. The disk counts as full
+    /// meanwhile, because further entries would take the space that the snapshot needs.
     pub(in crate::node) fn await_state_after(&mut self, applied: Index) {
         self.repairs.await_state_after(applied, &mut self.raft);
         self.space.awaits_snapshot = true;
@@ -199,7 +200,8 @@ impl Node {
     }
 
     fn may_permit(&self, member: MemberId, state: Point) -> bool {
-        // A member that reports another trouble has not used its permission.
+        // The last permitted member blocks others while it reports no trouble: it may still discard
+        // its state.
         let is_silent = |id: &MemberId| *id != member && self.raft.trouble(*id).is_none();
         let mut members = self.raft.voters().into_iter().chain(self.raft.learners());
         self.has_whole(state)
@@ -208,7 +210,7 @@ impl Node {
             && members.all(|id| self.raft.trouble(id) != Some(Trouble::LacksState))
     }
 
-    /// Whether this member has an intact state that includes a peer's, and does not plan to discard it.
+    /// Whether this member has an intact state that includes the entry `state`, and plans to keep it.
     pub(super) fn has_whole(&self, state: Point) -> bool {
         state.fingerprint.is_some()
             && self.raft.point(state.at.index) == Some(state)
@@ -219,8 +221,8 @@ impl Node {
             && self.is_undisputed()
     }
 
-    /// Whether nothing casts doubt on this member's data (law 3). A log that lacks acknowledged
-    /// entries does.
+    /// Whether nothing casts doubt on this member's data (law 3). Missing acknowledged entries
+    /// count as a doubt.
     fn is_undisputed(&self) -> bool {
         self.fencing.findings.present().is_none()
             && !self.auditor.knows_difference()

@@ -116,8 +116,8 @@ fn complete(draft: &mut Draft, draw: &mut Draw) {
     }
     let flag = Flag::of_help("  -w, --write-out string").expect("it is a flag");
     let value = format(draw, reads);
-    // Most commands that write do not support the format protobuf. The twin could not mask a TTL in
-    // that format either.
+    // Avoids the format protobuf for most writing commands. They do not support it, and the
+    // comparison could not mask a TTL in it.
     let has_format = value != "protobuf" || reads || ["put", "del", "txn"].contains(&meant);
     // `user get --detail` has no table format, but etcdctl reports that only if the user has a role.
     if draw.chance(60) && has_format && (meant, &value[..]) != ("user get", "table") {
@@ -137,8 +137,8 @@ fn complete(draft: &mut Draft, draw: &mut Draw) {
     }
 }
 
-/// Gives each range of a permission its own start key, because etcd has no fixed order for
-/// permissions with the same one. Only a `--prefix` range keeps its key.
+/// Gives different permission ranges different start keys, because etcd has no fixed order for
+/// permissions with equal start keys. Only a `--prefix` range keeps its key.
 fn give_range_own_key(draft: &mut Draft, at: usize) {
     draft.flags.retain(|given| {
         !["prefix", "from-key"].contains(&&*given.flag.name) || given.value == "true"
@@ -226,7 +226,7 @@ fn input(draw: &mut Draw, meant: &str) -> String {
     }
 }
 
-/// The three blocks of a transaction. Some inputs are cut off.
+/// The input of `txn`: compares, success and failure operations. Some inputs are truncated.
 fn transaction(draw: &mut Draw) -> String {
     let block = |draw: &mut Draw, line: fn(&mut Draw) -> String| {
         let end = draw.pick(&["\n", "\n", "\n", "\r\n", " \n"]);
@@ -237,8 +237,8 @@ fn transaction(draw: &mut Draw) -> String {
     if draw.chance(15) {
         let end = text.len().saturating_sub(1 + draw.below(12));
         text.truncate(text.floor_char_boundary(end));
-        // Cuts the line end, too, because `ctl` accepts input that ends after a whole line of the
-        // last block.
+        // Also cuts the last newline. Unlike etcdctl, `ctl` accepts input that ends after a whole
+        // line of the last block.
         text.truncate(text.trim_end_matches('\n').len());
     }
     text

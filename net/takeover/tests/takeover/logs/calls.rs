@@ -123,7 +123,7 @@ fn compare(compare: &Compare) -> Value {
     let mut fields = match &compare.target {
         CompareTarget::Version(number) => json!({ "target": 0, "version": number }),
         CompareTarget::Create(number) => json!({ "target": 1, "create_revision": number }),
-        // The number does not belong to the target, and counts as 0.
+        // The operand `version` does not match the target, so etcd compares with 0.
         CompareTarget::Mod(0) => json!({ "target": 2, "version": 1000 }),
         CompareTarget::Mod(number) => json!({ "target": 2, "mod_revision": number }),
         CompareTarget::Value(value) => json!({ "target": 3, "value": STANDARD.encode(value) }),

@@ -33,8 +33,8 @@ struct History {
     etcd: Recorder,
     draw: Draw,
     tokens: BTreeMap<&'static str, String>,
-    /// The revisions of transactions. One of them may have deleted a key and then put it. A compaction
-    /// at exactly that revision makes etcd lose the value, and exit at the next read.
+    /// Revisions at which a transaction may have deleted a key and then put it. A compaction at
+    /// exactly such a revision makes etcd lose the value, and exit at the next read.
     fragile: Vec<i64>,
 }
 
@@ -78,7 +78,7 @@ impl History {
         self.ask("", Op::Txn(nested(100, write())));
         self.ask("", Op::Compact { revision: Revision(2) });
         let cases = [
-            // etcd's check for duplicate keys misses these.
+            // etcd's check for duplicate keys misses these overlapping writes.
             vec![write(), delete(RangeEnd::Open)],
             vec![delete(RangeEnd::Open), write()],
             vec![inner(write()), inner(delete(RangeEnd::Single))],
@@ -89,7 +89,7 @@ impl History {
         for ops in cases {
             self.ask("", Op::Txn(txn(ops)));
         }
-        // etcd's hash treats a key as deleted at a revision that has deleted it and then put it. That
+        // If one revision deletes a key and then puts it, etcd's hash treats the key as deleted. That
         // changes the hash only if no other key exists. So this key is added, and never deleted.
         self.ask("", Op::Put(put("!")));
     }
@@ -266,7 +266,7 @@ impl History {
         Op::Member(self.draw.change(id, urls))
     }
 
-    /// Whether etcd keeps its quorum and its user root, and survives the operation.
+    /// Whether etcd survives the operation, and keeps its quorum and its root user.
     fn is_comparable(&self, op: &Op) -> bool {
         let state = &self.etcd.state;
         let is_learner =
@@ -313,8 +313,8 @@ impl History {
         self.etcd.samples.last().map_or(1, |sample| sample.revision)
     }
 
-    /// Whether `op` could make the two etcds diverge: in etcd 3.6, a refused range in a transaction
-    /// leaves the asked member with other data than the sampled one.
+    /// Whether `op` could make the two etcds diverge. In etcd 3.6, a refused range in a transaction
+    /// leaves the member that got the request with different data from the other member.
     fn may_part(&self, op: &Op) -> bool {
         let Op::Txn(txn) = op else { return false };
         self.etcd.release < Release(3, 7, 0)

@@ -13,7 +13,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 use crate::draw::{Draw, own_entry};
 
-/// The methods by the kinds of their requests in etcd's log.
+/// The gRPC path for each kind of request in etcd's log.
 const PATHS: [(u32, &str); 16] = [
     (4, "/etcdserverpb.KV/Put"),
     (5, "/etcdserverpb.KV/DeleteRange"),
@@ -109,7 +109,7 @@ fn odd_field(of: &MessageDescriptor, draw: &mut Draw) -> Vec<u8> {
         key
     };
     match form {
-        // A known field with its own type would make another operation.
+        // A known field with its correct wire type would change the operation, so draw again.
         _ if of.get_field(number).is_some_and(|it| it.kind().wire_type() as u64 == form) => {
             odd_field(of, draw)
         }

@@ -70,7 +70,7 @@ fn words(path: &[&'static Command]) -> String {
 }
 
 fn commands(all: impl Iterator<Item = &'static Command>) -> String {
-    // The column is as wide as the longest name of the first level, so that all sections are alike.
+    // The column is as wide as the longest top-level name, so that all sections line up.
     all.map(|command| format!("  {:11} {}\n", command.name, command.help)).collect()
 }
 

@@ -12,7 +12,7 @@ use super::{Action, Command, NAME};
 use crate::ctl::commands::auth::Verb;
 use crate::ctl::flags::{Flag, Flags, Kind};
 
-/// The flags of a line of an interactive watch.
+/// The flags that a line of input may have in an interactive watch.
 pub fn watch_flags() -> Flags {
     Flags::new(WATCH_FLAGS.to_vec())
 }

@@ -93,7 +93,7 @@ fn check(verb: Verb, count: usize) -> Result<(), Exit> {
     if fits { Ok(()) } else { Err(Exit::new(Exit::BAD_ARGS, sentence)) }
 }
 
-/// Switches authentication on. If only the role root is missing, it is created and granted.
+/// Enables authentication. If only the role root is missing, creates it and grants it.
 async fn enable(mut session: Session) -> Result<(), Exit> {
     let client = Client::of(&mut session).await?;
     while let Err(failure) = client.ask(&method::AUTH_ENABLE, &pb::AuthEnableRequest {}).await {
@@ -271,7 +271,8 @@ fn revoked(role: &str, key: &[u8], end: &[u8]) -> Vec<u8> {
 fn new_user(session: &Session) -> Result<(Vec<u8>, Vec<u8>), Exit> {
     let flags = &session.invocation.flags;
     let given = &session.operands()[0];
-    // A member's error for an empty name is that of an expired login, so the client would retry for ever.
+    // Checked here, because a member answers an empty name with the same error as an expired login.
+    // The client would retry for ever.
     if given.is_empty() {
         return Err(Exit::new(Exit::ERROR, "etcdserver: user name is empty"));
     }
@@ -353,7 +354,7 @@ fn permission_range(session: &Session, operands: &[Vec<u8>]) -> Result<(Vec<u8>,
         return refused("--from-key and --prefix flags are mutually exclusive");
     }
     if key.is_empty() {
-        // No key is empty, so all keys start at `\0`.
+        // An empty key is invalid, so the lowest key is `\0`.
         let end = if prefix || from_key { b"\0".to_vec() } else { Vec::new() };
         return Ok((b"\0".to_vec(), end));
     }

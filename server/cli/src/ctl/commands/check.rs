@@ -57,13 +57,11 @@ pub struct Stats {
     pub total: Duration,
 }
 
-/// The workload with this name.
 pub fn rate(name: &str) -> Result<Rate, Exit> {
     let (limit, clients) = of_size(name, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)])?;
     Ok(Rate { limit, clients, time: Duration::from_secs(60) })
 }
 
-/// The workload with this name.
 pub fn scale(name: &str) -> Result<Scale, Exit> {
     let sizes = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
     let (limit, clients) = of_size(name, sizes)?;
@@ -88,7 +86,7 @@ pub async fn perf(mut session: Session) -> Result<(), Exit> {
     let quoted = String::from_utf8_lossy(&prefix).into_owned();
     unused(&clients[0], &prefix, &format!("'etcdctl del --prefix {quoted}'")).await?;
     let stats = put_at(&clients, &prefix, rate).await;
-    // After a failed cleanup, there still is a verdict, as in etcdctl.
+    // As in etcdctl, the verdict is printed even if the cleanup fails.
     match remove(&clients[0], &prefix).await {
         Ok(revision) => tidy(&session, &settings, &clients[0], revision).await?,
         Err(why) => {
@@ -152,7 +150,7 @@ pub fn verdict(stats: &Stats, limit: u32) -> (String, bool) {
         format!("PASS: Slowest request took {slowest:.6}s\n"),
         format!("Slowest request took too long: {slowest:.6}s\n"),
     );
-    // Without answers, the deviation is NaN, which Go prints and accepts.
+    // If no put was answered, the deviation is NaN, which etcdctl prints as a pass.
     report(
         deviation.is_nan() || deviation <= 0.1,
         format!("PASS: Stddev is {deviation:.6}s\n"),
@@ -179,7 +177,7 @@ async fn connect(settings: &Settings, count: usize) -> Result<Vec<Client>, Exit>
     Ok(clients)
 }
 
-/// Refuses a prefix that has keys. `remedy` is the command that deletes them.
+/// Fails if any key has this prefix. `remedy` is the command that deletes such keys.
 async fn unused(client: &Client, prefix: &[u8], remedy: &str) -> Result<(), Exit> {
     let (key, range_end) = under(prefix);
     let request = pb::RangeRequest { key, range_end, limit: 1, ..Default::default() };
@@ -253,7 +251,7 @@ async fn measure(clients: &[Client], prefix: &[u8], pace: Pace, sizes: Sizes) ->
     loop {
         tokio::select! {
             biased;
-            // This ends the puts. The cleanup and the verdict still follow.
+            // Ctrl-C ends only the puts. The cleanup and the verdict still follow.
             Ok(()) = tokio::signal::ctrl_c(), if paced => lock(&pace).left = 0,
             ended = workers.join_next() => match ended {
                 Some(Ok(one)) => {
@@ -387,5 +385,5 @@ pub async fn metrics(secure: &Secure, endpoint: &str) -> Result<String, String> 
     work.await.map_err(|cause| cause.to_string())
 }
 
-/// Longer than any metrics text.
+/// The size limit for a metrics response. It is larger than any real one.
 const METRICS_BYTES_MAX: u64 = 16 << 20;

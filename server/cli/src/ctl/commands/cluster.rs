@@ -68,7 +68,7 @@ async fn health_of(client: Client, endpoint: String) -> Health {
         _ => go_notation::duration(start.elapsed()),
     };
     let error = match read {
-        // A member that denies the permission has gone through the log, too, so it is healthy.
+        // A read that is merely forbidden counts as healthy (law 1).
         Err(failure) if failure.status.code() != Code::PermissionDenied => {
             error_text(&failure.status)
         }

@@ -57,8 +57,8 @@ pub async fn get(mut session: Session) -> Result<(), Exit> {
     printer.show(&shown(answer))
 }
 
-/// Reads a range by RangeStream. Nothing is printed before the range is complete, so that another
-/// member can be asked for all of it again.
+/// Reads a range with RangeStream. Nothing is printed until the range is complete, so that the read
+/// can be restarted on another member.
 async fn in_pieces(
     client: &Client,
     request: &pb::RangeRequest,
@@ -166,7 +166,7 @@ fn sort_target(text: &str) -> Result<SortTarget, Exit> {
     }
 }
 
-/// Whether one member alone may answer a read.
+/// Parses `--consistency`. True for a serializable read, which one member answers alone.
 pub fn is_serializable(text: &str) -> Result<bool, Exit> {
     match text {
         "s" => Ok(true),
@@ -178,7 +178,7 @@ pub fn is_serializable(text: &str) -> Result<bool, Exit> {
     }
 }
 
-/// The request of a `put`. If the value is no operand, it is read from `input`.
+/// Builds the request of a `put`. If no operand gives the value, it is read from `input`.
 pub fn put_request(
     flags: &Flags,
     operands: &[Vec<u8>],

@@ -63,7 +63,7 @@ pub async fn list(mut session: Session) -> Result<(), Exit> {
     client.perform(&method::LEASE_LEASES, &request, Answer::Leases).await.map_err(disconnected)
 }
 
-/// Sets etcdctl's exit code for failed calls about leases.
+/// Replaces the general exit code with `BAD_CONNECTION`, as etcdctl does for failed lease calls.
 fn disconnected(exit: Exit) -> Exit {
     match exit.code {
         Exit::ERROR => Exit::new(Exit::BAD_CONNECTION, exit.sentence()),
@@ -71,7 +71,7 @@ fn disconnected(exit: Exit) -> Exit {
     }
 }
 
-/// The lease among the operands. `needs` is the error if there is not exactly one operand.
+/// Parses the only operand as a lease id. `needs` is the error if there is not exactly one.
 pub fn lease_id(operands: &[Vec<u8>], needs: &str) -> Result<i64, Exit> {
     let [id] = operands else { return Err(Exit::new(Exit::BAD_ARGS, needs)) };
     go_notation::parse_int(&String::from_utf8_lossy(id), 16).map_err(|reason| {

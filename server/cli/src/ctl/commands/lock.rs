@@ -252,7 +252,7 @@ impl Lease {
                 Err(_) => Err(Exit::new(Exit::ERROR, DEADLINE)),
             }
         };
-        // Earlier signals must not cancel the revocation.
+        // Listens anew, so that only a signal from now on cancels the revocation.
         Signals::listen()?.cancel(revoked).await
     }
 }
@@ -291,7 +291,7 @@ async fn run(
 /// Waits for a child. Also returns whether the lock was lost in the meantime.
 async fn supervise(child: &mut Child, lease: &mut Lease) -> Result<(ExitStatus, bool), Exit> {
     let pid = Pid::from_child(child);
-    // NOWAIT leaves the child to the later `wait`. Until then, no other process can get its id.
+    // NOWAIT leaves the child unreaped until the later `wait`, so its pid cannot be reused meanwhile.
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     let ended = start_aside(move || waitid(WaitId::Pid(pid), options)).map_err(|cause| {
         // Without the waiting thread, the lease could not be renewed while the command runs.

@@ -201,8 +201,8 @@ pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
     crate::ctl::say(&text)
 }
 
-/// Writes a snapshot beside its final name, checks it, and renames it. Returns the server's
-/// version. The steps are logged with etcdctl's messages, for which scripts wait.
+/// Writes a snapshot to the temporary file `part`, checks it, and renames it to `path`. Returns the
+/// server's version. Each step logs etcdctl's message, because scripts wait for those.
 async fn save(client: &Client, part: &Path, path: &Path) -> Result<String, Exit> {
     // The file has all keys and the hashes of all passwords, so only its owner may read it.
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(part);
@@ -299,7 +299,7 @@ fn write_pieces(
         if unflushed >= FLUSHED_BYTES {
             unflushed = 0;
             file.sync_data().map_err(|cause| io("fsync", part, &cause))?;
-            // The file would push the data of a member on this machine out of the page cache.
+            // Drops the file from the page cache, where it would evict the data of a local member.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
     }

@@ -123,7 +123,7 @@ async fn is_same_cluster(
         return Err(failure.exit(Exit::ERROR, |why| format!("the destination: {why}")));
     }
     let found = insist(&source, "source", &ask).await;
-    // The revocation may fail, because the lease also expires by itself.
+    // A failed revocation is ignored, because the lease also expires by itself.
     let revoke = pb::LeaseRevokeRequest { id };
     drop(timeout(PATIENCE, destination.ask(&method::LEASE_REVOKE, &revoke)).await);
     Ok(found?.ttl > 0)
@@ -133,7 +133,7 @@ async fn is_same_cluster(
 async fn count(written: Arc<AtomicU64>) {
     loop {
         sleep(BETWEEN_COUNTS).await;
-        // The output may be closed.
+        // An error is ignored, because the standard output may be closed.
         let _ = say(format!("{}\n", written.load(Ordering::Relaxed)).as_bytes());
     }
 }
@@ -182,7 +182,7 @@ impl Names {
         }
     }
 
-    /// Whether copies within the same cluster would be copied again.
+    /// Whether the two prefixes overlap, so that within one cluster, copies would be copied again.
     pub fn is_circular(&self) -> bool {
         self.prefix.starts_with(&self.replacement) || self.replacement.starts_with(&self.prefix)
     }
@@ -250,8 +250,8 @@ impl Mirror {
         }
     }
 
-    /// Writes one page of a list of keys, and deletes the previously copied keys that it lacks. The
-    /// page covers the keys from `first` to `last`, or to the end.
+    /// Copies one page of source keys, which covers `first` to `last` (or to the end). Deletes
+    /// earlier copies in that range whose keys are no longer in the page.
     async fn take_page(
         &mut self,
         first: &Bytes,
@@ -350,7 +350,7 @@ impl Writer {
     }
 
     async fn add(&mut self, request: Request, bytes: usize) -> Result<(), Exit> {
-        // A limit of 0 means no limit: it matches only while `ops` is empty.
+        // An `ops_max` of 0 means no limit: it equals the length only while `ops` is empty.
         if self.ops.len() == self.ops_max || self.bytes + bytes > TXN_BYTES {
             self.flush().await?;
         }

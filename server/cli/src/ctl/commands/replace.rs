@@ -74,7 +74,8 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
 }
 
 impl Replacement {
-    /// The id of the new member. Removes the old member and adds the new one, unless that is done.
+    /// Removes the old member and adds the new one as a learner, unless an earlier run has done so.
+    /// Returns the learner's id.
     async fn learner(&mut self, given: Option<Vec<String>>) -> Result<u64, Exit> {
         let members = self.list().await?.members;
         let found = self.identify(&members, given.as_deref().unwrap_or_default())?;
@@ -323,13 +324,13 @@ fn refuse<T>(why: String) -> Result<T, Exit> {
     Err(Exit::new(Exit::ERROR, why))
 }
 
-/// The advice for a listed member that has the peer URL of the new one.
+/// The advice to print if an existing member already has the new member's peer URL.
 fn moved(pb::Member { id, name, .. }: &pb::Member) -> String {
     format!("If {name} has moved, first run member update {id:x} with its new --peer-urls")
 }
 
-/// The value of `--initial-cluster` for the learner `id`. The member's old value may list too few
-/// members. If it lists only this member, the member would found a second cluster.
+/// The value of `--initial-cluster` for the learner `id`. The replaced member's value must not be reused:
+/// it may list too few members, and a member that lists only itself founds a second cluster.
 fn initial_cluster(members: &[pb::Member], id: u64, name: &str) -> String {
     let pairs = members.iter().flat_map(|member| {
         let name = if member.id == id { name } else { member.name.as_str() };

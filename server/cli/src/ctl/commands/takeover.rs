@@ -100,7 +100,8 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
         "" => newcomer.as_ref().and_then(|new| cluster.learner_at(&new.peer_urls)),
         name => Some(cluster.find(name).map_err(refused)?),
     };
-    // The plan would treat a chosen learner as about to start, but `--member` names a learner to remove.
+    // `--member` with a learner means "remove it". The planner would read it as "about to start",
+    // so it is not passed on.
     let is_voter = |id: &MemberId| cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner);
     let step = cluster
         .step(goal, chosen.filter(|id| newcomer.is_some() || is_voter(id)))
@@ -216,7 +217,8 @@ impl Order {
                 };
                 format!("the step is done, but member {} is not healthy", ill.name)
             } else {
-                // An election must not change the choice of a member.
+                // Also plans with the member that was picked before, so that an election cannot
+                // change the pick.
                 let chosen = if let Step::Remove(id) | Step::MoveLeader(id) = self.step {
                     Some(id)
                 } else {
@@ -314,8 +316,8 @@ fn may_pass(failure: &Failure) -> bool {
         Rejection::LearnerNotReady,
         Rejection::NotLeader,
         Rejection::TimeoutLeaderTransfer,
-        // etcd derives an id from the URLs and the time in seconds, so it can repeat the id of a
-        // member just removed.
+        // etcd derives a member's id from its URLs and the time in seconds. So a new member can get
+        // the id of one that was just removed, and a later retry gets another id.
         Rejection::MemberNotFound,
     ];
     matches!(failure.status.code(), Code::Unavailable | Code::DeadlineExceeded)

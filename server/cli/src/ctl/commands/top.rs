@@ -37,7 +37,7 @@ type Report<'a> = (&'a str, Result<Value, Exit>);
 
 struct Section {
     title: &'static str,
-    /// The list in a report, and its field that orders the rows.
+    /// The name of a list in the report, and the name of the field by which its rows are sorted.
     list: (&'static str, &'static str),
     columns: &'static str,
     cells: fn(&Value) -> Vec<String>,
@@ -213,7 +213,7 @@ fn lines(reports: &[Report<'_>], limit: usize) -> Vec<String> {
 
 fn table(section: &Section, reports: &[Report<'_>], limit: usize) -> Vec<String> {
     let (list, order) = section.list;
-    // All members have the same leases.
+    // All members have the same leases, so one member's list is enough.
     let members = if list == "leases" { 1 } else { reports.len() };
     let loads = reports
         .iter()

@@ -132,7 +132,7 @@ impl Follower {
         Err(Exit::new(Exit::INTERRUPTED, "watch is canceled by the server"))
     }
 
-    /// Shows changes and follows the commands that are read, until the end of the input.
+    /// Shows changes, and runs the commands from the standard input until the input ends.
     async fn obey(&mut self, mut lines: mpsc::Receiver<Line>) -> Result<(), Exit> {
         loop {
             tokio::select! {

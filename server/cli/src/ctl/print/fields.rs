@@ -137,7 +137,7 @@ impl Fields {
                 Some(Response::ResponseRange(answer)) => self.get(answer),
                 Some(Response::ResponsePut(answer)) => self.put(answer),
                 Some(Response::ResponseDeleteRange(answer)) => self.del(answer),
-                // No command sends a transaction within another one.
+                // This case does not occur: no command sends a nested transaction.
                 Some(Response::ResponseTxn(answer)) => self.txn(answer),
                 None => self.add("Unknown", "\"<nil>\""),
             }

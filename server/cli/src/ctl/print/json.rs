@@ -128,7 +128,8 @@ fn op(answer: &pb::ResponseOp) -> Json {
     Object::default().add("Response", inner).into()
 }
 
-/// One answer of a watch stream. It is no protobuf message in etcdctl, so zero fields are printed, too.
+/// One answer of a watch stream. etcdctl does not print it as a protobuf message, so zero fields
+/// appear, too.
 fn watch(answer: &pb::WatchResponse) -> Object {
     let events = match answer.events.as_slice() {
         [] => Json::Null,
@@ -179,7 +180,8 @@ fn leases(answer: &pb::LeaseLeasesResponse) -> Object {
     flat(answer.header.as_ref()).add("leases", leases)
 }
 
-/// All members, after the new one if there is one. Ids are numbers, or hexadecimal text.
+/// The JSON for a membership change: the new member, if any, then all members. With `hex`, ids are
+/// hexadecimal text instead of numbers.
 fn changed(
     header: Option<&pb::ResponseHeader>,
     new: Option<Option<&pb::Member>>,
@@ -194,7 +196,7 @@ fn changed(
         let object = new.into_iter().fold(object, |object, new| object.opt("member", new));
         return object.opt("members", members).into();
     }
-    // This is no protobuf message in etcdctl, so empty fields are printed, too.
+    // etcdctl does not print this as a protobuf message, so empty fields appear, too.
     let header = header.map_or(Json::Null, |of| hex_header(of).into());
     let object = Object::default().add("header", header);
     let object = new.into_iter().fold(object, |object, new| object.add("member", new));

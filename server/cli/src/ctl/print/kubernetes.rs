@@ -33,7 +33,7 @@ impl Decoding {
         Ok(Some(Decoding { secrets, separator: if printer.value_only { "---\n" } else { "" } }))
     }
 
-    /// Replaces the values that are objects, and warns once if something is hidden.
+    /// Replaces each value that is a Kubernetes object with its YAML. Warns once if secrets are hidden.
     pub(crate) fn apply(self, pairs: &mut [KeyValue]) {
         let mut has_hidden_values = false;
         for (at, pair) in pairs.iter_mut().enumerate() {

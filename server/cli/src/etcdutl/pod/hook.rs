@@ -65,8 +65,8 @@ impl Release {
     }
 }
 
-/// The result of a hook that finds no cluster during an installation. Pods with different lists of
-/// members could found two clusters.
+/// The result of a hook that finds no cluster during an installation. It refuses a changed member
+/// list, because pods with different lists could found two clusters.
 pub fn without_cluster() -> Result<String, String> {
     match change_of("ETCD_INITIAL_CLUSTER") {
         None => Ok("no cluster runs yet\n".into()),

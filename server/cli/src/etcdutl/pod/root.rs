@@ -23,7 +23,7 @@ pub fn password(client: &Client) -> Result<String, &'static str> {
     }
 }
 
-/// Does those steps of enabling authentication that are still missing.
+/// Enables authentication, and skips the steps that were already done.
 pub async fn enable_auth(client: &Client, password: &str) -> Result<(), Failure> {
     if client.ask(&method::AUTH_STATUS, &pb::AuthStatusRequest {}).await?.enabled {
         return Ok(());

@@ -36,7 +36,7 @@ impl Inbox {
         while !file.exists() {
             std::thread::sleep(PAUSE);
         }
-        // Waits, because the end of this container would kill the upload before it reports its success.
+        // Waits a little, or this container's exit would kill the upload before it reports success.
         std::thread::sleep(8 * PAUSE);
         file
     }

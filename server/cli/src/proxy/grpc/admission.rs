@@ -73,11 +73,12 @@ impl Proxy {
                     self.watching.note_linearizable(&header_of(&answer)?, known);
                     return Ok(());
                 }
-                // `--max-txn-ops=0` refuses every transaction. A range checks the permission, too.
+                // `--max-txn-ops=0` refuses every transaction, so a range is used to check the
+                // permission.
                 Err(status) if status.message() == Rejection::TooManyOps.text() => {
                     (method, question) = (Method::Range, whole.clone().into());
                 }
-                // A busy member must not end the client's other watches.
+                // Retries, because an error from a busy member would end the client's other watches, too.
                 Err(status) if status.message() == Rejection::TooManyRequests.text() => {
                     sleep(PAUSE).await
                 }

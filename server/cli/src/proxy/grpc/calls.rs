@@ -44,7 +44,7 @@ use super::watching::Watching;
 /// all of them at once.
 const INBOX_MAX: usize = 1 << 16;
 
-/// The most renewals of one client that can be under way.
+/// The most lease renewals that one client can have in flight.
 const RENEWALS_MAX: usize = 1024;
 
 pub struct Proxy {
@@ -120,7 +120,7 @@ impl Proxy {
     }
 
     fn begin(self: &Rc<Proxy>, mut call: Call) {
-        // etcd's proxy takes an empty token for none.
+        // As in etcd's proxy, an empty token counts as no token.
         call.metadata.token.take_if(|token| token.is_empty());
         let (stream, method) = (call.stream, call.method);
         let requires_leader = call.metadata.require_leader;
@@ -164,7 +164,7 @@ impl Proxy {
         }
     }
 
-    /// Ends a call, either from its task or from outside.
+    /// Ends a call with its last reply. The call's own task or any other code may do this.
     pub(super) fn end(&self, stream: StreamId, ended: Ended) {
         self.forget(stream);
         let reply = match ended {
@@ -224,8 +224,7 @@ impl Proxy {
         let mut ask: pb::RangeRequest = read(&call.message)?;
         let is_kept = ask.serializable && !self.is_ordered;
         let question = is_kept.then(|| {
-            // This copies the message, because its memory is shared with other messages. Without
-            // the copy, all of that memory would be kept.
+            // Copies the message, or the cache would keep the whole shared receive buffer in memory.
             (call.metadata.token.clone(), Bytes::copy_from_slice(&call.message))
         });
         if let Some(question) = &question
@@ -353,7 +352,8 @@ impl Proxy {
     }
 }
 
-/// Whether a call can change keys that it does not name, or take a permission away.
+/// Whether a call makes cached reads stale: it can change keys that it does not name, compact old
+/// revisions, or take a permission away.
 fn outdates_reads(method: Method) -> bool {
     use Method::*;
     matches!(method, LeaseRevoke | Compact | Lock | Unlock | Campaign | Proclaim | Resign)
@@ -382,7 +382,7 @@ pub(super) fn metadata(given: &call::Metadata) -> Result<MetadataMap, Status> {
     Ok(metadata)
 }
 
-/// An answer of which only the header is read. Every answer has it as its first field.
+/// Decodes only the header of an answer. The header is field 1 of every answer.
 #[derive(Clone, PartialEq, Message)]
 struct Headed {
     #[prost(message, optional, tag = "1")]

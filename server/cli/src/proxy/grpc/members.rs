@@ -37,7 +37,7 @@ pub struct Members {
     /// `--advertise-client-url`
     address: String,
     host: String,
-    /// The names of registered proxies, by their addresses.
+    /// Maps the address of each registered proxy to its name.
     known: RefCell<BTreeMap<String, String>>,
 }
 
@@ -51,7 +51,7 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// `prefix` is without the namespace, as clients of the proxy see it.
+    /// Creates a registration. `prefix` is given without the namespace, as the proxy's clients see it.
     pub fn new(client: Client, space: &Space, prefix: &str, ttl: i64) -> Registration {
         Registration { client, prefix: space.key(prefix.as_bytes()), ttl }
     }

@@ -207,7 +207,8 @@ impl Options {
         from_flags::client(self.client.iter().cloned().chain([endpoints]).collect()).await
     }
 
-    /// The options of the connections for clients' calls, with the certificates of `client`.
+    /// The options for the connections to members that carry clients' calls. They use the
+    /// certificates of `client`.
     pub fn upstream(&self, client: &Client) -> upstream::Options {
         upstream::Options {
             secure: client.settings.secure.clone(),

@@ -23,17 +23,17 @@ use tokio::time::Instant;
 /// How long an answer can be reused.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The most answers, as in etcd, and the most bytes that they have in all.
+/// The cache's limits: the number of answers, as in etcd, and their total size.
 const ANSWERS_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 20;
 
-/// The token of the caller, and the bytes of the request.
+/// The cache key: the caller's token, and the bytes of the request.
 pub type Question = (Option<String>, Bytes);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     from: Bytes,
-    /// Empty for one key, `\0` for the end of all keys.
+    /// The range end: empty for a single key, `\0` for no upper bound.
     to: Bytes,
 }
 
@@ -91,10 +91,10 @@ impl Reads {
         found
     }
 
-    /// Caches the answer of a member that was at `revision`, to a request that was sent at `sent`.
+    /// Caches an answer. `read` has the answer and its revision, and `sent` is when the request was sent.
     pub fn keep(&mut self, sent: Instant, question: Question, span: Span, read: (Bytes, i64)) {
         let (answer, revision) = read;
-        // The answer can be older than a write that was answered in the meantime.
+        // Skips an answer that is too large, or may be older than a write that finished meanwhile.
         if revision < self.written || Some(sent) <= self.cleared || answer.len() > BYTES_MAX / 16 {
             return;
         }

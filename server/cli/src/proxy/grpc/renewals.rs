@@ -23,7 +23,7 @@ use tonic::Status;
 /// The longest wait for an earlier renewal, which may have gone to a frozen member.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// The properties that renewals must have in common to be shared.
+/// Renewals share a request only if they agree in all of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     pub id: i64,
@@ -46,7 +46,7 @@ pub struct Renewals {
 }
 
 impl Renewals {
-    /// Renews a lease. Runs `request` only if no other renewal waits to be sent.
+    /// Renews a lease. Shares an unsent renewal of the same lease if there is one, or runs `request`.
     ///
     /// # Errors
     /// The renewal failed. A missing lease is no error: the answer says that it is missing.

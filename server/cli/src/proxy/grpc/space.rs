@@ -188,7 +188,7 @@ impl Space {
         Ok(())
     }
 
-    /// As in etcd, an empty key stands for the prefix itself here.
+    /// Adds the prefix to a transaction's keys. As in etcd, an empty key becomes the prefix itself.
     fn txn(&self, ask: &mut pb::TxnRequest) -> Result<(), Status> {
         for compare in &mut ask.compare {
             self.interval(&mut compare.key, &mut compare.range_end);

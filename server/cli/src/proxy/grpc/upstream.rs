@@ -38,16 +38,16 @@ use tracing::{info, warn};
 /// How long one attempt to connect may take, as in gRPC for Go.
 const DIAL: Duration = Duration::from_secs(20);
 
-/// How long a call waits for a member that can be reached.
+/// How long a call waits for a connection to any member.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The first and the longest pause between two attempts to connect to a member.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The flow-control window of a connection, which is the largest that HTTP/2 allows. Answers that
-/// wait for slow clients count towards it, and must not block other calls. Each call has a limit of
-/// its own.
+/// The flow-control window of a connection: the largest that HTTP/2 allows. Answers that wait for
+/// slow clients use it up, and a smaller window would let them block other calls. Each call also
+/// has its own limit.
 const WINDOW: u32 = i32::MAX as u32;
 
 /// The most attempts for a call, and the pause between them.
@@ -175,7 +175,7 @@ impl Upstream {
                 if let Some(link) = self.next_open() {
                     return link;
                 }
-                // This cannot fail, because this object has the sender.
+                // This cannot fail, because `self` holds the sender.
                 let _ = opened.changed().await;
             }
         };

@@ -44,7 +44,7 @@ use prost::Message;
 pub struct Kind {
     /// The token, whose permissions count.
     pub token: Option<String>,
-    /// The encoded request, without the fields that may differ.
+    /// The encoded watch request, without the fields in which the sharing watches may differ.
     request: Vec<u8>,
 }
 
@@ -115,8 +115,7 @@ pub struct Watches {
     /// other sources.
     kinds: BTreeMap<Rc<Kind>, Vec<SourceId>>,
     next_source: u64,
-    /// The number of answers with events that members did not have to send, because the client
-    /// shares its source with another one.
+    /// The number of event responses that members did not have to send, because clients share a source.
     saved: u64,
     steps: VecDeque<Step>,
     /// The newest revision in any answer.
@@ -223,7 +222,7 @@ impl Watches {
         self.clients.get(&stream).is_some_and(|client| client.asked.is_some())
     }
 
-    /// Repeats a client's progress request to the members. They may have been behind the last time,
+    /// Repeats a client's progress request to the members, in case they were behind the last time,
     /// or the request was lost.
     pub fn ask_again(&mut self, stream: StreamId) {
         if !self.awaits_progress(stream) {
@@ -267,7 +266,8 @@ impl Watches {
         (source.from, source.last, source.done, source.is_created) = (from, 0, from - 1, false);
         let request = pb::WatchCreateRequest::decode(&source.kind.request[..]);
         let mut request = request.expect("it was encoded here");
-        // Members report no progress for a watch that starts after their newest revision.
+        // Members report no progress for a watch that starts after their newest revision. So such a
+        // source starts one revision earlier.
         request.start_revision = if from - 1 == self.seen { self.seen.max(1) } else { from };
         Some((source.kind.token.clone(), request))
     }
@@ -316,7 +316,8 @@ impl Watches {
         range.map(|(id, _)| *id).collect()
     }
 
-    /// Whether a source will still deliver all events that a watch lacks, and is not behind it (law 2).
+    /// Whether a watch can use a source: the source will still deliver every event that the watch
+    /// lacks, and does not lag behind the watch (law 2).
     fn fits(watch: &Watch, source: &Source) -> bool {
         let is_behind = !source.is_current() && source.done + 1 < watch.next;
         source.from <= watch.next && source.last < watch.next && !is_behind
@@ -432,7 +433,7 @@ impl Watches {
         let mut streams = BTreeSet::new();
         for (stream, watch_id) in source.watches.clone() {
             let Some(watch) = self.watches.get_mut(&(stream, watch_id)) else { continue };
-            // A watch that starts later has no progress yet.
+            // A watch that starts at a later revision is not told of this progress.
             if watch.next > revision + 1 {
                 continue;
             }
@@ -488,8 +489,9 @@ impl Watches {
         }
     }
 
-    /// Handles a source that a member has refused or cancelled. Its watches end, unless the compaction
-    /// does not affect them (law 5), or their clients can log in again and continue (law 6).
+    /// Handles a source that a member has refused or cancelled. Its watches end, with two
+    /// exceptions. After a compaction, unaffected watches go on (law 5). If the login has ended,
+    /// the clients are made to log in again (law 6).
     fn end(&mut self, id: SourceId, why: &pb::WatchResponse) {
         let watches = self.sources.get(&id).map(|source| source.watches.clone());
         let watches = watches.unwrap_or_default();
@@ -548,8 +550,7 @@ fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// The part of an encoded response that has the events. The encoded parts of a message can be
-/// concatenated.
+/// Encodes only the events of a response. Protobuf lets them be concatenated with the other fields.
 fn encode(events: &[Event]) -> Bytes {
     pb::WatchResponse { events: events.to_vec(), ..Default::default() }.encode_to_vec().into()
 }

@@ -43,8 +43,8 @@ pub(super) const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// The pause before a broken watch at a member is retried.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
-/// The interval of progress requests to a member, while watches are catching up to share another
-/// watch, or while a client waits for the answer.
+/// The interval of progress requests to a member. They are sent while watches catch up with a
+/// shared watch, or while a client waits for a progress response.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The most requests to a member that can wait to be sent.
@@ -135,7 +135,8 @@ impl Proxy {
         }
     }
 
-    /// The requests of a call are taken one after the other, because clients match the answers by their order.
+    /// Handles one request of a watch call. Requests are handled in sequence, because clients match
+    /// the answers by their order.
     async fn take_request(&self, call: &Call, request: pb::WatchRequest) -> Result<(), Status> {
         let (stream, watches) = (call.stream, &self.watching.watches);
         match request.request_union {
@@ -157,8 +158,8 @@ impl Proxy {
         Ok(())
     }
 
-    /// Learns a member's revision, because writes may have bypassed the proxy. An empty transaction
-    /// needs no login.
+    /// Learns a member's revision, because writes may have bypassed the proxy. It sends an empty
+    /// transaction, which needs no login.
     async fn ask_for_revision(&self) {
         let asked =
             self.upstream.ask_within(ASK_EVERY, Method::Txn, Default::default(), Bytes::new());
@@ -222,8 +223,7 @@ impl Proxy {
         }
     }
 
-    /// Receives answers from a member until the call ends. `lost` is the time since which no member
-    /// answers.
+    /// Receives answers from a member until the call ends. `lost` is when members stopped answering.
     async fn hear(
         self: &Rc<Proxy>,
         id: SourceId,

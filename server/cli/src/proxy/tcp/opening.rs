@@ -26,14 +26,15 @@ use super::{Gateway, Member};
 
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The time that the other members have for their connections and their first bytes.
+/// How long the other members may take to accept a connection and send their first bytes.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// The bytes of a TLS record's header. The last two are the length of the rest.
 const RECORD_HEADER: usize = 5;
 
 impl Gateway {
-    /// Returns the connection to the member that gets the client. The bytes that were read are passed on.
+    /// Exchanges the first bytes, and returns the connection to the member that will serve the
+    /// client. All bytes that were read are forwarded.
     pub(super) async fn open(
         &self,
         client: &mut Socket,

@@ -43,7 +43,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// What a peer has shown of its cluster.
 enum Found {
     Holdfast,
-    /// The members, and the HTTP response from `/version`.
+    /// The members of a cluster of etcd or a mixed one, and the response from `/version`.
     Mixed(MemberList, Value),
 }
 

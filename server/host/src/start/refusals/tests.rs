@@ -28,8 +28,8 @@ const NEW_ID: Decisions = Decisions { takes_new_id: true, ..NOTHING };
 const BOTH: Decisions = Decisions { asks_archive: true, takes_new_id: true };
 
 enum Cause {
-    /// Gives a later format to the files whose names contain the text. The other fields are the
-    /// offset of the checksum, the offset of the format, and the range that the checksum covers.
+    /// Writes a newer format version into the files whose names contain the string. The other
+    /// fields are the checksum's offset, the version's offset, and the checksummed range.
     Newer(&'static str, usize, usize, std::ops::Range<usize>),
     Zeroed(&'static [&'static str]),
     OtherMember,

@@ -101,7 +101,7 @@ mod tests {
         Work::Verify { password: password.into(), hash: hash(&"right".into(), 4, [user; 16]) }
     }
 
-    /// For each job, the numbers of the requests that it answers, with the verdict.
+    /// Returns for each job the numbers of the requests that it answers, and their verdicts.
     fn rounds(logins: Vec<Work>, is_wanted: fn(&u64) -> bool) -> Vec<Vec<(u64, bool)>> {
         let (sender, orders) = channel();
         (0..).zip(logins).for_each(|order| sender.send(order).expect("the receiver is there"));

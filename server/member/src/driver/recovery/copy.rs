@@ -45,7 +45,7 @@ enum Evidence {
 }
 
 impl Opening<'_> {
-    /// Leaves the files as they are, or writes `data/new-log` for the log that the member continues.
+    /// If the files are a copy whose log needs rebuilding, writes `data/new-log` for that rebuild.
     pub(super) fn prepare_copy(
         &mut self,
         options: &EngineOptions,
@@ -134,7 +134,8 @@ impl Opening<'_> {
         Ok(Some(RecoveryNote::Copy { last, tail: left.tail, aside: Some("leftover.*".into()) }))
     }
 
-    /// Falls back to a state that has all its files. Without one, only a peer or an archive can help.
+    /// Falls back to a state that has all its files. If there is none, fails unless a peer or an
+    /// archive can supply the data.
     fn complete_state(
         &mut self,
         states: &mut CopiedStates,
@@ -199,8 +200,8 @@ impl Opening<'_> {
     }
 }
 
-/// Keeps the leftover files in a folder (law 4). A repeated start derives the same name for the
-/// folder, and a later rollback another name.
+/// Keeps the leftover files in a folder (law 4). A repeated start derives the same folder name, but
+/// a later rollback derives a different one.
 fn keep_aside(
     opening: &Opening<'_>,
     log: &CopiedLog<'_>,

@@ -29,7 +29,7 @@ use holdfast_storage::wal::{
 /// The last sentence of the error for a member that has lost both copies of its term and vote.
 const VOTE_IS_LOST: &str = "No file shows the member's last term and vote for certain";
 
-/// The start of a member that has data.
+/// Opens the files of a member that already has data.
 pub(super) struct Opening<'a> {
     pub disk: &'a Arc<dyn Disk>,
     pub files: Vec<(FileName, u64)>,
@@ -120,8 +120,8 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// The virtual tail (last lost entry) that a leader has named to an earlier run, if the log
-    /// still ends before it. A forced start gives it up.
+    /// The virtual tail (last lost entry) that a leader reported in an earlier run, if the log
+    /// still ends before it. A forced start discards it.
     fn named_tail(&self, last: Position, term: Term) -> Result<Option<Position>, Fault> {
         let Some(file) = self.find(Salvage::named_tail_file()) else { return Ok(None) };
         let saved = Salvage::load(&**self.disk, file, Position::default())?;
@@ -136,8 +136,8 @@ impl Opening<'_> {
         Ok(tail)
     }
 
-    /// Makes a new log from the remains of the old one. `fault` says why the old log was refused. Without
-    /// a fault, the entries that an earlier start has reported as lost are given up (law 3).
+    /// Makes a new log from the remains of the old one. `fault` says why the old log was refused.
+    /// If it is `None`, the entries that an earlier start reported as lost are abandoned (law 3).
     fn replace_log(
         &mut self,
         fault: Option<Fault>,
@@ -242,7 +242,7 @@ impl Opening<'_> {
         self.files.iter().find(|(file, _)| *file == name)
     }
 
-    /// Whether each file can be opened, or fails with an error that indicates damage (law 2).
+    /// Whether every file either can be read, or fails with an error that indicates damage (law 2).
     pub(super) fn may_be_damage(&self) -> bool {
         let opens = |(file, _): &(FileName, u64)| {
             !file.is_own()

@@ -53,18 +53,18 @@ pub(super) use flow::cost;
 pub use memory::WriteMemory;
 use memory::{Holdings, WaitingMemory};
 
-/// The smallest limit on the cost of the writes in flight: some 800 small puts, or two of the largest.
+/// The smallest window (cost limit of in-flight writes): about 800 small puts, or two of the largest.
 const WINDOW: u64 = 1 << 20;
-/// The window grows by [`WINDOW`] for each `ROUND_TRIP` that a single write takes, up to
-/// `WINDOW_FACTOR_MAX` times.
+/// The window is one [`WINDOW`] for each `ROUND_TRIP` of a single write's latency, but at most
+/// `WINDOW_FACTOR_MAX` of them.
 const ROUND_TRIP: Duration = Duration::from_millis(5);
 const WINDOW_FACTOR_MAX: u64 = 4;
 /// Waiting writes count as a flood from this many bytes on. `NARROW_TIME` is how long the window
 /// stays small after a write has used the reserve (law 7).
 const FLOOD_BYTES: u64 = 2 << 20;
 const NARROW_TIME: Duration = Duration::from_secs(2);
-/// The capacity beyond the window for flows without waiting writes, and the shares of one
-/// connection and one flow.
+/// The reserve: extra capacity beyond the window, for flows with no waiting writes. One connection
+/// and one flow may each use only their share of it.
 const RESERVE: u64 = 1 << 20;
 const CONNECTION_RESERVE: u64 = RESERVE / 4;
 const FLOW_RESERVE: u64 = RESERVE / 16;
@@ -81,7 +81,8 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// The memory that the write holds. Its message may have unknown fields of any length.
+    /// The memory that the write holds. This includes its message, which may have unknown fields of
+    /// any length.
     fn bytes(&self) -> u64 {
         flow::bytes(&self.op).max(self.message_bytes)
     }
@@ -123,7 +124,7 @@ pub(super) struct Admission {
     is_alone: bool,
     /// The latency of a small write that is alone in flight, if one was measured.
     round_trip: Option<Duration>,
-    /// Since when a checkpoint is late, and whether the window is closed for it (law 4).
+    /// Since when a checkpoint has been late, and whether that closes the window (law 4).
     late_since: Option<Instant>,
     is_closed: bool,
     /// Until when a flood gets a smaller window, because another flow is active (law 7).
@@ -250,7 +251,8 @@ impl Admission {
         }
     }
 
-    /// The next time at which a waiting write can go, or must be refused, if the driver answers nothing.
+    /// The next time at which a waiting write can be sent or must be refused, even without a driver
+    /// reply.
     pub fn deadline(&self) -> Instant {
         match self.waiting.oldest() {
             None => Instant::NEVER,
@@ -306,7 +308,7 @@ impl Admission {
         window * round_trips.clamp(1, u128::from(WINDOW_FACTOR_MAX)) as u64
     }
 
-    /// The oldest write in flight, and the time from which it no longer counts.
+    /// The oldest write in flight, and when it stops counting as in flight (law 6).
     fn next_lapse(&self) -> Option<(u64, Instant)> {
         self.in_flight
             .first()

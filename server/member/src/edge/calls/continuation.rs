@@ -85,7 +85,7 @@ impl<'a> Continuation<'a> {
                 let result = Ok(header_of(&response));
                 self.wait(Instant::NEVER, Until::Compacted { revision, call, result });
             }
-            // As in etcd, the refusal waits for the compactions that were decided before.
+            // As in etcd, the refusal is sent only after the earlier compactions have been carried out.
             (RequestPurpose::Physical(call, _), Err(Rejection::Compacted)) => {
                 let revision = state.snapshot().mark().compacted;
                 let result = Err(Rejection::Compacted);
@@ -208,7 +208,7 @@ impl<'a> Continuation<'a> {
     fn logged_in(&mut self, checked: Checked, result: Result<Response, Rejection>) {
         let call = checked.call();
         if checked.is_cancelled {
-            // The next continuation removes the call from the state that it enters now.
+            // The login may start another wait below. Cancelling it again removes it from that wait.
             self.intake.calls.cancel(call);
         }
         if let Some(response) = self.intake.passwords().logged_in(checked, result) {

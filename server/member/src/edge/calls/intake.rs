@@ -36,7 +36,7 @@ pub(in crate::edge) struct Intake<'a> {
     pub state: &'a MemberState,
     pub access: &'a mut Access,
     pub calls: &'a mut Calls,
-    /// How the query has arrived. A call that has waited before has the default connection.
+    /// How the query arrived. A call that had to wait first gets the default connection.
     pub arrival: Arrival,
 }
 
@@ -72,7 +72,7 @@ impl Intake<'_> {
         Ok(None)
     }
 
-    /// The entry that assigns the caller's token, if a call must and may wait for it.
+    /// The unapplied entry that assigns the caller's token. `None` if the call need not or may not wait.
     fn awaited_entry(&self, by: &Credential) -> Option<Index> {
         let entry = self.access.waits_for(by).filter(|entry| *entry > self.state.applied())?;
         let may_wait = self.state.status().refusal().is_none();
@@ -151,8 +151,7 @@ impl Intake<'_> {
     fn is_always_served(&mut self, query: &Query, by: &Credential) -> bool {
         let offers_rescue = self.state.status().offers_rescue;
         match query {
-            // The liveness probe reads with this credential. If the probe failed, the process would
-            // be ended.
+            // The liveness probe reads with this credential. A failed probe would get the process killed.
             _ if *by == Credential::System => true,
             Query::Status => true,
             // The Snapshot call uses this query to check its permission.
@@ -254,8 +253,7 @@ impl Intake<'_> {
         self.access.identify(by)
     }
 
-    /// Takes a read. A local one is read from the newest snapshot, the others are gathered for a
-    /// read index.
+    /// Takes a read. A `local` read uses the newest snapshot. Others are gathered for a read index.
     fn take_read(&mut self, pending: PendingRead, local: bool) {
         let reads = self.calls.requests.reads() + self.calls.reads_len();
         if reads >= self.config.limits.pending_commands_max {
@@ -335,8 +333,7 @@ impl Intake<'_> {
         }
     }
 
-    /// Checks the permission for an act that does not go through the log. Refuses the call if it is
-    /// missing.
+    /// Checks the permission for an act that bypasses the log, and refuses the call if it is denied.
     fn may(&mut self, call: StreamId, by: &Credential, act: Act<'_>) -> bool {
         let permitted = self.access.permit(self.state.snapshot(), by, act);
         permitted.map_err(|rejection| self.calls.answers.refuse(call, rejection)).is_ok()

@@ -33,11 +33,11 @@ use crate::telemetry::load::ConsensusTimes;
 pub(in crate::edge) enum RequestPurpose {
     /// Answers the call with the body of the driver's answer.
     Write(StreamId),
-    /// The read index of all these reads.
+    /// The request asks for one read index for all these reads.
     Reads(Vec<PendingRead>),
-    /// A renewal of this lease. The answer shows this revision, which was the newest when the
-    /// request arrived. A later revision may already include the end of the lease. etcd reads the
-    /// revision before the renewal, too.
+    /// A renewal of this lease. The answer carries the given revision, the newest when the request
+    /// arrived, because a later one may already include the lease's end. etcd also reads the
+    /// revision before it renews.
     KeepAlive(StreamId, LeaseId, Revision),
     TimeToLive(TimeToLiveCall),
     /// The leases in the order of their remaining time, for this caller.
@@ -54,7 +54,7 @@ pub(in crate::edge) enum RequestPurpose {
 }
 
 impl RequestPurpose {
-    /// The call that waits for the driver's answer. Reads share a request, so they have none here.
+    /// The call that waits for the driver's answer. `None` for reads, which share one request.
     pub(super) fn call(&self) -> Option<StreamId> {
         match self {
             RequestPurpose::Write(call)
@@ -75,7 +75,7 @@ impl RequestPurpose {
     }
 }
 
-/// A query for a lease's remaining time. `keys` is the caller if it also wants the keys.
+/// A query for a lease's remaining time. `keys` has the caller's credential if keys are wanted.
 #[derive(Clone, Debug)]
 pub(in crate::edge) struct TimeToLiveCall {
     pub call: StreamId,
@@ -93,19 +93,19 @@ pub(super) struct OpenRequest {
 /// The requests that the driver has not answered, and the reads that wait for the next read index.
 pub(in crate::edge) struct Requests {
     last: RequestId,
-    /// The requests by their numbers. Their deadlines ascend, too, because the clock of a member
-    /// does not go back. One ordered queue for the deadlines of all calls would cost each request
-    /// 50 to 90 ns; this list costs it 3 ns.
+    /// The requests by number. This is also deadline order, because a member's clock is monotonic.
+    /// So this list costs 3 ns per request, whereas one ordered queue for the deadlines of all
+    /// calls would cost 50 to 90 ns.
     open: Ascending<OpenRequest>,
-    /// Inputs for the driver that arose when no inbox was at hand.
+    /// Inputs for the driver that arose while no inbox was available.
     deferred: Vec<DriverInput>,
-    /// Reads that wait for the request for a read index.
+    /// Reads for which no read index has been requested yet.
     gathered: Vec<PendingRead>,
     /// Number of reads whose read index is requested.
     indexing: usize,
     indexes: IndexCounts,
-    /// A direct-mapped cache of the times of the last replies. If two open calls share a slot,
-    /// which is rare, the earlier call lacks these times in the report of slow calls.
+    /// A direct-mapped cache of the timings of recent replies. In the rare case that two open calls
+    /// share a slot, the slow-call report of the earlier one lacks its timings.
     times: Vec<Option<(StreamId, ConsensusTimes)>>,
     lease_ids: Rng,
     timeout: Duration,
@@ -157,7 +157,7 @@ impl Requests {
         self.send(identity, ask, RequestPurpose::Reads(Vec::new()), inbox);
     }
 
-    /// Keeps an input for the driver until an inbox is at hand.
+    /// Keeps an input for the driver until an inbox is available.
     pub fn defer(&mut self, input: DriverInput) {
         self.deferred.push(input);
     }
@@ -189,8 +189,7 @@ impl Requests {
         }
     }
 
-    /// Makes the operation of a write. Lease ids are chosen and short TTLs are raised here, before
-    /// the proposal.
+    /// Converts a write into an operation. Chooses lease ids and raises short TTLs before the proposal.
     pub(super) fn op(&mut self, write: Write, config: &EdgeConfig) -> Op {
         match write {
             Write::Put(put) => Op::Put(put),
@@ -235,7 +234,7 @@ impl Requests {
         }
     }
 
-    /// The times of the last request of a call that has its reply.
+    /// The timings of a call's last answered request.
     pub fn times_of(&self, call: StreamId) -> Option<ConsensusTimes> {
         let (noted, times) = (*self.times.get(call.place() % TIMES_MAX)?)?;
         (noted == call).then_some(times)
@@ -248,7 +247,7 @@ impl Requests {
         Some((number, self.take(number)?))
     }
 
-    /// Counts a confirmed read index whose request had this deadline.
+    /// Counts a confirmed read index. Its latency is derived from the request's `deadline`.
     pub(super) fn count_index(&mut self, deadline: Instant) {
         let took = (self.now + self.timeout).since(deadline);
         self.indexes.good += 1;
@@ -315,7 +314,7 @@ pub struct IndexCounts {
     pub failed: u64,
 }
 
-/// The most calls whose times of consensus are kept.
+/// The most calls whose consensus timings are kept.
 const TIMES_MAX: usize = 1 << 14;
 
 /// The time after which etcd repeats the request for a read index.

@@ -31,7 +31,7 @@ use crate::edge::{CallQuery, EdgeConfig};
 pub(super) enum Until {
     /// This member has applied the log entry that assigns the caller's token.
     TokenAssigned(Index, Unidentified),
-    /// This member has applied as much as the leader had when it answered about the lease.
+    /// This member has reached the applied index that the leader had when it answered about the lease.
     LeaseApplied {
         applied: Index,
         call: StreamId,
@@ -70,7 +70,7 @@ impl Until {
         }
     }
 
-    /// The log entry, if this member must apply one.
+    /// The log entry that the call waits for, if any.
     fn entry(&self) -> Option<Index> {
         match self {
             Until::TokenAssigned(entry, _)

@@ -40,9 +40,9 @@ pub(in crate::edge) struct CompactionHasher {
     are_compared: bool,
     /// Oldest first.
     jobs: VecDeque<Job>,
-    /// When the readers got their current part of a hash.
+    /// When the current slice of a hash was submitted to the readers.
     submitted: Option<Instant>,
-    /// The end of the pause after the last part of a hash.
+    /// The end of the pause after the previous slice.
     resume_at: Instant,
 }
 
@@ -54,7 +54,7 @@ struct Job {
     give_up_at: Instant,
 }
 
-/// Some pieces of a hash, which the readers do in a row.
+/// A run of pieces of a hash, which the readers compute without a pause.
 #[derive(Debug)]
 pub(in crate::edge) struct HashSlice {
     hash: UnfinishedHash,
@@ -69,7 +69,7 @@ impl CompactionHasher {
         CompactionHasher { shared, are_compared, jobs, submitted: None, resume_at }
     }
 
-    /// Takes a compaction from `before` to `revision`, with the state that has published it.
+    /// Starts hashing for a compaction from `before` to `revision`. `state` was published with it.
     pub fn begin(&mut self, now: Instant, state: Snapshot, revision: Revision, before: Revision) {
         self.limit(now);
         if self.jobs.len() == CompactionHashes::MAX {
@@ -86,7 +86,7 @@ impl CompactionHasher {
         }
     }
 
-    /// The next part of a hash for the readers, if one is due.
+    /// The next slice of a hash for the readers, if one is due.
     pub fn next_slice(&mut self, now: Instant, newest: &Snapshot) -> Option<Box<HashSlice>> {
         if now < self.deadline() {
             return None;
@@ -100,7 +100,7 @@ impl CompactionHasher {
         Some(Box::new(HashSlice { hash, pieces_left: SLICE_PIECES, outcome: Ok(false) }))
     }
 
-    /// Takes back the part of a hash that the readers have computed.
+    /// Takes back a slice that the readers have computed.
     pub fn returned(&mut self, now: Instant, slice: HashSlice) {
         let took = self.submitted.take().map_or(Duration::ZERO, |submitted| now.since(submitted));
         self.resume_at = now + (took * PAUSE_FACTOR).min(PAUSE_MAX);
@@ -131,10 +131,10 @@ impl HashSlice {
     }
 }
 
-/// The pieces that the readers do in a row. RangeStreams wait meanwhile, and each such run wakes the edge.
+/// The number of pieces in a slice. RangeStreams wait during a slice, and each slice wakes the edge.
 const SLICE_PIECES: usize = 16;
 
-/// The pause after a part of a hash, as a multiple of the time that the part took, and the longest pause.
+/// The pause after a slice, as a multiple of the slice's duration, and the longest pause.
 const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 

@@ -15,11 +15,11 @@ use std::collections::VecDeque;
 /// its first piece, and takes them in the second.
 const NEW_PIECES: usize = 2;
 
-/// The most pieces that a queue gets in a round. The next new reads wait for them.
+/// The most pieces that a queue gets in a round. Newly arriving reads wait for these pieces.
 const ROUND_PIECES_MAX: usize = 4;
 
-/// The pieces that an old read gets in a row. So the pages of lists complete one after the other.
-/// With one piece each, all reads would hold their memory until the last one ends.
+/// The number of consecutive pieces that an old read gets, so that the pages of lists complete one
+/// after the other. With one piece each, all reads would hold their memory until the last one ends.
 const PIECES_IN_A_ROW: usize = 32;
 
 /// Does a piece of a read. Returns the read if it goes on.
@@ -28,7 +28,8 @@ type Step<'a, T> = dyn FnMut(T) -> Option<T> + 'a;
 pub(super) struct Turns<T> {
     /// The new reads, each with the number of its queue.
     new: Vec<(usize, T)>,
-    /// The old reads of calls and those for watchers, each with the pieces that it has had in a row.
+    /// Two queues of old reads: for calls, and for watchers. Each read has its count of consecutive
+    /// pieces.
     queues: [VecDeque<(usize, T)>; 2],
 }
 

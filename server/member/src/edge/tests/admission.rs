@@ -37,7 +37,7 @@ impl Rig {
         requests
     }
 
-    /// The calls whose requests the driver gets in the next turn, and these requests.
+    /// The calls whose requests reach the driver in the next turn, and the ids of those requests.
     fn passed(&mut self) -> (Vec<u64>, Vec<RequestId>) {
         self.edge.flush(self.now, &mut self.inbox);
         let id = |input| match input {

@@ -120,8 +120,8 @@ impl Rig {
         }
     }
 
-    /// Has the users root with the password "r", and bob with "b". bob may read `[a, c)` and write
-    /// `a`. Authentication is on.
+    /// An edge with authentication on, and the users root (password "r") and bob (password "b").
+    /// bob may read `[a, c)` and write `a`.
     pub fn populated(auth: AuthOptions) -> Rig {
         let mut rig = Rig::with(auth);
         let name = |name: &str| name.to_owned();
@@ -437,7 +437,7 @@ fn a_call_waits_until_the_entry_that_assigns_its_token_is_applied() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
     let (prefix, index) = parts(&bob);
-    // A token of the same user that the entry after the next one will assign.
+    // A token for the same user that is assigned two entries later.
     let later = Credential::token(format!("{prefix}.{}", index + 2));
     let calls = [get(point("a")), put("a", 0), Query::Status].map(|query| rig.begin(&later, query));
     rig.edge.watches().0.open(WatchStreamId(7), rig.now);
@@ -467,8 +467,7 @@ fn a_call_waits_until_the_entry_that_assigns_its_token_is_applied() {
     assert!(out[0].created && !out[0].canceled, "{out:?}");
 }
 
-/// While requests of a stream wait for a token, the member must buffer only a bounded number of
-/// further requests.
+/// A stream's requests queue up behind one that waits for its token. That queue must be bounded.
 #[test]
 fn a_watch_request_is_refused_if_too_many_wait_for_a_token() {
     let mut rig = Rig::populated(AuthOptions { waiting_max: 2, ..AuthOptions::default() });

@@ -9,7 +9,7 @@ use holdfast_storage::disk::{DiskOp, DiskSpace, Done, FileName};
 
 use super::*;
 
-/// Notes an `e` for each read that is announced, and an `r` for each that is done.
+/// A disk that records an `e` for each announced read, and an `r` for each actual read.
 #[derive(Default)]
 struct NotingDisk(MemoryDisk, Mutex<String>);
 

@@ -73,8 +73,8 @@ impl Rig {
         self.edge.watches().0.tick(self.now);
     }
 
-    /// Whether a snapshot is kept for watchers, judging by a timer within a second. The progress
-    /// timer is minutes away.
+    /// Whether the hub keeps a snapshot for watchers, which sets a timer that is due within a
+    /// second. The progress timer is minutes away.
     fn keeps_a_state(&mut self) -> bool {
         self.edge.watches().0.deadline() < self.now + Duration::from_secs(1)
     }

@@ -5,7 +5,7 @@ use super::*;
 /// Enough memory for one list of all keys, which takes half a megabyte, but not for two.
 pub(super) const ONE_LIST: usize = 17 << 16;
 
-/// Enough memory for the previous pairs in the answer to one removal, but not to two.
+/// Enough memory for the previous pairs in the answer to one deletion, but not for two.
 const ONE_REMOVAL: usize = 2 << 20;
 
 pub(super) fn rig(answer_bytes_max: usize) -> Rig {
@@ -81,8 +81,8 @@ fn a_list_waits_until_another_has_been_sent_and_small_calls_pass() {
     assert_eq!(rig.used(), 0);
 }
 
-/// The previous pairs in a removal's answer wait for memory like a list. If that takes too long,
-/// the answer must not say that the removal was undone.
+/// The previous pairs in a deletion's answer wait for memory like a list. If the wait times out,
+/// the error must not imply that the deletion did not happen.
 #[test]
 fn the_previous_pairs_in_the_answer_to_a_removal_wait_for_memory() {
     for client_takes in [true, false] {

@@ -114,7 +114,7 @@ fn request_of(method: Method, bytes: usize) -> Bytes {
 fn long_requests_are_bounded_by_their_bytes_until_their_calls_end() {
     use Method::{Range, Txn};
     let mut services = services();
-    // Reads may hold four times as much, and writes eight times.
+    // Reads are accepted up to four times this size, and writes up to eight times.
     services.edge().config.writes = WriteMemory::new(2_500, 0);
     let calls = [
         (Range, 2_048, true),

@@ -14,11 +14,11 @@ struct State {
     waits_for: &'static str,
     /// Makes an edge with the call in this state.
     begin: fn() -> Scene,
-    /// Lets the event happen that the call waits for.
+    /// Triggers the event that the call waits for.
     happen: fn(&mut Scene),
-    /// Whether the answer is then a success.
+    /// The call's expected result after that event.
     answer: Result<(), Rejection>,
-    /// When the call ends without the event.
+    /// How the call ends if the event never happens.
     end: End,
 }
 
@@ -104,8 +104,8 @@ fn waits_for_its_token() -> Scene {
     rig.into()
 }
 
-/// The edge itself handles the call that adds root, because only its own vault (password hasher)
-/// can check that password.
+/// root is added through the edge, so that the edge's vault (password hasher) makes the hash. No
+/// other hash would match at login.
 fn waits_for_its_login() -> Scene {
     let (root, password) = (|| "root".to_owned(), || Secret::from("x"));
     let add = AuthQuery::UserAdd { name: root(), password: password() };

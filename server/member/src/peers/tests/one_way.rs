@@ -134,7 +134,7 @@ fn one_connection_carries_large_messages_both_ways_and_both_logs_name_the_direct
             assert!(says(&of_one, "this member cannot dial the peer"), "{:?}", of_one.0);
             assert!(says(&of_two, "the peer cannot dial this member"), "{:?}", of_two.0);
 
-            // Dialling would work again.
+            // From now on a dial would succeed.
             let _far = lay_pipe(&pipes);
             pipes.sleep(SETTLED).await;
             assert_eq!((seen(&one), seen(&two), pipes.ready.borrow().len()), (vec![], vec![], 1));

@@ -32,14 +32,14 @@ use super::{CallContext, Item, State};
 pub(in crate::services) const STALL_MAX: Duration = Duration::from_secs(60);
 const OLD_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Maximum number of old states, because each also holds files and pages of the key index.
+/// Maximum number of old states. Besides memory, each pins files and pages of the key index.
 const STATES_MAX: usize = 16;
 
-/// The old states between two checkpoints. They share their unsaved values.
+/// A group of old states from between the same two checkpoints. They share their unsaved values.
 #[derive(Default)]
 struct OldState {
     bytes: u64,
-    /// When one of the streams has last had room.
+    /// When any stream that uses these states last had room.
     moved_at: Instant,
     streams: Vec<StreamId>,
 }

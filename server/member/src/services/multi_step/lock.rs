@@ -90,8 +90,8 @@ impl Lock {
                 Some(own) if own.create_revision.0 == self.wait.revision => {
                     self.held(origin, answer)
                 }
-                // Another call with this lease has created the key again, so the key is now last in
-                // the lock's queue.
+                // Another call with this lease has recreated the key, so it is now last in the
+                // lock's queue.
                 Some(own) => {
                     (self.wait.revision, self.stage) = (own.create_revision.0, Stage::Look);
                     self.wait.look()

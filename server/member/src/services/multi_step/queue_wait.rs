@@ -27,7 +27,7 @@ pub(super) enum Seen {
 }
 
 impl QueueWait {
-    /// Searches for the youngest key that is older than the client's own.
+    /// Searches for the newest key that is older than the client's own.
     pub(super) fn look(&self) -> Step {
         Step::Ask(Query::Range(Range {
             order: SortOrder::Descend,

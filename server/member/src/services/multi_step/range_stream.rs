@@ -138,8 +138,8 @@ impl RangeStream {
 /// Number of keys in the first piece.
 const FIRST: i64 = 10;
 
-/// The least size of a piece, except for the last one, if the answer was read as a whole. So a
-/// stream is full after a few pieces, however small `--max-request-bytes` is.
+/// The minimum size of each piece but the last, if the answer was read as a whole. It fills a
+/// stream after a few pieces, however small `--max-request-bytes` is.
 const SORTED_BYTES_MIN: usize = 64 << 10;
 
 fn unimplemented(text: &str) -> GrpcStatus {

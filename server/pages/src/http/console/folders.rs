@@ -20,7 +20,7 @@ use crate::metrics::{after, between};
 use crate::monitor::key_text::text;
 
 pub(super) const PAGE_ENTRIES: usize = 25;
-/// A page of a list also ends after this many bytes of names.
+/// A page of a list ends after this many bytes of names, even if it has room for more entries.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 /// The most rows that a scan visits before it begins to estimate.
 pub(super) const ROWS_MAX: u64 = 4_000_000;
@@ -48,7 +48,7 @@ impl Span {
         end.is_none_or(|end| start < end).then(|| Span { start: start.clone(), end: end.cloned() })
     }
 
-    /// The same keys as sorted spans that do not touch.
+    /// Returns the same keys as sorted spans that neither overlap nor touch.
     pub fn merged(mut spans: Vec<Span>) -> Vec<Span> {
         spans.sort();
         spans.dedup_by(|later, earlier| {
@@ -189,8 +189,8 @@ impl<V: View> Readable<V> {
     }
 }
 
-/// One page of the list of a prefix's entries, starting at `from`. Folders that have only one
-/// subfolder are skipped.
+/// One page of a prefix's entries, starting at `from`. First descends through folders that contain
+/// only one subfolder.
 pub(super) fn page(keys: &Readable<impl View>, prefix: &[u8], from: &[u8]) -> Value {
     let (folder, mut rows, mut bytes) = (keys.common_folder(prefix), Vec::new(), 0);
     let next = keys.entries(&folder, from, ROWS_MAX, |entry| {

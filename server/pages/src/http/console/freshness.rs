@@ -33,7 +33,7 @@ impl Freshness {
         Freshness { election_timeout, confirmed: Cell::new(None) }
     }
 
-    /// Null if the member has all changes from before this call.
+    /// Null if the member has all changes from before this call. Otherwise says why it may be stale.
     pub async fn check(
         &self,
         services: &RefCell<EdgeServices>,

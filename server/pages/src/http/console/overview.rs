@@ -55,7 +55,7 @@ pub struct Overview {
     takeover: Rc<dyn EtcdProtocol>,
     disk: Background,
     members: Mutex<Option<(Instant, Value)>>,
-    /// The peers without a summary, and when they were asked.
+    /// The peers whose release serves no summary, and when each was last asked.
     older: RefCell<BTreeMap<MemberId, Instant>>,
 }
 

@@ -93,16 +93,16 @@ fn address(url: &MemberUrl, config: &Config) -> String {
 /// The header that each API request must have (law 3).
 pub const MARK: &str = "x-holdfast-console";
 
-/// Whether a request comes from the console's own web page (law 3). Most browsers also say where a
-/// request comes from.
+/// Whether a request comes from the console's own web page (law 3). Most browsers also send
+/// `Sec-Fetch-Site`, which must then be `same-origin`.
 pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST
         && request.headers().contains_key(MARK)
         && request.headers().get("sec-fetch-site").is_none_or(|site| site == "same-origin")
 }
 
-/// Whether an API request comes from a program other than a browser. Browsers name an origin in
-/// each POST, also after DNS rebinding.
+/// Whether an API request comes from a program other than a browser. Browsers send `Origin` with
+/// every POST, even after DNS rebinding.
 pub(super) fn is_from_program<B>(request: &Request<B>) -> bool {
     is_from_own_page(request) && !request.headers().contains_key(header::ORIGIN)
 }

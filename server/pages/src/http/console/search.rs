@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::folders::{Entry, PAGE_BYTES, PAGE_ENTRIES, Readable, Span};
 use crate::monitor::key_text::text;
 
-/// The bytes of keys that are examined for one page of the list. Each key counts with [`ROW_BYTES`] more.
+/// The most key bytes to examine for one page of results. Each key costs [`ROW_BYTES`] extra.
 const EXAMINED_BYTES_MAX: usize = 512 << 20;
 const ROW_BYTES: usize = 64;
 

@@ -55,7 +55,8 @@ pub(super) async fn versions(viewer: &Viewer, key: Bytes, from: i64) -> Result<V
         };
         let Some(kv) = pair(&answer) else { break };
         next = (kv.version > 1).then(|| kv.mod_revision.0 - 1);
-        // The revision of the oldest version may be compacted, although a later one still has its value.
+        // The oldest version's own revision may be compacted. Its value can then still be read at
+        // the compacted revision.
         let read_at = kv.mod_revision.max(viewer.state().mark().compacted);
         rows.push(json!({
             "revision": kv.mod_revision.0, "version": kv.version, "bytes": kv.value.len(),
@@ -78,7 +79,7 @@ pub(super) fn shown(answer: &RangeAnswer, reveals: bool) -> Value {
     let (format, content, is_hidden) =
         match (&object, str::from_utf8(kv.value).ok().filter(is_text)) {
             (Some(object), _) => ("kubernetes", object.yaml.clone(), object.has_hidden_values),
-            // A Secret may have an encoding that this release does not know.
+            // Hides a Secret even if this release cannot decode it.
             (None, _) if !reveals && kv.key.starts_with(b"/registry/secrets/") => {
                 ("bytes", String::new(), true)
             }

@@ -217,7 +217,7 @@ impl Answers {
         Ok(Some(self.buffer.get_u32() as usize))
     }
 
-    /// Reads more; false at the end.
+    /// Reads more bytes. Returns false at the end of the stream.
     async fn read(&mut self) -> Result<bool, Status> {
         let Some(body) = &mut self.body else { return Ok(false) };
         let Some(bytes) = body.data().await else { return Ok(false) };
@@ -229,7 +229,7 @@ impl Answers {
     }
 }
 
-/// The memory for a message, and one and a half times as much for its JSON.
+/// The memory for a message and its JSON, which counts as 1.5 times the message.
 fn with_json(length: usize) -> usize {
     length.saturating_mul(5) / 2
 }

@@ -87,8 +87,8 @@ impl Objects {
         }
     }
 
-    /// The next object; `None` at the end of the body. With `is_patient`, the time limit begins
-    /// with the first byte of the object.
+    /// The next object; `None` at the end of the body. With `is_patient`, the time limit starts
+    /// only at the object's first byte.
     ///
     /// # Errors
     /// The text is no object, is too large or too slow, or the client has gone.
@@ -134,9 +134,8 @@ impl Objects {
         }
     }
 
-    /// Takes the object that ends at `end` out of the buffer, together with the memory that was
-    /// taken for it. If the memory stayed here, a long watch would hold it after each large
-    /// request.
+    /// Takes the object that ends at `end` out of the buffer, along with its memory reservation.
+    /// Otherwise a long watch would keep the reservation after each large request.
     fn split_off(&mut self, end: usize) -> Object {
         self.scanner = Scanner::default();
         self.taken_bytes = SMALL_BYTES;

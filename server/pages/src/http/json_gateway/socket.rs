@@ -34,7 +34,7 @@ use crate::http::{Body, HangUp};
 /// The most bytes that are read from the connection at a time.
 const READ_BYTES: usize = 4 << 10;
 
-/// A call that begins when its connection has become a WebSocket.
+/// A call that begins once its connection is upgraded to a WebSocket.
 pub struct Socket {
     gateway: Rc<Gateway>,
     head: request::Parts,

@@ -112,7 +112,7 @@ pub async fn converse(
         }
     };
     if let Err(status) = converse.await {
-        // The client may have gone.
+        // Sending fails if the client has gone.
         drop(lines.send(Err(status)).await);
     }
 }
@@ -190,7 +190,7 @@ pub async fn ask_once(
     let run = async move {
         if let Err(status) = write_in_pieces(route, &mut answers, length, &room, &lines).await {
             failure.set(true);
-            // The client may have gone.
+            // Sending fails if the client has gone.
             drop(lines.send(Err(status)).await);
         }
     };

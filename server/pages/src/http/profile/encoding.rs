@@ -64,8 +64,8 @@ struct Label {
     text: i64,
 }
 
-/// The binary. Its fields say that all locations have names, so that the tool does not look for the
-/// binary.
+/// Describes the binary. Its flags say that all locations have names, so `pprof` does not look for
+/// the file.
 #[derive(Clone, Copy, PartialEq, Message)]
 struct Mapping {
     #[prost(uint64, tag = "1")]
@@ -155,7 +155,7 @@ pub fn encode(report: Report) -> Vec<u8> {
     profile.encode_to_vec()
 }
 
-/// Numbers the texts, functions and locations.
+/// Assigns ids to the strings, functions and locations.
 #[derive(Default)]
 struct Writer {
     texts: Vec<String>,

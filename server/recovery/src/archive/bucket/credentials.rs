@@ -58,7 +58,7 @@ impl CredentialProvider for Checked {
     }
 }
 
-/// A URL may have 64 KiB, and percent-encoding can triple the token's length.
+/// The token goes into a URL, which may have 64 KiB. Percent-encoding can triple its length.
 const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
 #[cfg(test)]

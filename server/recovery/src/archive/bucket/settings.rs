@@ -79,7 +79,8 @@ fn checked(key: Key, name: &str, value: &str) -> Result<String, &'static str> {
             let fits = value.starts_with('/') && value.parse::<Uri>().is_ok();
             fits.then(|| value.to_owned()).ok_or("must be the path of a URL")
         }
-        // The client would send the file's line end in a header. `s3_transport` reads it instead.
+        // The S3 client would put the file's newline into a header, so `s3_transport` reads the
+        // file instead.
         Key::ContainerAuthorizationTokenFile => Ok("/dev/null".to_owned()),
         Key::RoleArn | Key::RoleSessionName if value.len() > NAME_BYTES_MAX => Err("is too long"),
         _ if key.as_ref() == "aws_sse_customer_key_base64" && BASE64.decode(value).is_err() => {
@@ -89,7 +90,8 @@ fn checked(key: Key, name: &str, value: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The S3 client parses each URL with two libraries, and signs the host in its normal form.
+/// Parses and normalises a URL. Both URL libraries of the S3 client must accept it, and the client
+/// signs the normalised host.
 fn url(text: &str) -> Option<Url> {
     let url = Url::parse(text).ok()?;
     let fits = matches!(url.scheme(), "http" | "https")

@@ -54,7 +54,7 @@ impl Uploads {
     }
 
     /// Sends a request, and retries a refused one with the opposite checksum setting. Also returns
-    /// whether it had a checksum. If both attempts fail, returns the first error.
+    /// whether the successful attempt had a checksum. If both fail, returns the first error.
     async fn either_way<'s, T, F: Future<Output = Result<T>>>(
         &'s self,
         request: impl Fn(&'s AmazonS3) -> F,
@@ -109,8 +109,8 @@ impl MultipartUpload for Upload {
     }
 }
 
-/// The S3 client tells the status only in its text. A store that does not know a header may find
-/// the signature wrong, and answer with 403.
+/// Whether the store may have refused the checksum setting. The S3 client gives the status only in
+/// its error text. 403 counts, because an unknown header can make the signature look wrong.
 fn is_refusal(error: &Error) -> bool {
     let text = error.to_string();
     [400, 403, 501].iter().any(|status| text.contains(&format!("status code: {status}")))

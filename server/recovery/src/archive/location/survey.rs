@@ -46,10 +46,10 @@ impl Folder {
             (timeline.folder() == format!("{folder}/")).then_some(timeline)
         };
         // Some stores list keys in no order, so only a listing of folders finds all timelines
-        // without listing all objects. The price: a store may scan all keys to find the folders,
-        // and the next write waits for its answer. This happens only when a member takes the
-        // archive over or has lost its position in it, and once in each `Pace::clean`. Writes and
-        // all other listings name their timeline, and never come here.
+        // without listing all objects. A store may scan all keys for this listing, which delays the
+        // next write. So folders are listed only when a member takes the archive over or has lost
+        // its position in it, and once per `Pace::clean`. Writes and all other listings name their
+        // timeline, and need no listing of folders.
         let listed = store.list_with_delimiter(Some(&self.path)).await;
         let folders = listed.map_err(|error| self.place.failed(&error))?.common_prefixes;
         Ok(folders.iter().filter_map(|path| timeline(path.filename()?)).collect())

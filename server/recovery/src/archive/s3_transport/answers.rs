@@ -70,7 +70,7 @@ impl Asked {
         Asked { kind, secrets }
     }
 
-    /// The answer for the S3 client, or the reason why the request has failed.
+    /// Checks an answer. Returns the answer to pass to the S3 client, or why the request failed.
     pub fn checked(&self, answer: Response<Bytes>) -> Result<Response<Bytes>, String> {
         let (mut head, body) = answer.into_parts();
         if !head.status.is_success() {
@@ -119,7 +119,7 @@ impl Asked {
         parts.collect::<Vec<_>>().join(": ")
     }
 
-    /// Turns the failure for any key into a failure of the request.
+    /// Checks the answer to a bulk delete. Fails if any existing object was not deleted.
     fn deleted(&self, elements: &[Element]) -> Result<Bytes, String> {
         let mut failed = items(elements).filter(|item| {
             text_of(item, "Error").is_some() && text_of(item, "Code") != Some("NoSuchKey")
@@ -136,7 +136,7 @@ impl Asked {
     }
 }
 
-/// A page of a listing without the keys that the S3 client cannot represent. No object of an
+/// Removes the keys that the S3 client cannot represent from a page of a listing. No object of an
 /// archive has such a key.
 fn listing(body: &[u8], elements: &[Element]) -> Result<Bytes, String> {
     let has_token = text_of(elements, "NextContinuationToken").is_some_and(|it| !it.is_empty());
@@ -164,7 +164,7 @@ fn session(elements: &[Element]) -> Result<(), String> {
     }
 }
 
-/// A text that becomes a header or a part of a URL.
+/// Checks that a token or role name is safe to put into a header or a URL.
 fn word(body: &[u8]) -> Result<Bytes, String> {
     let word = body.trim_ascii();
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/:~".contains(byte);
@@ -226,7 +226,7 @@ fn elements(body: &[u8]) -> Option<Vec<Element>> {
     None
 }
 
-/// Each child of the root, after its own children.
+/// Splits `elements` into one slice per child of the root: its descendants, then the child.
 fn items(elements: &[Element]) -> impl Iterator<Item = &[Element]> {
     elements.split_inclusive(|element| element.depth <= 1)
 }
@@ -235,8 +235,8 @@ fn text_of<'a>(elements: &'a [Element], name: &str) -> Option<&'a str> {
     elements.iter().find(|element| element.name == name).map(|element| element.text.as_str())
 }
 
-/// The longest value of an answer. A URL may have 64 KiB, and percent-encoding can triple a value's
-/// length.
+/// The length limit for a value in an answer. The value may become part of a URL, which may have 64
+/// KiB, and percent-encoding can triple its length.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// A page of a listing has about 10,000 elements.

@@ -34,7 +34,7 @@ impl Meter {
         Metered { stream, meter: self.clone() }
     }
 
-    /// Waits for `work` as long as bytes move.
+    /// Waits for `work`. Times out if the connection stops transferring bytes.
     pub async fn while_moving<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         self.wait(work, 0).await
     }

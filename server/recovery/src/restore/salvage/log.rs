@@ -21,7 +21,7 @@ use holdfast_storage::wal::{LogInspection, Salvage, Wal, WalOptions};
 use crate::datadir::log::check_id;
 use crate::restore::stopped::{MemberFiles, log_identity};
 
-/// The largest log that is applied from its beginning. All its entries stay in memory.
+/// The size limit for a log that is replayed from its first entry. All entries stay in memory.
 const WHOLE_BYTES_MAX: u64 = 512 << 20;
 
 /// What is left of the log after a checkpoint.

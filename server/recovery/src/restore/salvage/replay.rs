@@ -45,9 +45,9 @@ pub(super) struct Replayed {
     pub doubts: BTreeMap<Bytes, Doubt>,
     /// The first and the last entry of each gap in the log.
     pub lost: Vec<(Index, Index)>,
-    /// If the end of the log is lost: the last known entry, and the revision after it.
+    /// If the end of the log is lost: the last known entry, and the revision once it is applied.
     pub lost_after: Option<(Index, Revision)>,
-    /// The last revision that certainly has its original number, if others follow it.
+    /// The last revision whose number is certain. `None` if no revision follows it.
     pub renumbered_after: Option<Revision>,
 }
 
@@ -148,7 +148,7 @@ impl Replay<'_> {
             return Some(applied.result.is_ok());
         }
         self.exact_upto.get_or_insert(before);
-        // The command may have written a part of its revision.
+        // The command may have written part of its changes, so count its revision as used.
         let revision = Revision(before.0 + 1);
         self.state.absorb(&mut Batch::new(Mark { revision, ..self.state.mark() }));
         self.machine = Machine::load(&Limits::default(), self.state);
@@ -159,7 +159,7 @@ impl Replay<'_> {
         self.exact_upto.get_or_insert(self.state.mark().revision);
     }
 
-    /// Whether the state has the permissions that decided about this user's command.
+    /// Whether the state has the users and roles against which the command of `who` was checked.
     fn knows_rights_of(&self, who: &Identity) -> bool {
         let is_current = who.auth_revision <= machine::auth_state(self.state).revision;
         who.user.is_empty() || self.state.has_tables && is_current
@@ -204,7 +204,7 @@ impl Replay<'_> {
                 out.doubts.extend(entry.map(|entry| (Bytes::copy_from_slice(key), entry)));
             });
         }
-        // The end of a lease may have deleted a key that was doubtful before.
+        // Lease expiry or revocation may have deleted a key that was in doubt. Drop that doubt.
         let exists = |key: &[u8]| state.row(key).is_some_and(|row| !row.is_tombstone());
         out.doubts.retain(|key, doubt| *doubt != Doubt::Index || exists(key));
         Replayed {

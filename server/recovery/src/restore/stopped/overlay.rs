@@ -19,7 +19,7 @@ use crate::datadir::link;
 /// A copy-on-write [`Disk`] over a folder that must not change.
 pub(in crate::restore) struct Overlay {
     root: PathBuf,
-    /// The directory that stands for the folder `wal`.
+    /// The real directory of the log, which serves as the folder `wal`.
     log: PathBuf,
     known: Mutex<Known>,
 }
@@ -32,7 +32,7 @@ struct Known {
 }
 
 struct Content {
-    /// The real file and its length. All other bytes that were not written are zeros.
+    /// The real file and its length. Bytes beyond it read as zeros until they are written.
     original: Option<(PathBuf, u64)>,
     len: u64,
     /// The written blocks, by their offsets.
@@ -121,7 +121,7 @@ impl Disk for Overlay {
         FileId::of(&File::open(path).ok()?)
     }
 
-    /// No real file is removed, so all of them are kept.
+    /// Does nothing, because the overlay never removes a real file.
     fn keep_aside(&self, _aside: &str, _files: &[FileName]) -> io::Result<()> {
         Ok(())
     }

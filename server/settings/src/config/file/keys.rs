@@ -20,7 +20,7 @@ pub enum Key {
     DiscoveryAuthToken,
     /// A name for the discovery service's certificate. In etcd 3.7 it only switches TLS on.
     DiscoveryServerName,
-    /// The key has no effect, because its flag is set by this other key.
+    /// The key has no effect. A file sets the flag of this name with the given key instead.
     Elsewhere(&'static str),
     /// The key has no effect here, for this reason.
     Unserved(&'static str),
@@ -76,7 +76,7 @@ pub fn nearest(key: &str) -> Option<&'static str> {
     flags::nearest(key, FLAGS.iter().filter_map(of))
 }
 
-/// Whether the name of a flag that is not [`NESTED`] is a key.
+/// Whether a file can use the flag's name as a key. Not for flags in [`NESTED`].
 fn is_key(flag: &Flag) -> bool {
     flag.standing != Support::Ignored
         && !FLAGS_ALONE.contains(&flag.name)

@@ -45,7 +45,7 @@ fn refused(text: &[u8]) -> String {
     cause.expect("begins as etcd's refusals do").to_owned()
 }
 
-/// The configuration of these flags, with the path of the file.
+/// The configuration that these flags give, with `config_file` set as if a file had given it.
 fn by_flags(args: &[&str]) -> Config {
     Config { config_file: Some(PATH.into()), ..parse(b"", args, &[]).expect("is valid") }
 }
@@ -238,7 +238,7 @@ fn a_configuration_file_may_be_json() {
     assert_eq!(config(json), by_flags(&["--name=m1", "--heartbeat-interval=50"]));
 }
 
-/// A new flag in the table gets a key by itself, with the type and the default of the flag.
+/// A flag that is added to the table gets a key automatically, with the flag's type and default.
 #[test]
 fn a_file_can_set_every_flag_to_its_default() {
     let defaults = by_flags(&[]);
@@ -301,7 +301,7 @@ fn an_old_key_gives_way_to_the_new_one() {
     assert_eq!(config(yaml).hash_checks.every, Some(Duration::from_secs(7200)));
 }
 
-/// URLs to listen on without URLs to advertise are an error only on the command line.
+/// Listen URLs without advertised URLs are an error on the command line, but not in a file.
 #[test]
 fn a_file_may_leave_the_advertised_urls_out() {
     let config = config("listen-client-urls: http://127.0.0.1:5\n");

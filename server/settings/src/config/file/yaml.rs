@@ -28,7 +28,6 @@ pub struct Document {
     pub second: Option<usize>,
 }
 
-/// A value with its key and its line.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The keys that lead to it, joined by dots.
@@ -51,9 +50,9 @@ pub enum Value {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Repeated {
     pub key: String,
-    /// The line whose value does not count.
+    /// The line of the earlier value, which is ignored.
     pub first: usize,
-    /// The line whose value counts.
+    /// The line of the later value, which is used.
     pub last: usize,
 }
 
@@ -106,8 +105,7 @@ struct Reader<'a> {
     events: Parser<'a, StrInput<'a>>,
     /// The events of each value with an anchor (`&a`), by the parser's number for the anchor.
     named: BTreeMap<usize, Vec<Placed<'a>>>,
-    /// The anchored values that have not ended, each with the number of open lists and mappings in
-    /// it.
+    /// The anchored values that are still being read, each with its current nesting depth.
     open: Vec<(usize, usize)>,
     /// The events of an alias (`*a`) that are still to be returned, the next one last.
     again: Vec<Placed<'a>>,
@@ -144,7 +142,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The parser's next event and its line.
     fn read(&mut self) -> Result<Placed<'a>, Flaw> {
         match self.events.next_event() {
             Some(Ok((event, span))) => Ok((event, span.start.line())),
@@ -295,10 +292,10 @@ fn is_nothing(text: &str, style: ScalarStyle) -> bool {
     style == ScalarStyle::Plain && matches!(text, "" | "~" | "null" | "Null" | "NULL")
 }
 
-/// The most levels of keys. etcd's own keys have at most four.
+/// The maximum nesting depth of keys. etcd's own keys have at most four levels.
 const DEPTH_MAX: usize = 6;
 
-/// The most values. etcd has about 130 keys.
+/// The maximum number of values in a file. etcd has about 130 keys.
 const SETTINGS_MAX: usize = 1000;
 
 /// The most events that aliases may repeat. A key and its value are two events.

@@ -38,7 +38,7 @@ fn the_documentation_lists_every_flag() {
         match name.map(|name| missing.iter().position(|flag| flag.name == name)) {
             None => lines.push(line.to_owned()),
             Some(Some(at)) => lines.push(row(missing.remove(at))),
-            // The flag was removed, or has a row already.
+            // Drop the row: its flag no longer exists, or has an earlier row.
             Some(None) => {}
         }
     }

@@ -30,7 +30,7 @@ pub fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// The flag that a variable stands for: `ETCD_DATA_DIR` for `data-dir`.
+/// The flag that a variable sets: `ETCD_DATA_DIR` sets `data-dir`.
 pub fn of_variable(variable: &str) -> Option<String> {
     let name = variable.strip_prefix("ETCD_")?;
     let is_one = !name.bytes().any(|byte| byte.is_ascii_lowercase());

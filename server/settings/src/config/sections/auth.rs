@@ -14,7 +14,7 @@ use holdfast_tls::secrets::HIDDEN;
 use crate::config::scan::Values;
 use crate::config::{ConfigError, value};
 
-/// The flags of authentication, with keys as file names.
+/// The authentication flags. Signing keys are given as file names, and are not read here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthFlags {
     /// `--auth-token`
@@ -29,7 +29,7 @@ pub struct AuthFlags {
 pub enum TokenFlag {
     Simple,
     Jwt(JwtOptions),
-    /// The empty text: no tokens.
+    /// `--auth-token` is empty: the member issues no tokens.
     Nothing,
 }
 
@@ -98,8 +98,7 @@ fn jwt(options: &[(&str, &str)], warnings: &mut Vec<String>) -> Result<JwtOption
                 jwt.ttl = Some(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)));
             }
             name => {
-                // Hide the name of an option without a value, because it may be the end of a key in
-                // base64.
+                // An option without a value may be the end of a base64 key, so hide its name.
                 let name = if value.is_empty() { HIDDEN } else { name };
                 warnings.push(format!("unknown JWT options: {name}"));
             }

@@ -43,7 +43,7 @@ pub fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
     (!text.is_empty()).then(|| u32::from_str_radix(text, 16).map_err(refused)).transpose()
 }
 
-/// Reads the list. The members are in name order.
+/// Parses the items of `--initial-cluster`. Returns the members sorted by name.
 pub fn parse(parts: &[&str]) -> Result<Vec<InitialMember>, String> {
     let mut members: BTreeMap<&str, Vec<MemberUrl>> = BTreeMap::new();
     // Trim each part, because a long list is often broken into lines, which YAML joins with spaces.
@@ -89,8 +89,8 @@ pub fn check(members: Vec<InitialMember>, name: &str) -> Result<Vec<InitialMembe
     }
 }
 
-/// Checks that a new cluster's list has the same URLs for `name` as the member advertises. This is
-/// not for a member that joins, which was added with its own URLs. Can block, because it may
+/// Checks that `--initial-cluster` lists the same URLs for `name` as the member advertises. Do not
+/// call it for a joining member, which was added with its own URLs. It can block, because it may
 /// resolve host names.
 pub fn check_advertised(
     members: &[InitialMember],

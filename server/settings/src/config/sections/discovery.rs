@@ -51,7 +51,7 @@ pub struct DiscoveryService {
     pub files: [String; 3],
     /// `--discovery-user`; may be empty.
     pub user: String,
-    /// `--discovery-password`. Without a user, it is the token in the key
+    /// `--discovery-password`. If there is no user, this holds the token from the configuration key
     /// `discovery-config.client.auth.token`. May be empty.
     pub password: Secret,
 }

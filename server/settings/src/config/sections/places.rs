@@ -100,8 +100,8 @@ impl Places {
 }
 
 impl Config {
-    /// The address from which this member dials its peers. With the feature gate SetMemberLocalAddr
-    /// it is the first IP address of the advertised peer URLs that other machines can reach.
+    /// The source address for dialling peers: the first IP address in the advertised peer URLs that
+    /// other machines can reach. `None` unless the feature gate SetMemberLocalAddr is on.
     pub fn local_address(&self) -> Option<IpAddr> {
         let hosts = self.initial_advertise_peer.iter().filter_map(|url| url.host().parse().ok());
         let mut addresses = hosts.map(|ip: IpAddr| ip.to_canonical());
@@ -110,7 +110,7 @@ impl Config {
     }
 }
 
-/// Refuses URLs to listen on that have a host name other than `localhost` (law 1).
+/// Refuses listen URLs that have a host name other than `localhost` (law 1).
 pub(in crate::config) fn bindable(urls: Vec<MemberUrl>) -> Result<Vec<MemberUrl>, ConfigError> {
     match urls.iter().find(|url| !url.is_bindable()) {
         None => Ok(urls),

@@ -31,7 +31,7 @@ pub(in crate::config) fn read(
     let protocol = Protocol::of(oldest, newest, &values.list("cipher-suites"), warnings);
     let protocol = protocol.map_err(ConfigError::unfit)?;
     let validity_years = values.count("self-signed-cert-validity");
-    // As in etcd, the validity is checked only if a certificate is generated.
+    // As in etcd, the validity period is checked only if a certificate is generated.
     if validity_years == 0 && (values.switch("auto-tls") || values.switch("peer-auto-tls")) {
         return Err(ConfigError::unfit(
             "selfSignedCertValidity is invalid,it should be greater than 0: --self-signed-cert-validity is 0",
@@ -83,8 +83,8 @@ pub(in crate::config) fn read(
     Ok(TlsFlags { clients, peers })
 }
 
-/// The allowed names of clients and of peers. An empty flag is a list with one empty name, as in
-/// etcd.
+/// The names that the certificates of clients and of peers may have. As in etcd, an empty flag is a
+/// list with one empty name.
 fn allowed(values: &Values, warnings: &mut Vec<String>) -> Result<[Allowed; 2], ConfigError> {
     let of_flag = |flag: &str| {
         let names = values.list(flag);
@@ -109,8 +109,8 @@ fn allowed(values: &Values, warnings: &mut Vec<String>) -> Result<[Allowed; 2], 
     Ok([both(0)?, both(2)?])
 }
 
-/// The key pairs for clients, for peers that dial this member, and for dialling peers. A certificate
-/// without its key, or the reverse, is only a warning where etcd does not read the pair.
+/// The key pairs for serving clients, for serving peers, and for dialling peers. An incomplete pair
+/// is an error if etcd would read the pair, and otherwise a warning.
 fn all_key_files(
     values: &Values,
     warnings: &mut Vec<String>,

@@ -16,7 +16,7 @@ pub struct TracingFlags {
     pub service_name: String,
     /// `--distributed-tracing-instance-id`; may be empty.
     pub instance_id: String,
-    /// `--distributed-tracing-sampling-rate`, out of [`RATE_MAX`].
+    /// `--distributed-tracing-sampling-rate`: the number of samples per [`RATE_MAX`].
     pub rate: u32,
 }
 

@@ -29,8 +29,8 @@ fn values(list: &Value) -> Vec<String> {
     serde_json::from_value(list.clone()).expect("is a list of texts")
 }
 
-/// Builds the arguments, the variable and the content of `file.yml` that pass `value` as the flag,
-/// variable or key that `line` names. Adds the settings of the line's field `beside`.
+/// Builds the arguments, variable and `file.yml` for one test case. They give `value` to the flag,
+/// variable or key that `line` names, and add the settings in `line["beside"]`.
 fn given(line: &Value, value: &str) -> (Vec<String>, Option<(String, String)>, String) {
     let beside = line["beside"].as_object().into_iter().flatten();
     let beside = beside.map(|(flag, value)| (flag.as_str(), value.as_str().expect("is a text")));
@@ -116,7 +116,7 @@ fn record_again() {
     std::fs::write(path, recorded).expect("is written");
 }
 
-/// Why a first start with this value fails.
+/// Why a first start with this value would fail. `None` if it would succeed.
 fn refusal(line: &Value, value: &str) -> Option<String> {
     match parse_as(line, value) {
         Ok(Command::Run(config)) => config.initial_flaw.clone().or_else(|| {

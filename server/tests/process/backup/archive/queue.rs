@@ -175,8 +175,8 @@ async fn an_archive_without_a_snapshot_is_an_error_and_a_failed_delete_a_warning
     let mut server = place.member("archive-undeleting").await;
     ctl(&server, &["put", "a", "1"]);
     place.awaits(2);
-    // Makes deletes fail: a member also deletes an object's encrypted name, and cannot delete a
-    // folder there.
+    // Make deletes fail. A member deletes each object under both its plain and its encrypted name,
+    // so put a folder at the encrypted name.
     for piece in fs::read_dir(place.folder("log")).expect("it is there") {
         let piece = piece.expect("is read").path();
         fs::create_dir_all(piece.with_extension("log.age")).expect("is made");

@@ -52,7 +52,7 @@ async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     cluster.start_in(0, &[0], "new", &[]);
     has_all(&cluster.ends(0, 1), &["an earlier start has found"]);
 
-    // The operator chooses the old copy of the data. The other member then no longer makes it stop.
+    // The operator forces a new cluster from the old copy, so member 1 can no longer stop it.
     cluster.start_in(0, &[0], "new", &["--force-new-cluster"]);
     cluster.put(0, "forced").await;
     cluster.kill(0);

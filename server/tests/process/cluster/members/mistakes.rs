@@ -101,8 +101,8 @@ async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users
     for command in [&["user", "add", "root:secret"][..], &["auth", "enable"]] {
         assert!(run("ctl", &[&["--endpoints", &cluster.client_url(2)], command].concat()).0);
     }
-    // The commit index of the last entry is not on the disk yet. Under a new name and URL, the
-    // member never learns it.
+    // The member has not saved the commit index of its last entry yet. It restarts under a new name
+    // and URL, and so never learns that the entry is committed.
     cluster.kill(2);
     rename_file(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3)).expect("is moved");
     cluster.start_in(3, &[0, 1, 3], "existing", &[]);

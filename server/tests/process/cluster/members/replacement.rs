@@ -155,7 +155,7 @@ async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
     cluster.start(2);
     cluster.returns(2, old).await;
 
-    // These members ask nobody for a certificate.
+    // With `--peer-auto-tls`, members do not verify their peers' certificates.
     let mut cluster = Cluster::quick("auto-any-tls", &[AUTO, "--peer-auto-tls"]);
     let start = |cluster: &mut Cluster, at: usize| {
         let secure = |text: String| text.replace("http:", "https:");

@@ -70,7 +70,7 @@ pub fn v2_keys(etcd: &Gateway) -> u64 {
     count(&etcd.call_v2("GET", "/?recursive=true&quorum=true").expect("etcd has the API")["node"])
 }
 
-/// What a role's permissions allow. Their order and repetitions do not count.
+/// The rights that a role's permissions grant, sorted and without duplicates.
 fn allowed(permissions: &[Value]) -> Vec<Value> {
     let each = permissions.iter().flat_map(|permission| {
         let kind = permission["permType"].as_str().unwrap_or("READ");

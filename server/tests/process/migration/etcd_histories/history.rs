@@ -171,7 +171,7 @@ impl History {
             self.read_without_permission(at);
         }
         let unanswered = if voters.len() > 1 {
-            // Otherwise the other members would decide whether this member's last entries are committed.
+            // Save the commit index, or only the peers could tell what is committed.
             self.cluster.persist_commit_index();
             None
         } else if self.dice.once_in(3) {
@@ -286,7 +286,7 @@ fn v2_request(dice: &mut Dice, etcd: &Gateway) -> (&'static str, String) {
         10 => ("DELETE", pick(dice, &["", "dir=true", "recursive=true"]).into()),
         11 => ("DELETE", format!("prevValue={value}")),
         _ => {
-            // The name of a posted key and this condition both depend on the store's index.
+            // The name of a POSTed key and `prevIndex` both depend on the v2 store's index.
             let found = etcd.call_v2("GET", path).unwrap_or_default();
             let node = found["node"]["nodes"].get(0).unwrap_or(&found["node"]);
             let index = node["modifiedIndex"].as_u64().unwrap_or(1) + dice.below(4) / 3;

@@ -96,8 +96,8 @@ impl State {
 
 impl Leader {
     pub fn start(port: u16) -> Leader {
-        // The harness has just probed this port. A process that another test is starting may still
-        // have a copy of that socket.
+        // Retry the bind. The harness has just probed this port, and a process that another test is
+        // starting may still have a copy of that socket.
         let attempt = |_| {
             let bound = TcpListener::bind(("127.0.0.1", port));
             bound.inspect_err(|_| std::thread::sleep(std::time::Duration::from_millis(20))).ok()
@@ -146,7 +146,7 @@ impl Leader {
             std::thread::sleep(Duration::from_millis(50));
             let (mut state, mut out) = (self.state(), BytesMut::new());
             Kind::Messages.write(&state.message(raftpb::APPEND, sent, Vec::new()), &mut out);
-            // A restarted member has committed entries already, and skips an append that begins before them.
+            // One entry per append: a restarted member skips appends below its commit index.
             for index in sent..state.log.len() {
                 Kind::Messages.write(
                     &state.message(raftpb::APPEND, index, vec![state.log[index].clone()]),

@@ -94,7 +94,7 @@ async fn run(case: u64, program: Option<&PathBuf>) -> usize {
 async fn one_good_copy_of_each_entry_is_enough() {
     let program = std::env::var_os("DAMAGE_PROGRAM").map(PathBuf::from);
     let count = std::env::var("DAMAGE_SAMPLE").map_or(1, |text| text.parse().expect("is a number"));
-    // The step is odd, so no case comes twice.
+    // The step is odd, and so coprime to 4,096: no case comes twice.
     for case in (0..count).map(|nth: u64| (NO_LOG_IS_WHOLE + nth * 2_531) % 4_096) {
         let (serving, is_recoverable) = (run(case, program.as_ref()).await, is_recoverable(case));
         println!("case {case}: recoverable: {is_recoverable}, members that serve: {serving}");

@@ -35,7 +35,7 @@ async fn the_archive_repairs_entries_and_values() {
     archived(&url, " to 27, ").await;
     lone.kill().await;
 
-    // The last entry has no later entry that could show that the archive's copy is from the same history.
+    // Damage the last entry too: no later entry can vouch for its archived copy.
     Damage::Bit(lone.value(".seg", "new-004")).inflict();
     Damage::Zeroes(lone.value(".seg", "new-001")).inflict();
     Damage::Deleted(lone.value(".values", "old-000").0).inflict();

@@ -18,7 +18,7 @@ async fn in_two_writes(client: &Client, user: Put, index: Put) {
     write(client, Txn::new().then(index)).await;
 }
 
-/// Mended: one transaction has both.
+/// The fix: one transaction makes both writes.
 async fn in_one_write(client: &Client, user: Put, index: Put) {
     write(client, Txn::new().then(user).then(index)).await;
 }

@@ -25,7 +25,7 @@ fn from_the_header(last: &mut Last, answer: &pb::WatchResponse) {
     last.revision = last.revision.max(answer.header.as_ref().map_or(0, |header| header.revision));
 }
 
-/// Mended: only events count.
+/// The fix: only events count.
 fn from_the_events(_: &mut Last, _: &pb::WatchResponse) {}
 
 type Note = fn(&mut Last, &pb::WatchResponse);

@@ -16,8 +16,7 @@ async fn increment(client: &Client, _request: &str) -> Result<bool, Error> {
     Ok(client.txn(txn).await?.succeeded)
 }
 
-/// Mended: the same transaction writes a receipt key, from which a retry learns that the increment
-/// is done.
+/// The fix: the same transaction writes a receipt key, which tells a retry that the increment is done.
 async fn increment_once(client: &Client, request: &str) -> Result<bool, Error> {
     let (count, unchanged) = read(client).await?;
     let txn = Txn::new().when(unchanged).when(Compare::missing(request));

@@ -12,7 +12,7 @@ fn plain(step: u8) -> Txn {
     Txn::new().then(Put::new("progress", [step]))
 }
 
-/// Mended: each attempt is valid only until a later step is written.
+/// The fix: each attempt is valid only until a later step is written.
 fn only_forward(step: u8) -> Txn {
     plain(step).when(Compare::value("progress", Relation::Less, [step]))
 }

@@ -10,7 +10,7 @@ fn unfenced(_: &Lock, put: Put) -> Txn {
     Txn::new().then(put)
 }
 
-/// Mended: the cluster checks the lock in the transaction that writes.
+/// The fix: the cluster checks the lock in the transaction that writes.
 fn fenced(lock: &Lock, put: Put) -> Txn {
     Txn::new().when(lock.is_held()).then(put)
 }

@@ -17,7 +17,7 @@ async fn from_the_answer(client: &Client, lease: LeaseId) -> Result<Instant, Err
     Ok(Instant::now() + ttl)
 }
 
-/// Mended: the time counts from the request.
+/// The fix: the time counts from the request.
 async fn from_the_request(client: &Client, lease: LeaseId) -> Result<Instant, Error> {
     let asked = Instant::now();
     Ok(asked + client.renew(lease).await?)

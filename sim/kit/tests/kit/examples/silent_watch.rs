@@ -19,7 +19,7 @@ fn trusting() -> Endpoint {
     Endpoint::from_static("http://etcd")
 }
 
-/// Mended: a ping without an answer ends the connection.
+/// The fix: a ping without an answer ends the connection.
 pub fn pinging() -> Endpoint {
     let pinging = trusting().http2_keep_alive_interval(Duration::from_secs(10));
     pinging.keep_alive_timeout(Duration::from_secs(5))

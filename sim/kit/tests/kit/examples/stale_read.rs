@@ -13,7 +13,7 @@ fn serializable() -> Get {
     Get::new("primary").serializable()
 }
 
-/// Mended: a linearizable read fails without a majority.
+/// The fix: a linearizable read fails without a majority.
 fn linearizable() -> Get {
     Get::new("primary")
 }

@@ -17,7 +17,7 @@ fn gives_up(error: &Error) -> bool {
     *error == Error::Timeout
 }
 
-/// Mended: only an answer of the cluster decides.
+/// The fix: only an answer of the cluster decides.
 fn asks_again(_: &Error) -> bool {
     false
 }

@@ -36,7 +36,7 @@ fn ignoring_compaction(end: &Error) -> Resume {
     }
 }
 
-/// Both are mended.
+/// The fix for both bugs.
 fn without_a_gap(end: &Error) -> Resume {
     match end {
         Error::Rejected(Rejection::Compacted) => Resume::WithNewList,

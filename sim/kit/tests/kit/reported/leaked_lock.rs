@@ -19,7 +19,7 @@ async fn buggy(client: Client, unlock: Txn) -> Result<(), Error> {
     Ok(())
 }
 
-/// Mended: a failed unlock makes the agent give up its lease, whose end deletes the key.
+/// The fix: a failed unlock makes the agent give up its lease, whose end deletes the key.
 async fn careful(client: Client, unlock: Txn) -> Result<(), Error> {
     client.txn(unlock).await.map(drop)
 }

@@ -40,7 +40,7 @@ async fn term(client: &Client, terms: &Cell<u32>, goes_on: GoesOn) -> Result<(),
         client.watch(options).await?.next().await?;
     };
 
-    // The test's check. The lead may be lost by now, but it must have been held when it was won.
+    // The test's check: the candidate's key existed when it won. It may be gone by now.
     if let Ok(then) = client.range(Get::new(&key).at(won_at)).await {
         assert!(!then.entries.is_empty(), "a candidate without a key has won the election");
     }

@@ -282,7 +282,7 @@ fn a_forced_cluster_that_has_lost_nothing_keeps_its_timeline() {
     }
 }
 
-/// A follower that is cut off has begun the emptied archive again, with its older state.
+/// After the archive was emptied, a partitioned follower has written a snapshot of its older state.
 #[test]
 fn the_snapshot_of_another_member_does_not_hide_that_the_archive_was_emptied() {
     let (mut place, mut leader) = begun();

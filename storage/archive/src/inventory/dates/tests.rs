@@ -51,7 +51,8 @@ impl Example {
         self.log_object_of(seconds.iter().map(|seconds| (Some(at(*seconds)), at(*seconds))))
     }
 
-    /// Adds a log object. Each entry has its own time, if any, and the time that the log object gives it.
+    /// Adds a log object. Each item has the time inside the entry, if any, and the time in the log
+    /// object.
     fn log_object_of(mut self, times: impl IntoIterator<Item = (Option<Time>, Time)>) -> Example {
         let before = Position::new(self.last, 1);
         let entries = times.into_iter().map(|(own, time)| {

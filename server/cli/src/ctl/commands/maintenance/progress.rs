@@ -30,7 +30,7 @@ impl Progress {
         Progress { is_terminal, start: Instant::now(), drawn: None, received: 0, total: 0 }
     }
 
-    /// Takes the bytes that have arrived so far, and those that the server has still to send.
+    /// Records how many bytes have arrived, and how many the server has still to send.
     pub fn update(&mut self, received: u64, remaining: u64) {
         (self.received, self.total) = (received, received.saturating_add(remaining));
         if self.is_terminal && self.drawn.is_none_or(|at| at.elapsed() >= BETWEEN_DRAWS) {

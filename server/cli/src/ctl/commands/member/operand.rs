@@ -15,15 +15,15 @@ use tonic::Code;
 use crate::ctl::client::Client;
 use crate::ctl::complain;
 
-/// The operand of one of etcdctl's commands that take a member.
+/// An operand that names a member, in one of etcdctl's commands.
 pub(crate) struct MemberOperand {
     word: String,
-    /// The word parsed as a hexadecimal id, as etcdctl does. It is the result if no member matches.
+    /// The operand parsed as a hexadecimal id, as etcdctl does. It is used if no member matches.
     hex: Result<u64, Exit>,
 }
 
 impl MemberOperand {
-    /// `parse` is etcdctl's check of the operands.
+    /// Reads the operand. `parse` is etcdctl's check, which accepts only a hexadecimal id.
     pub fn of(
         operands: &[Vec<u8>],
         parse: impl Fn(&[Vec<u8>]) -> Result<u64, Exit>,

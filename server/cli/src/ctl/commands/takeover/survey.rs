@@ -84,7 +84,7 @@ impl Status {
 pub(super) struct Cluster {
     pub members: Vec<pb::Member>,
     pub survey: Survey,
-    /// The number of entries that each member had not applied at the first request.
+    /// How many entries each member had not yet applied when it was first asked.
     pub lags: BTreeMap<MemberId, u64>,
     /// A member of Holdfast that would raise NOSPACE soon after the last etcd has left.
     near_quota: Option<MemberId>,
@@ -148,7 +148,7 @@ impl Cluster {
         Ok(Cluster { members, survey, lags, near_quota, revision })
     }
 
-    /// The next step of the plan. Adds three refusals whose causes the plan does not know.
+    /// The next step from the planner. Also refuses in three cases that the planner cannot see.
     pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         let mut members = self.survey.members.iter().zip(&self.members);
         let mislabelled =
@@ -194,8 +194,9 @@ impl Cluster {
         found.map(|member| MemberId(member.id))
     }
 
-    /// Whether the member is removed only if the operator names it. That holds for a learner that may be
-    /// an etcd: it may have another purpose, or still be loading its data during `takeover back`.
+    /// Whether the member may be removed only if the operator names it. This holds for a learner
+    /// that may be an etcd, because it may have another purpose, or still be loading its data
+    /// during `takeover back`.
     pub fn must_be_named(&self, id: MemberId, goal: Program) -> bool {
         let (members, is_own) =
             (&self.survey.members, |it: &Seen| it.program() == Some(Program::Holdfast));
@@ -211,7 +212,8 @@ impl Cluster {
             .collect()
     }
 
-    /// A client of all voters. The step may remove the only endpoint that the operator has named.
+    /// A client that uses all voters as endpoints, because a step may remove the only endpoint that
+    /// the operator has named.
     pub fn client_of_voters(&self, client: &Client) -> Result<Client, Exit> {
         client_at(client, self.endpoints())
     }
@@ -227,7 +229,8 @@ impl Cluster {
         )
     }
 
-    /// Checks that all members have the same hash of their keys. No etcd is left as a reference.
+    /// Checks that all members have the same hash of their keys. They are compared with each other,
+    /// because no etcd is left as a reference.
     pub async fn compare_hashes(&self, client: &Client) -> Result<(), Exit> {
         let (mut asked, revision) = (JoinSet::new(), self.revision);
         for member in &self.survey.members {
@@ -293,7 +296,8 @@ async fn first_statuses(
 ) -> Result<(Client, Answers), Exit> {
     let mut logged_in = client.with_token().await?;
     let mut answers = statuses(&logged_in, members.iter()).await;
-    // A member that has just started, or has installed a snapshot, never learns the token.
+    // A member that has just started, or has installed a snapshot, may have missed the login. It
+    // will never learn this token, so the client logs in again.
     let unknown_token = Err(Rejection::InvalidAuthToken.text().to_owned());
     if answers.values().any(|it| *it == unknown_token) {
         logged_in = client.with_token().await?;
@@ -322,8 +326,8 @@ async fn statuses(client: &Client, members: impl Iterator<Item = &pb::Member>) -
     asked.join_all().await.into_iter().collect()
 }
 
-/// Retries with the same token: etcd refuses a token until it has applied the login, and a new
-/// login would race again.
+/// Asks for a member's status. Retries keep the token: etcd refuses a token until it has applied
+/// the login, and a new login would have the same race.
 async fn status(client: &Client) -> Result<Status, Failure> {
     let (mut retries, client) = (0..STATUS_RETRIES, client.restarted());
     let may_pass = |failure: &Failure| match failure.status.message() {
@@ -339,7 +343,7 @@ async fn status(client: &Client) -> Result<Status, Failure> {
 }
 
 /// Whether a learner runs Holdfast in a cluster that is being taken over from etcd. If the learner
-/// does not answer, the report of any other member counts. `None` if the login has failed.
+/// does not answer, any other member's report decides. `None` if the login has failed.
 pub(in crate::ctl::commands) async fn is_mixed(
     client: &Client,
     learner: &pb::Member,

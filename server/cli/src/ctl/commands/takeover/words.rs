@@ -44,7 +44,7 @@ pub(super) fn step(cluster: &Cluster, goal: Program, step: Step) -> String {
     }
 }
 
-/// The alternative for a cluster of two voters: to end with a single member.
+/// The hint for a cluster of two voters: the operator may instead end with a single member.
 fn shortcut(cluster: &Cluster, goal: Program) -> Option<String> {
     let is_way = |it: &&Seen| {
         matches!(cluster.survey.step(goal, Some(it.id)), Ok(Step::MoveLeader(_) | Step::Remove(_)))
@@ -195,7 +195,7 @@ pub(super) fn start_command(cluster: &Cluster, goal: Program, new: &Newcomer) ->
     format!("{advice}:\n\n  {} {flags}\n\n", program(goal))
 }
 
-/// The URLs to listen on. A member cannot listen on a host's name.
+/// The URLs to listen on, for these advertised URLs. A member cannot listen on a host name.
 fn listened(urls: &[String]) -> String {
     let for_listening = |url: &String| {
         let (scheme, address) =

@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct Target {
     pub name: String,
     pub client: Result<Client, String>,
-    /// The id of a member that the user has not named. Its URLs may lead to another member.
+    /// For a member that the user has not named: the id that it must report, because its URLs may
+    /// lead to another member.
     pub expected: Option<u64>,
     /// Whether the command succeeds even if this member does not answer.
     pub is_optional: bool,
@@ -82,7 +83,7 @@ pub async fn endpoints_and_others(settings: &Settings) -> Result<Vec<Target>, Ex
             is_optional: true,
         });
     }
-    // A learner does not list the members, so its target still has the endpoint as its name.
+    // A learner refuses to list the members, so its target is still named after its endpoint.
     let is_named =
         |url: &String| targets.iter().any(|it| url.ends_with(&it.name) && it.name.contains(':'));
     others.retain(|it| {

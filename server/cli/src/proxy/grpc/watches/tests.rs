@@ -231,7 +231,7 @@ fn every_watch_hears_every_event_once_and_in_order() {
         }
         world.drain();
         world.follow();
-        // These writes reach the watches that start in the future.
+        // These writes give events to the watches that start at a future revision.
         (0..5).for_each(|_| world.write());
         for _ in 0..500 {
             let ids: Vec<SourceId> = world.open.keys().copied().collect();

@@ -18,16 +18,16 @@ use holdfast_net::call::ConnectionId;
 
 use crate::telemetry::prefix_usage::{prefix_of, touched_by};
 
-/// The fixed cost of a request. Costs are in bytes: the work takes about as long as this many bytes
-/// of a large value. Each operation, and each key of a range, has such a fixed cost, too.
+/// Fixed costs of a request, an operation, and a key of a range. The unit is bytes: work of cost n
+/// takes about as long as handling n bytes of a large value.
 const REQUEST_COST: u64 = 768;
 const OPERATION_COST: u64 = 256;
 const KEY_COST: u64 = 64;
-/// The highest cost for the keys of one range. A deletion with a higher cost could wait behind a
-/// flood until it times out.
+/// The cap on the cost of one range's keys. Without it, a large deletion could wait behind a flood
+/// until it times out.
 const RANGE_COST_MAX: u64 = 1 << 20;
 
-/// The writes of one connection that share their place in the queue.
+/// A group of one connection's writes that share a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Flow {
     /// The first two path segments of the key. Empty for leases, and for keys without a path.
@@ -58,7 +58,7 @@ pub(in crate::edge::calls) fn cost(op: &Op, view: &dyn View) -> Option<u64> {
     cost_in(op, Some(view))
 }
 
-/// About the memory of a write: its cost without the work that depends on the state.
+/// The approximate memory of a write: its cost without the state-dependent work.
 pub(super) fn bytes(op: &Op) -> u64 {
     cost_in(op, None).unwrap_or(REQUEST_COST)
 }

@@ -27,7 +27,7 @@ use holdfast_net::call::ConnectionId;
 
 use super::flow::Flow;
 
-/// A request of this size does not fit into the initial flow-control window of its stream.
+/// Writes of this size count as large: they exceed a stream's initial flow-control window.
 const LARGE_BYTES: u64 = 64 << 10;
 
 const QUIET_FLOWS: u64 = 16;
@@ -61,7 +61,7 @@ impl Default for WriteMemory {
     }
 }
 
-/// What the waiting writes of one edge hold of each pool.
+/// The share of each pool that one edge's waiting writes hold.
 pub(super) struct WaitingMemory {
     pools: WriteMemory,
     holdings: [Holdings; 2],

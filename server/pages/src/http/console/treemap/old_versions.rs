@@ -20,8 +20,8 @@ use holdfast_core::store::{Record, View};
 
 use crate::http::console::folders::Readable;
 
-/// No further run (range of revisions) is read after this many bytes of records. Each record counts
-/// with [`RECORD_WORK`] more. Its key counts four times, because the key stays in memory.
+/// No further run (range of revisions) is read after this many bytes of records. Each record costs
+/// [`RECORD_WORK`] extra. Its key counts four times, because the key stays in memory.
 const WORK_MAX: u64 = 64 << 20;
 const RECORD_WORK: u64 = 256;
 /// No run begins after this time either, because the disk may be slow.
@@ -48,7 +48,8 @@ impl OldVersions {
         let runs = (machine::stored_bytes(&keys.state) / RUN_BYTES).next_power_of_two();
         let border =
             |run: u64| base + (i128::from(revisions) * i128::from(run) / i128::from(runs)) as i64;
-        // An odd step reaches each run once. The golden ratio spreads the first ones evenly.
+        // `runs` is a power of two, so an odd step visits each run once. The golden ratio spreads
+        // the first visits evenly.
         let (step, mut read) = ((runs as f64 * 0.618_033_988_75) as u64 | 1, 0);
         for run in (0..runs).map(|nth| nth.wrapping_mul(step) % runs) {
             let (after, last) = (border(run), border(run + 1));
@@ -81,7 +82,7 @@ impl OldVersions {
     }
 
     /// Counts a record unless it is live. Also counts its predecessor if that is at or before the
-    /// compacted revision, where the scan does not find it.
+    /// compacted revision, because the scan does not visit those.
     fn count(&mut self, keys: &Readable<impl View>, record: &Record) {
         self.work += record.kv.len() as u64 + RECORD_WORK;
         let Some(kv) = KeyValue::decode(&record.kv).filter(|kv| keys.has(kv.key)) else { return };

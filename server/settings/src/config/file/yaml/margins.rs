@@ -44,11 +44,11 @@ struct Scan {
     depth: usize,
     /// The indentation for the continuation lines of the outermost quote or bracket.
     margin: usize,
-    /// Whether a text without quotes has begun.
+    /// Whether a plain (unquoted) scalar has begun.
     is_plain: bool,
     /// Whether a key or a dash stands before the value.
     has_indicator: bool,
-    /// The least indentation of the lines that continue a text without quotes.
+    /// The minimum indentation of the lines that continue an unquoted scalar.
     text_from: Option<usize>,
 }
 
