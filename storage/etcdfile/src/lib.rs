@@ -28,6 +28,7 @@
 mod change;
 mod database;
 mod error;
+mod hashes;
 mod messages;
 mod record;
 mod snapshot;

@@ -1,24 +1,13 @@
 //! The command `hashkv`: the hash that `etcdctl endpoint hashkv` shows for a running member.
-//!
-//! The hash is a CRC-32C over the text `key`, and then over the records up to a revision. A record
-//! at or below the compacted revision counts only if it is the newest one of a key that exists at
-//! the hash's revision. If no key exists there, all records count. A deletion at the compacted
-//! revision itself never counts.
-//!
-//! Price: after a compaction, the file is read twice, and one entry for each existing key is in
-//! memory.
 
-use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
-use std::fs::File;
 use std::path::Path;
 
-use holdfast_etcdfile::{Database, Error, RecordKey};
+use holdfast_etcdfile::{Database, Error};
 use holdfast_recovery::restore::open_snapshot;
 
 use super::Failure;
 use super::print::{Field, Form, print};
-use super::status::key_digest;
 
 pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Failure> {
     let file = open_snapshot(Path::new(filename))?;
@@ -34,7 +23,7 @@ pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Fai
         return Err("mvcc: required revision has been compacted".to_owned().into());
     }
     let revision = if revision == 0 { newest } else { revision };
-    let hash = hash_of(&database, revision, compacted).map_err(damaged)?;
+    let hash = database.hash_kv(revision, compacted).map_err(damaged)?;
     let field = |title, name, key, value: i64| Field {
         title,
         name,
@@ -48,41 +37,4 @@ pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Fai
         field("COMPACT REVISION", "Compact revision", "compactRevision", compacted),
     ];
     print(&fields, form)
-}
-
-fn hash_of(database: &Database<&File>, revision: i64, compacted: i64) -> Result<u32, Error> {
-    let kept = if compacted < 0 { HashSet::new() } else { living(database, revision)? };
-    let mut hash = crc32c::crc32c(b"key");
-    let mut records = database.records(0)?;
-    while let Some(record) = records.next_record()? {
-        let RecordKey { main, deleted, .. } = record.key;
-        if main > revision {
-            break;
-        }
-        let is_old = main <= compacted && !kept.is_empty() && !kept.contains(&record.key);
-        if is_old || (main == compacted && deleted) {
-            continue;
-        }
-        let (key, length) = record.key.encode();
-        hash = crc32c::crc32c_append(hash, &key[..length]);
-        hash = crc32c::crc32c_append(hash, record.value);
-    }
-    Ok(hash)
-}
-
-/// The newest record of each key that exists at a revision.
-fn living(database: &Database<&File>, revision: i64) -> Result<HashSet<RecordKey>, Error> {
-    let mut newest = HashMap::new();
-    let mut records = database.records(0)?;
-    while let Some(record) = records.next_record()? {
-        if record.key.main > revision {
-            break;
-        }
-        let key = key_digest(&record.key_value()?.key);
-        match record.key.deleted {
-            true => newest.remove(&key),
-            false => newest.insert(key, record.key),
-        };
-    }
-    Ok(newest.into_values().collect())
 }
