@@ -31,6 +31,7 @@ use cause::{advised, failed, unfit};
 use layout::{FENCE, Layout, SUPERBLOCK, State};
 
 pub(crate) mod cause;
+pub(crate) mod interrupted;
 pub(crate) mod layout;
 pub(crate) mod link;
 pub mod log;
@@ -316,7 +317,7 @@ impl DataDir {
     fn mark_restored(&self) -> Result<(), Cause> {
         let mark = self.layout.member.join(layout::RESTORED);
         if self.is_served {
-            refuse_unfinished_restore(&self.layout.member)?;
+            interrupted::refuse(&self.layout.member)?;
             steps::Step::Remove(mark).run()
         } else if layout::exists(&self.layout.member.join(SUPERBLOCK))? {
             Ok(())
@@ -474,20 +475,6 @@ pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
     }
 }
 
-/// Refuses the files of a restore that has not written its state. Otherwise a start would mistake
-/// the first files of the restore for a new member, and serve an empty store.
-pub(crate) fn refuse_unfinished_restore(folder: &Path) -> Result<(), Cause> {
-    if !layout::exists(&folder.join(layout::RESTORED))? || layout::exists(&folder.join(SUPERBLOCK))?
-    {
-        return Ok(());
-    }
-    Err(unfit(format!(
-        "the restore into {} has not finished. Unless it still runs, move that folder and any files \
-         in --wal-dir aside, and restore again",
-        folder.display()
-    )))
-}
-
 /// The file that [`DataDir::mark_unusable`] writes.
 const DISOWNED: &str = "disowned";
 
@@ -500,7 +487,7 @@ const TELL_AGAIN: Duration = Duration::from_secs(10);
 /// may be mounted read-only.
 fn check_writable(path: &Path) -> Result<(), Cause> {
     fs::read_dir(path).map_err(|error| unusable("read", path, &error))?;
-    let probe = path.join(format!(".touch-{}", std::process::id()));
+    let probe = path.join(format!("{}{}", layout::WRITE_CHECK, std::process::id()));
     let made = OpenOptions::new().write(true).create(true).truncate(true).open(&probe);
     made.and_then(|_| fs::remove_file(&probe)).map_err(|error| unusable("write to", path, &error))
 }

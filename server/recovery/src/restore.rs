@@ -15,7 +15,7 @@
 //!     the same place of the log. A member that joins later cannot begin at the start of the log,
 //!     so it gets a snapshot.
 //!  2. An interrupted restore leaves a directory that no member starts from: the file `restored` is
-//!     made first, and the superblock last.
+//!     made first, and the superblock last. The next restore removes such files.
 //!
 //! Leaves out the command line (`etcdutl` in `holdfast-cli`).
 //!
@@ -39,9 +39,10 @@ use holdfast_settings::config::{Config, ids};
 use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::EngineIdentity;
 
+use crate::datadir::cause::advised;
 use crate::datadir::layout::Layout;
 use crate::datadir::volumes::Volumes;
-use crate::datadir::{DataDir, refuse_unfinished_restore};
+use crate::datadir::{DataDir, interrupted};
 use importer::{Imported, Importer};
 use source::OpenSource;
 
@@ -128,9 +129,11 @@ pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restore
     let source = OpenSource::open(order)?;
     let data_dir = &order.config.data_dir;
     let layout = Layout::of(data_dir);
+    let cleared = interrupted::clear(&layout, order.config.wal_dir.as_deref());
+    cleared.map_err(|cause| advised(cause, data_dir))?;
     let taken = |flag, path: &Path| {
         let is_readable = layout.member.is_dir();
-        let why = refuse_unfinished_restore(&layout.member).err().filter(|_| is_readable);
+        let why = interrupted::refuse(&layout.member).err().filter(|_| is_readable);
         let why = why.map(|why| format!(": {why}")).unwrap_or_default();
         Err(format!("{flag} \"{}\" not empty or could not be read{why}", path.display()))
     };

@@ -233,6 +233,7 @@ impl Layout {
     /// Whether a restore may fill the directory: it is missing, empty, or as a reset leaves it.
     pub fn is_free(&self) -> bool {
         let is_left = |path: &PathBuf| match names(path) {
+            _ if is_write_check(path) => true,
             Ok(inside) if *path == self.member => inside.is_empty() && path.is_dir(),
             Ok(inside) if *path == self.side => {
                 let is_ours = self.is_fenced() || inside == [path.join("lock")];
@@ -242,6 +243,15 @@ impl Layout {
         };
         names(&self.data_dir).is_ok_and(|inside| inside.iter().all(is_left))
     }
+}
+
+/// The start of the name of an empty file that tests whether a folder is writable. A process id follows.
+pub(super) const WRITE_CHECK: &str = ".touch-";
+
+fn is_write_check(path: &Path) -> bool {
+    let process = path.file_name().and_then(|name| name.to_str()?.strip_prefix(WRITE_CHECK));
+    process.is_some_and(|id| id.parse::<u32>().is_ok())
+        && path.metadata().is_ok_and(|file| file.is_file() && file.len() == 0)
 }
 
 /// Whether the name exists. A dangling symbolic link counts.

@@ -27,7 +27,7 @@ use super::salvage::log::inspect_log;
 use super::stopped::{MemberFiles, engine_options};
 use crate::datadir::cause::advised;
 use crate::datadir::log::{check_id, check_mounted};
-use crate::datadir::{refuse_disowned, refuse_unfinished_restore};
+use crate::datadir::{interrupted, refuse_disowned};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -45,7 +45,7 @@ pub enum Verdict {
 /// The path has no data of Holdfast, the member runs, or the files cannot be opened.
 pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
     let files = MemberFiles::open(path)?;
-    refuse_unfinished_restore(&files.folder).map_err(|cause| advised(cause, path))?;
+    interrupted::refuse(&files.folder).map_err(|cause| advised(cause, path))?;
     let (state, owner) = files.inspect()?;
     let (mark, members) = (state.mark(), machine::members(&state));
     let own = members.iter().find(|member| owner.is_some_and(|owner| owner.member == member.id));

@@ -40,9 +40,9 @@ use holdfast_storage::wal::{
 
 use crate::datadir::cause::advised;
 use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
-use crate::datadir::link;
 use crate::datadir::log::{check_id, refuse_copy};
 use crate::datadir::origin::DONE;
+use crate::datadir::{interrupted, link};
 use overlay::Overlay;
 
 mod overlay;
@@ -238,7 +238,9 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
             layout.member.display()
         ));
     }
-    if has_state(&folder) && has_data_of_etcd()? {
+    if !has_state(&folder) {
+        interrupted::refuse(folder).map_err(text)?;
+    } else if has_data_of_etcd()? {
         eprintln!(
             "Reading Holdfast's data in {}. To read the older files of etcd, copy them to another \
              directory.",

@@ -452,7 +452,9 @@ async fn an_io_error_that_is_not_damage_gets_no_advice_about_damage() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn check_and_salvage_explain_why_a_path_is_unsuitable() {
     let (server, place) = (Server::start("salvage-paths", &[]).await, scratch("salvage-places"));
-    let [etcd, earlier] = ["etcd", "earlier"].map(|name| place.path().join(name));
+    let [etcd, earlier, half] = ["etcd", "earlier", "half"].map(|name| place.path().join(name));
+    fs::create_dir_all(half.join("member/snap/db")).unwrap();
+    fs::write(half.join("member/restored"), "").unwrap();
     unpack("restored-by-etcd/alone", &etcd.join("member"));
     unpack("side-folder", &earlier.join("holdfast"));
     let output = text(&place.path().join("out.db"));
@@ -460,6 +462,7 @@ async fn check_and_salvage_explain_why_a_path_is_unsuitable() {
         (server.layout.data_dir(0), "a member is still running"),
         (etcd.clone(), "has data of etcd"),
         (etcd.join("member/snap/db"), "has data of etcd"),
+        (half, "has not finished"),
         (place.path().to_owned(), "has no data of Holdfast"),
         (place.path().join("nothing"), "No such file"),
         (server.layout.log(0), "is no directory"),
