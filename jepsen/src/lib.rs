@@ -18,6 +18,8 @@ pub mod files;
 pub mod harness;
 pub mod kill;
 #[doc(hidden)]
+pub mod power;
+#[doc(hidden)]
 pub mod takeover;
 pub mod twin;
 

@@ -1,5 +1,5 @@
-//! The program `holdfast-jepsen`, which runs the fault test, the kill test, the take-over test,
-//! the test of file procedures or the twin.
+//! The program `holdfast-jepsen`, which runs the fault test, the kill test, the power test,
+//! the take-over test, the test of file procedures or the twin.
 //!
 //! ```text
 //! cargo run -p holdfast-jepsen -- faults --minutes 10
@@ -12,7 +12,7 @@
 //! tested, 2 if the arguments are invalid, and 130 after an interruption. With code 1, the program
 //! also prints the evidence. In every case the members end with the program.
 //!
-//! `faults`, `files` and `takeover` have the same exit codes. [`twin::main`] has the exit codes of `twin`.
+//! `faults`, `files`, `power` and `takeover` have the same exit codes. [`twin::main`] has the exit codes of `twin`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use clap::Parser;
 use holdfast_jepsen::command_line::Command;
 use holdfast_jepsen::harness::{kill_all, kill_all_at_exit};
 use holdfast_jepsen::kill::{Options, run};
-use holdfast_jepsen::{faults, files, takeover, twin};
+use holdfast_jepsen::{faults, files, power, takeover, twin};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Tests of real processes from the outside.
@@ -32,6 +32,8 @@ enum Test {
     Other(Command),
     /// Copies, moves, links and restores the files of etcd and of Holdfast with the usual tools.
     Files(files::Options),
+    /// Cuts the power under real file systems, and checks that no acknowledged write is lost.
+    Power(power::Options),
     /// Takes over a running cluster of etcd under load and kills, and checks what clients have seen.
     Takeover(takeover::Options),
     /// Adds Holdfast to three etcds, repeats that with a new etcd instead, and compares the pauses
@@ -57,6 +59,7 @@ fn main() -> ExitCode {
         Test::Other(Command::Twin(options)) => twin::main(&options),
         Test::Other(Command::Faults(options)) => run_fault_test(options),
         Test::Files(options) => run_blocking_test(move || files::main(&options)),
+        Test::Power(options) => run_blocking_test(move || power::main(&options)),
         Test::Takeover(options) => run_blocking_test(move || takeover::main(&options)),
         Test::TakeoverControl(options) => {
             run_blocking_test(move || takeover::control::main(&options))

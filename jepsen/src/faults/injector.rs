@@ -10,10 +10,12 @@
 //! 3. Every wait ends, with an error that names the member.
 
 mod copies;
-mod files;
+pub(crate) mod files;
 mod folders;
 mod network;
 mod operator;
+mod power;
+mod upgrade;
 
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ use super::plan::shuffled;
 use super::testbed::Testbed;
 use super::testbed::disk::Condition;
 use crate::dice::Dice;
-use crate::harness::{Side, Signal};
+use crate::harness::Side;
 use folders::Mistake;
 
 pub(super) struct Injector<'a> {
@@ -99,6 +101,9 @@ impl<'a> Injector<'a> {
         }
         self.end_notes();
         self.wait_for_service().await?;
+        if self.testbed.plan.goes_back {
+            self.compare_hashes().await?;
+        }
         if self.unmount()? {
             self.start_missing()?;
             self.wait_for_service().await?;
@@ -131,6 +136,8 @@ impl<'a> Injector<'a> {
             Fault::Kill => self.kill(&[first])?,
             Fault::KillMinority => self.kill(minority)?,
             Fault::KillAll => self.kill(&order)?,
+            Fault::PowerCut => self.cut_power(&[first]).await?,
+            Fault::PowerCutAll => self.cut_power(&order).await?,
             Fault::Pause => {
                 let started = self.testbed.cluster.started();
                 let Some(at) = order.iter().find(|at| started.contains(at)) else {
@@ -198,23 +205,6 @@ impl<'a> Injector<'a> {
             shifts.push(format!("{} by {seconds:+} s", members(&[*at])));
         }
         Ok(format!("clocks jump: {}", shifts.join(", ")))
-    }
-
-    async fn upgrade(&mut self, order: &[usize]) -> Result<Option<String>, String> {
-        let is_due = |at: &&usize| self.testbed.members[**at].is_earlier;
-        let Some(&at) = order.iter().find(is_due) else { return Ok(None) };
-        self.check_alive()?;
-        self.testbed.members[at].is_earlier = false;
-        if self.testbed.cluster.signal(at, Signal::TERM).is_ok() {
-            // Like a service manager, this kills a member that does not end in time.
-            self.testbed.cluster.patience = Duration::from_secs(3);
-            drop(self.testbed.cluster.wait_for_end(at).await);
-        }
-        self.testbed.kill(&[at]);
-        if self.leaving != Some(at) {
-            self.testbed.start(at)?;
-        }
-        Ok(Some(format!("{} changes to the present program", members(&[at]))))
     }
 
     async fn find_leader(&self) -> Option<usize> {

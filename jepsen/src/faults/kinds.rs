@@ -1,5 +1,7 @@
 //! The kinds of faults, of workloads and of log locations, with their names on the command line.
 
+use std::collections::BTreeSet;
+
 use clap::ValueEnum;
 
 /// A kind of fault.
@@ -46,7 +48,7 @@ pub enum Fault {
     Compaction,
     /// All members are restored from a snapshot.
     Restore,
-    /// A member is upgraded from the earlier release to the present one.
+    /// The members change from the earlier program to the present one, and back.
     Upgrade,
     /// The folder `member` of a running process is swapped for a copy.
     SwappedFolder,
@@ -58,6 +60,10 @@ pub enum Fault {
     RunningCopy,
     /// A backup of a follower is unpacked over its newer files.
     UnpackedBackup,
+    /// One member loses its power, and a part of the sectors that it has not flushed.
+    PowerCut,
+    /// All members lose their power at the same moment.
+    PowerCutAll,
 }
 
 impl Fault {
@@ -73,10 +79,14 @@ impl Fault {
         matches!(self, Fault::OlderCopy | Fault::RunningCopy | Fault::UnpackedBackup)
     }
 
-    /// Whether the fault needs the log to be in the folder `member`. Upgrades do, because earlier
-    /// releases refuse links. Folder faults do, because they move or hide only that folder.
+    /// Whether the fault needs the whole log in the folder `member`. Earlier releases refuse links,
+    /// the faults of folders move or hide only that folder, and a power cut hits only one volume.
     pub(super) fn needs_plain_placement(self) -> bool {
-        self == Fault::Upgrade || self.misplaces_folder()
+        self == Fault::Upgrade || self.misplaces_folder() || self.cuts_power()
+    }
+
+    pub(super) fn cuts_power(self) -> bool {
+        matches!(self, Fault::PowerCut | Fault::PowerCutAll)
     }
 
     fn misplaces_folder(self) -> bool {
@@ -103,9 +113,18 @@ impl Fault {
         self != other && allows(self, other) && allows(other, self)
     }
 
-    /// Whether an earlier release is expected to survive the fault.
-    pub(super) fn suits_earlier_releases(self) -> bool {
-        self == Fault::Membership || !(self.takes_data() || self == Fault::FullDisk)
+    /// Whether a round with this fault may also have the other one.
+    pub(super) fn allows_in_round(self, other: Fault) -> bool {
+        match self {
+            // The release b4cfdea6 does not survive all copies and moved folders. A restore begins
+            // a new history, which the check of the archive does not follow.
+            Fault::Upgrade => {
+                !(other.rolls_back() || other.misplaces_folder() || other == Fault::Restore)
+            }
+            // Each data directory is a mount, which cannot be moved or removed.
+            _ if self.cuts_power() => !other.takes_data(),
+            _ => true,
+        }
     }
 
     /// Whether etcd is known to stop, or to lose data, after this fault.
@@ -155,11 +174,17 @@ pub enum Placement {
 }
 
 /// The name of a value on the command line.
-pub(super) fn name(value: &impl ValueEnum) -> String {
+pub(crate) fn name(value: &impl ValueEnum) -> String {
     value.to_possible_value().expect("no value is hidden").get_name().to_owned()
 }
 
 /// The names of values, as the command line takes them.
 pub(super) fn names(values: &[impl ValueEnum]) -> String {
     Vec::from_iter(values.iter().map(name)).join(",")
+}
+
+/// The values of a flag in their usual order, or all values if the flag was not given.
+pub(crate) fn given_or_all<T: ValueEnum + Ord>(given: &[T]) -> Vec<T> {
+    let values = if given.is_empty() { T::value_variants() } else { given };
+    BTreeSet::from_iter(values.iter().cloned()).into_iter().collect()
 }

@@ -1,12 +1,11 @@
 //! The flags of `holdfast-jepsen faults`.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum, value_parser};
 
-use super::kinds::{Fault, Placement, Workload, name, names};
+use super::kinds::{Fault, Placement, Workload, given_or_all, name, names};
 
 /// The options of a run.
 #[derive(Clone, Debug, Parser)]
@@ -22,6 +21,9 @@ pub struct Options {
     /// Builds the program of this commit, and begins rolling upgrades from it.
     #[arg(long, value_name = "COMMIT", conflicts_with = "earlier_binary")]
     pub earlier_commit: Option<String>,
+    /// An upgrade does not go back. Use this if the earlier program cannot read the present files.
+    #[arg(long)]
+    pub one_way: bool,
     /// The sizes of cluster that rounds choose from.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "3,5")]
     #[arg(value_parser = value_parser!(u8).range(3..=9))]
@@ -130,15 +132,13 @@ impl Options {
         let flags = flags.into_iter().filter_map(|(flag, value)| {
             Some(format!(" --{flag} {}", quoted(value.filter(|value| !value.is_empty())?)))
         });
-        let (flags, alone) = (String::from_iter(flags), if self.alone { " --alone" } else { "" });
-        let go = if self.go_client { " --go-client" } else { "" };
-        format!("cargo run -p holdfast-jepsen -- faults{flags}{alone}{go} --seed {seed} --rounds 1")
+        let switches =
+            [("alone", self.alone), ("go-client", self.go_client), ("one-way", self.one_way)];
+        let switches =
+            switches.iter().filter(|(_, is_on)| *is_on).map(|(is, _)| format!(" --{is}"));
+        let flags = String::from_iter(flags.chain(switches));
+        format!("cargo run -p holdfast-jepsen -- faults{flags} --seed {seed} --rounds 1")
     }
-}
-
-fn given_or_all<T: ValueEnum + Ord>(given: &[T]) -> Vec<T> {
-    let values = if given.is_empty() { T::value_variants() } else { given };
-    BTreeSet::from_iter(values.iter().cloned()).into_iter().collect()
 }
 
 /// Quotes a word for a shell, if that is necessary.

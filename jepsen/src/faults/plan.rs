@@ -24,6 +24,8 @@ pub(super) struct Plan {
     pub edge_threads: u64,
     /// Whether a member that has lost its disk returns by itself.
     pub has_auto_replace: bool,
+    /// Whether the members go back to the earlier program after an upgrade.
+    pub goes_back: bool,
     /// The place of each member's log.
     pub placements: Vec<Placement>,
     pub workloads: Vec<Workload>,
@@ -55,10 +57,8 @@ impl Plan {
         let mut faults = vec![possible.faults[(seed % possible.faults.len() as u64) as usize]];
         let is_alone = options.alone || (possible.faults.len() > FAULTS_MAX && dice.once_in(5));
         for fault in shuffled(&mut dice, possible.faults.clone()) {
-            let suits =
-                |one: Fault, other: Fault| one != Fault::Upgrade || other.suits_earlier_releases();
-            let fits =
-                faults.iter().all(|own| *own != fault && suits(*own, fault) && suits(fault, *own));
+            let suits = |own: Fault| own.allows_in_round(fault) && fault.allows_in_round(own);
+            let fits = faults.iter().all(|own| *own != fault && suits(*own));
             if fits && !is_alone && faults.len() < FAULTS_MAX {
                 faults.push(fault);
             }
@@ -78,6 +78,7 @@ impl Plan {
             has_namespaces,
             edge_threads,
             has_auto_replace,
+            goes_back: faults.contains(&Fault::Upgrade) && !options.one_way && is_holdfast,
             placements,
             workloads,
             faults,
@@ -86,6 +87,15 @@ impl Plan {
 
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
+    }
+
+    pub fn has_power_cuts(&self) -> bool {
+        self.faults.iter().any(|fault| fault.cuts_power())
+    }
+
+    /// Whether the members write their logs with threads instead of io_uring.
+    pub fn has_thread_pool(&self) -> bool {
+        self.has_disk_filter() || (self.has_power_cuts() && Dice::new(self.seed).fork(2).once_in(2))
     }
 
     pub fn has_disk_filter(&self) -> bool {
@@ -128,7 +138,7 @@ mod tests {
         let options = Options::from_flags(flags).expect("they are valid");
         let possible =
             Possible { faults: options.faults(), side: Side::Holdfast, has_namespaces: true };
-        (100..126).map(|seed| Plan::new(seed, &options, &possible)).collect()
+        (100..128).map(|seed| Plan::new(seed, &options, &possible)).collect()
     }
 
     #[test]
@@ -136,10 +146,10 @@ mod tests {
         let (mixed, alone) = (plans(&[]), plans(&["--alone", "--tls", "no"]));
         assert_eq!(mixed, plans(&[]));
         assert!(alone.iter().all(|plan| plan.faults.len() == 1 && !plan.has_tls));
-        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 26);
+        assert_eq!(BTreeSet::from_iter(alone.iter().map(|plan| plan.faults[0])).len(), 28);
         assert_eq!(BTreeSet::from_iter(mixed.iter().map(|is| (is.members, is.has_tls))).len(), 4);
         assert_eq!(BTreeSet::from_iter(mixed.iter().flat_map(|is| &is.placements)).len(), 5);
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Loss) && plan.has_namespaces)));
-        assert!(mixed.iter().all(|plan| !(plan.has(Fault::Upgrade) && plan.has(Fault::LostFile))));
+        assert!(mixed.iter().all(|plan| !(plan.has(Fault::Upgrade) && plan.has(Fault::Restore))));
     }
 }

@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use clap::ValueEnum;
+
 use super::go_client;
 use super::kinds::Fault;
 use super::options::{Network, Options};
+use super::testbed::volume::FileSystem;
 use super::testbed::{clock, disk, mounts, namespaces};
 use crate::harness::{Process, Side, version};
 
@@ -33,6 +36,8 @@ pub(super) struct Programs {
     /// The Go client if it was asked for, or the reason why it is skipped.
     pub go_client: Option<Result<PathBuf, String>>,
     pub has_namespaces: bool,
+    /// The file systems on which this machine can cut the power.
+    pub file_systems: Vec<FileSystem>,
     /// The faults that were asked for and cannot be injected, each with the reason.
     pub skipped: BTreeMap<Fault, String>,
 }
@@ -103,8 +108,9 @@ impl Programs {
                 go_client::build_in(&fs::canonicalize(scratch).map_err(at(scratch))?);
             output(&mut go).map(|_| program)
         });
+        let (clock, file_systems) = (None, Vec::new());
         let mut programs =
-            Programs { present, earlier, clock: None, go_client, has_namespaces, skipped };
+            Programs { present, earlier, clock, go_client, has_namespaces, file_systems, skipped };
         for fault in options.faults() {
             if let Err(reason) = programs.enable(fault, scratch) {
                 programs.skipped.insert(fault, reason);
@@ -122,6 +128,11 @@ impl Programs {
                 let programs = self.earlier.iter().chain([&self.present]).map(|is| &*is.path);
                 self.clock = Some(clock::compile(scratch, &Vec::from_iter(programs))?);
                 Ok(())
+            }
+            Fault::PowerCut | Fault::PowerCutAll if self.file_systems.is_empty() => {
+                let all = FileSystem::value_variants().iter().copied();
+                self.file_systems.extend(all.filter(|kind| kind.probe(scratch).is_ok()));
+                if self.file_systems.is_empty() { FileSystem::Ext4.probe(scratch) } else { Ok(()) }
             }
             Fault::SlowDisk | Fault::FullDisk => disk::probe(),
             Fault::LateMount if !self.present.knows("--experimental-auto-replace") => {
@@ -170,7 +181,7 @@ fn export(commit: &str) -> Result<PathBuf, String> {
 }
 
 /// Runs a command, which must succeed. Returns its standard output.
-pub(super) fn output(command: &mut Command) -> Result<String, String> {
+pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
     let output = command.stdin(Stdio::null()).output();

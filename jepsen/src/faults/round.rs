@@ -99,7 +99,11 @@ impl Round<'_> {
     async fn run(mut self, length: Duration) -> Record {
         let outcome = self.episodes(length).await;
         let outcome = outcome.map_err(|text| (self.now(), text));
-        let ended = self.end_history(outcome.is_ok()).await.map_err(|text| (self.now(), text));
+        let mut ended = self.end_history(outcome.is_ok()).await;
+        if outcome.is_ok() && ended.is_ok() {
+            ended = self.injector.restore_archive().await;
+        }
+        let ended = ended.map_err(|text| (self.now(), text));
         self.injector.end_notes();
         let (members, injected) =
             (self.injector.testbed.observer.members(), self.injector.injected);
@@ -114,7 +118,7 @@ impl Round<'_> {
         loop {
             self.injector.rest(Duration::from_millis(500)).await?;
             tokio::time::sleep(Duration::from_millis(300)).await;
-            let is_upgrading = self.injector.testbed.members.iter().any(|member| member.is_earlier);
+            let is_upgrading = self.injector.is_upgrading();
             let mut possible = shuffled(&mut self.dice, self.plan.faults.clone());
             possible.retain(|fault| *fault != Fault::Upgrade || is_upgrading);
             possible.sort_by_key(|fault| !due.contains(fault));

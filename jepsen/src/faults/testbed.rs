@@ -3,13 +3,15 @@
 //! The testbed offers the means for faults. The injector decides which faults happen.
 
 pub(super) mod clock;
-pub(super) mod disk;
+pub(crate) mod disk;
 mod kernel;
-pub(super) mod mounts;
+pub(crate) mod mounts;
 pub(super) mod namespaces;
 mod placement;
 mod proxy;
 mod sockets;
+pub(crate) mod volume;
+mod write_cache;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -29,6 +31,7 @@ use crate::harness::{Authority, Cluster, Layout, Signal, Tls, free_port};
 use disk::{Condition, Disk};
 use namespaces::Namespaces;
 use proxy::Proxy;
+use volume::Volume;
 
 /// The flags of all members. Elections are quick, and checkpoints are frequent.
 const FLAGS: [&str; 3] =
@@ -54,10 +57,20 @@ enum Network {
     Namespaces(Namespaces),
 }
 
+/// Where a member stands in an upgrade.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Earlier,
+    /// It runs the present program, as in all rounds without an upgrade.
+    #[default]
+    Upgraded,
+    /// It runs the earlier program again.
+    Back,
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Member {
-    /// Whether the member runs the earlier release, from which an upgrade begins.
-    pub is_earlier: bool,
+    pub stage: Stage,
     /// Whether it was added to the running cluster.
     pub has_joined: bool,
     pub disk: Disk,
@@ -68,6 +81,8 @@ pub(super) struct Testbed<'a> {
     pub programs: &'a Programs,
     pub cluster: Cluster,
     pub members: Vec<Member>,
+    /// The members' volumes, in a round with power cuts. They must be dropped after `cluster`.
+    pub volumes: Vec<Volume>,
     pub endpoints: Endpoints,
     pub observer: Observer,
     links: Links,
@@ -76,14 +91,14 @@ pub(super) struct Testbed<'a> {
 
 impl<'a> Testbed<'a> {
     /// Prepares the members, but starts none. With network namespaces, the calling thread leaves
-    /// the host's namespace for good. With late mounts, it also leaves the host's mount namespace.
+    /// the host's namespace for good. With late mounts or power cuts, it also leaves the host's mounts.
     pub fn new(
         plan: &'a Plan,
         programs: &'a Programs,
         folder: &Path,
         observer: Observer,
     ) -> Result<Testbed<'a>, String> {
-        if plan.has(Fault::LateMount) {
+        if plan.has(Fault::LateMount) || plan.has_power_cuts() {
             mounts::enter()?;
         }
         let size = plan.members;
@@ -107,9 +122,32 @@ impl<'a> Testbed<'a> {
             endpoints.tls = Some(tls.client_config());
             cluster.use_tls(tls);
         }
-        let member = |_| Member { is_earlier: plan.has(Fault::Upgrade), ..Member::default() };
+        let stage = if plan.has(Fault::Upgrade) { Stage::Earlier } else { Stage::Upgraded };
+        let member = |_| Member { stage, ..Member::default() };
         let (members, links) = ((0..size).map(member).collect(), Links::default());
-        Ok(Testbed { plan, programs, cluster, members, endpoints, observer, links, network })
+        let (dice, kinds) = (Dice::new(plan.seed), &programs.file_systems);
+        let volume = |at| {
+            let kind = kinds[dice.fork(3).below(kinds.len() as u64) as usize];
+            Volume::new(kind, &cluster.layout.data_dir(at), dice.fork(4 + at as u64))
+        };
+        let volumes = (0..size).filter(|_| plan.has_power_cuts()).map(volume);
+        let volumes = volumes.collect::<Result<_, _>>()?;
+        Ok(Testbed {
+            plan,
+            programs,
+            cluster,
+            members,
+            volumes,
+            endpoints,
+            observer,
+            links,
+            network,
+        })
+    }
+
+    /// The archive of a round whose members go back to the earlier program.
+    pub fn archive(&self) -> Option<PathBuf> {
+        self.plan.goes_back.then(|| self.cluster.layout.dir.join("archive"))
     }
 
     pub fn peer_url(&self, at: usize) -> String {
@@ -214,7 +252,7 @@ impl<'a> Testbed<'a> {
 
     fn command(&self, at: usize) -> Command {
         let (member, layout) = (&self.members[at], &self.cluster.layout);
-        let program = self.programs.earlier.as_ref().filter(|_| member.is_earlier);
+        let program = self.programs.earlier.as_ref().filter(|_| member.stage != Stage::Upgraded);
         let program = program.unwrap_or(&self.programs.present);
         let client_url = self.url(at, layout.ports[at].0);
         let peer_url = match &self.network {
@@ -245,9 +283,10 @@ impl<'a> Testbed<'a> {
         let flags = [
             // With so few entries kept, a member that was away for a few seconds needs a snapshot.
             ("--snapshot-catchup-entries", Some("100".to_owned())),
+            ("--archive-url", self.archive().map(|folder| folder.display().to_string())),
             // Uses the `--experimental-` names, because earlier releases know no others.
             ("--experimental-edge-threads", Some(plan.edge_threads.to_string())),
-            ("--experimental-disk-driver", plan.has_disk_filter().then(|| "pool".to_owned())),
+            ("--experimental-disk-driver", plan.has_thread_pool().then(|| "pool".to_owned())),
             ("--experimental-auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
             ("--experimental-scrub-interval", has_damage.then(|| "1s".to_owned())),
         ];
@@ -266,7 +305,7 @@ impl<'a> Testbed<'a> {
 }
 
 /// Runs `work` on a new thread, for work that changes its thread permanently.
-pub(super) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let ended = std::thread::scope(|scope| scope.spawn(work).join());
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -71,7 +71,7 @@ impl Injector<'_> {
     }
 }
 
-pub(super) fn remove(folder: &Path) -> Result<(), String> {
+pub(crate) fn remove(folder: &Path) -> Result<(), String> {
     if folder.exists() { fs::remove_dir_all(folder).map_err(at(folder)) } else { Ok(()) }
 }
 
@@ -86,7 +86,7 @@ fn holds_data(file: &Path) -> bool {
 
 /// Damages a file at a non-zero byte, because most of a log is unused space. Returns a description
 /// of the damage, or `None` if the file has only zeros.
-fn spoil(path: &Path, dice: &mut Dice) -> io::Result<Option<String>> {
+pub(crate) fn spoil(path: &Path, dice: &mut Dice) -> io::Result<Option<String>> {
     const SEARCHED_MAX: u64 = 2 << 20;
     const SECTOR: usize = 512;
     let file = File::options().read(true).write(true).open(path)?;

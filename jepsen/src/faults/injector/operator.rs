@@ -196,7 +196,7 @@ impl Injector<'_> {
     }
 
     /// Repeats a step on a member until it succeeds.
-    async fn insist<T>(
+    pub(super) async fn insist<T>(
         &mut self,
         at: usize,
         complaint: &str,
@@ -254,6 +254,6 @@ fn metric(page: &[u8], name: &str) -> Result<f64, Status> {
     value.ok_or_else(|| Status::not_found(format!("it has no metric {name}")))
 }
 
-fn require(holds: bool, otherwise: &str) -> Result<(), Status> {
+pub(super) fn require(holds: bool, otherwise: &str) -> Result<(), Status> {
     if holds { Ok(()) } else { Err(Status::unavailable(otherwise)) }
 }

@@ -22,17 +22,19 @@ const SYNCS: [c_long; 2] = [libc::SYS_fsync, libc::SYS_fdatasync];
 const WRITES: [c_long; 3] = [libc::SYS_pwrite64, libc::SYS_pwritev, libc::SYS_fallocate];
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::faults) enum Condition {
+pub(crate) enum Condition {
     #[default]
     Healthy,
     /// Each sync takes this much longer.
     Slow(Duration),
     Full,
+    /// Each sync of a folder succeeds without effect. This is a control of the power test.
+    SkipsFolderSyncs,
 }
 
 /// The disk of one member. It stays slow or full when the member restarts.
 #[derive(Clone, Default)]
-pub(in crate::faults) struct Disk(Arc<Mutex<Condition>>);
+pub(crate) struct Disk(Arc<Mutex<Condition>>);
 
 impl Disk {
     pub fn set(&self, condition: Condition) {
@@ -41,7 +43,7 @@ impl Disk {
 
     /// Starts a thread that answers the system calls which a seccomp filter intercepts. The thread
     /// ends with the last filtered process.
-    pub(super) fn serve(&self, listener: OwnedFd) {
+    pub fn serve(&self, listener: OwnedFd) {
         let disk = self.clone();
         std::thread::spawn(move || disk.answer_calls(&listener));
     }
@@ -60,7 +62,7 @@ impl Disk {
             // Ignores errors. They occur if a signal has interrupted the system call, and the
             // calling thread then repeats that call or has ended.
             if events.contains(PollFlags::IN)
-                && let Ok((id, call)) = kernel::receive(listener)
+                && let Ok(kernel::Call { id, number: call, file }) = kernel::receive(listener)
             {
                 let condition = *self.condition();
                 match condition {
@@ -69,6 +71,9 @@ impl Disk {
                     }
                     Condition::Full if WRITES.contains(&call) => {
                         drop(kernel::answer(listener, id, Some(libc::ENOSPC)));
+                    }
+                    Condition::SkipsFolderSyncs if SYNCS.contains(&call) && file.is_dir() => {
+                        drop(kernel::answer(listener, id, Some(0)));
                     }
                     _ => drop(kernel::answer(listener, id, None)),
                 }
@@ -86,7 +91,7 @@ impl Disk {
 }
 
 /// Installs the filter for the calling thread and for the processes that it starts.
-pub(super) fn install_filter() -> io::Result<OwnedFd> {
+pub(crate) fn install_filter() -> io::Result<OwnedFd> {
     kernel::intercept(&[&SYNCS[..], &WRITES[..]].concat())
 }
 

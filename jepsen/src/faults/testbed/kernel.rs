@@ -7,6 +7,7 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::path::PathBuf;
 
 use libc::{c_long, sock_filter};
 
@@ -48,17 +49,27 @@ pub(super) fn intercept(calls: &[c_long]) -> io::Result<OwnedFd> {
     }
 }
 
-/// Takes a waiting call. Returns its id and the number of the system call.
-pub(super) fn receive(listener: &OwnedFd) -> io::Result<(u64, c_long)> {
+/// A system call that waits for an answer.
+pub(super) struct Call {
+    pub id: u64,
+    pub number: c_long,
+    /// A path to the file whose descriptor is the first argument.
+    pub file: PathBuf,
+}
+
+/// Takes a waiting call.
+pub(super) fn receive(listener: &OwnedFd) -> io::Result<Call> {
     let data = libc::seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
     let mut call = libc::seccomp_notif { id: 0, pid: 0, flags: 0, data };
     let request = libc::SECCOMP_IOCTL_NOTIF_RECV;
     // SAFETY: the request has the size of `call` in it, and the kernel writes no more than that.
     checked(unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut call) })?;
-    Ok((call.id, call.data.nr.into()))
+    let file = format!("/proc/{}/fd/{}", call.pid, call.data.args[0]).into();
+    Ok(Call { id: call.id, number: call.data.nr.into(), file })
 }
 
-/// Lets a waiting call fail with an error number, or go on to the kernel.
+/// Lets a waiting call fail with an error number, or go on to the kernel. With the number 0,
+/// the call succeeds without effect.
 pub(super) fn answer(listener: &OwnedFd, id: u64, error: Option<i32>) -> io::Result<()> {
     let flags = if error.is_none() { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 } else { 0 };
     let mut answer = libc::seccomp_notif_resp { id, val: 0, error: -error.unwrap_or(0), flags };

@@ -8,7 +8,7 @@ use super::{kernel, on_own_thread};
 use crate::faults::programs::output;
 
 /// Moves the calling thread into a new namespace for good.
-pub(super) fn enter() -> Result<(), String> {
+pub(crate) fn enter() -> Result<(), String> {
     kernel::enter_new_mounts().map_err(|cause| format!("a new mount namespace: {cause}"))?;
     output(Command::new("mount").args(["--make-rprivate", "/"])).map(drop)
 }
