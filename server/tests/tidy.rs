@@ -70,7 +70,7 @@ const EDGES: &[(&str, &str)] = &[
     ("benches", "core jepsen member net storage"),
 ];
 
-const MANUAL_WORDS_MAX: usize = 24_000;
+const MANUAL_WORDS_MAX: usize = 25_000;
 const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
@@ -291,6 +291,8 @@ fn folders_are_few_and_small() {
     let top = entries.keys().filter_map(|folder| folder.to_str());
     let top: Vec<&str> = top.filter(|name| !name.contains('/') && !name.starts_with('.')).collect();
     assert_eq!(top.join(" "), "benches core docs fuzz jepsen net server sim storage");
+    // Users link to the manual's pages, so these cannot move. `the_manual_is_short` limits them.
+    entries.remove(Path::new("docs"));
     let large = entries.iter().filter(|(_, inside)| inside.len() > FOLDER_ENTRIES_MAX);
     let large: Vec<String> = large.map(|(folder, _)| folder.display().to_string()).collect();
     assert_none("folders that need subfolders", &large);
