@@ -201,10 +201,10 @@ impl Finding {
                 "A folder was moved, swapped or deleted, or a volume was mounted over it."
             }
             Finding::PeerContradicts => {
-                "The same, but no majority contradicts this member. It ignores that peer."
+                "A disk was rolled back or swapped, and this member ignores that peer."
             }
             Finding::PeersAreEmpty => "Peers have lost their data, and have founded a new cluster.",
-            Finding::AwaitsData => "It has met a member with data, which does not lead.",
+            Finding::AwaitsData => "The member with data does not lead.",
             Finding::NoLeader => "No majority is connected and agrees.",
             Finding::OtherHistory => {
                 "Only some members were restored, or from different snapshots."
@@ -215,11 +215,11 @@ impl Finding {
                 "The member has started with an empty directory."
             }
             Finding::FoundedTwice => {
-                "It has founded its cluster again with an empty directory, and has taken writes."
+                "The member has founded its cluster again without data, and has taken writes."
             }
-            Finding::OldCopy => "Its disk is a copy from the time when it had the only vote.",
+            Finding::OldCopy => "The disk is a copy from a time with only one voter.",
             Finding::Removed => {
-                "It was removed or replaced, or another member was forced to go on alone."
+                "The member was removed or replaced, or another one was forced to go on alone."
             }
         }
     }

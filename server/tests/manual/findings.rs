@@ -1,46 +1,35 @@
-//! Generates the table of findings (problems that a member detects) in `docs/TROUBLESHOOTING.md`
-//! from the values that members log.
-//!
-//! `UPDATE=1 cargo test -p holdfast-server --test manual findings` rewrites it.
+//! Checks that `docs/TROUBLESHOOTING.md` has each finding (a problem that a member detects), and
+//! exactly its remedies, in the words that members log.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use holdfast_core::fencing::advice::{Addressee, Consequence, Finding, Remedy, sentence};
+use holdfast_core::fencing::advice::{Addressee, Consequence, Finding, sentence};
 
-const HEAD: &str = "| the log says | the member | usual cause | remedies |\n|---|---|---|---|\n";
-
-fn table() -> String {
-    let (mut text, mut remedies) = (HEAD.to_owned(), Vec::<Remedy>::new());
+#[test]
+fn the_troubleshooting_document_has_the_advice_that_members_log() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/TROUBLESHOOTING.md");
+    let page = fs::read_to_string(&path).expect("the page exists");
+    let list_after = |text: &str| {
+        let (_, rest) = page.split_once(text).unwrap_or_else(|| panic!("the page lacks: {text}"));
+        let items = rest.lines().map(|line| line.strip_prefix("- "));
+        Vec::from_iter(items.skip_while(Option::is_none).map_while(|item| item.map(str::to_owned)))
+    };
+    let last_resorts = list_after("### Last resorts");
     for finding in Finding::ALL {
-        let numbers = Vec::from_iter(finding.remedies().iter().map(|remedy| {
-            let known = remedies.iter().position(|known| known == remedy);
-            remedies.extend(known.is_none().then_some(remedy));
-            known.map_or(remedies.len(), |place| place + 1).to_string()
-        }));
         let consequence = match finding.consequence() {
             Consequence::GoesOn => "goes on",
             Consequence::Fenced => "is fenced",
             Consequence::Withdraws => "serves no clients",
             Consequence::Exits => "exits",
         };
-        let (message, cause, numbers) = (finding.message(), finding.cause(), numbers.join(", "));
-        text += &format!("| `{message}` | {consequence} | {cause} | {numbers} |\n");
+        let (message, cause) = (finding.message(), finding.cause());
+        let mut listed = list_after(&format!("**`{message}`**: {cause} The member {consequence}."));
+        if listed.pop_if(|last| last.contains("(#last-resorts)")).is_some() {
+            listed.extend_from_slice(&last_resorts);
+        }
+        let logged = finding.remedies().iter().map(|remedy| sentence(remedy, &Addressee::ANY));
+        assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from_iter(logged), "{message}");
     }
-    let lines =
-        (1..).zip(&remedies).map(|(n, it)| format!("\n{n}. {}", sentence(it, &Addressee::ANY)));
-    text + &lines.collect::<String>() + "\n"
-}
-
-#[test]
-fn the_troubleshooting_document_has_the_advice_that_members_log() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/TROUBLESHOOTING.md");
-    let page = fs::read_to_string(&path).expect("the page exists");
-    let (before, rest) = page.split_once(HEAD).expect("the page has the table");
-    let (_, after) = rest.split_once("\n#").expect("a heading follows the remedies");
-    let wanted = format!("{before}{}\n#{after}", table());
-    if std::env::var_os("UPDATE").is_some() {
-        return fs::write(&path, wanted).expect("the page can be written");
-    }
-    assert!(page == wanted, "the table is outdated: run this test with UPDATE=1");
 }
