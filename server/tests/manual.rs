@@ -33,6 +33,28 @@ fn the_commands_of_the_readme_work() {
     run("readme", steps("README.md"));
 }
 
+/// `jepsen/clients/tutorial` runs the programs in Go and Python.
+#[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn the_commands_of_the_tutorial_work() {
+    run("tutorial", steps("docs/TUTORIAL.md"));
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn the_commands_of_the_page_on_users_work() {
+    run("users", steps("docs/USERS.md"));
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn the_commands_of_the_trial_work_on_a_snapshot() {
+    let mut all = steps("docs/BACKUP.md");
+    all.truncate(1);
+    all.extend(steps("docs/TRIAL.md"));
+    run("trial", all);
+}
+
 #[test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_backup_page_work() {

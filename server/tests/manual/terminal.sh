@@ -18,6 +18,8 @@ podman() { :; }
 go() { :; }
 sudo() { "$@"; }
 systemctl() { serve; }
+etcdutl() { "$HOLDFAST" util "$@"; }
+timeout() { command timeout "$@" || (($? == 124)); }
 
 holdfast() {
     case ${1:-} in
