@@ -4,6 +4,8 @@
 //!
 //! Worked example: `took = 1.9ms` becomes `took = #` in the output of `endpoint health`.
 
+use std::num::NonZeroU16;
+
 use super::names::Names;
 
 /// The TTL of the leases that the twin grants for commands.
@@ -16,6 +18,8 @@ pub fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
         return "a help page".to_owned();
     }
     let text = without_term(text);
+    let names_release = ["version", "endpoint status"].contains(&meant);
+    let text = if names_release { with_recorded_patch(&text) } else { text };
     match meant {
         "lease grant" => without_granted(&text, names),
         "lease timetolive" => {
@@ -39,6 +43,13 @@ pub fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
         })),
         _ => text,
     }
+}
+
+/// Each program prints its own patch release of 3.7. The storage version 3.7.0 stays as it is.
+fn with_recorded_patch(text: &str) -> String {
+    let is_patch =
+        |word: &str| word.strip_prefix("3.7.").is_some_and(|it| it.parse::<NonZeroU16>().is_ok());
+    words(text).map(|word| if is_patch(word) { "3.7.1" } else { word }).collect()
 }
 
 fn is_remaining(seconds: u64) -> bool {
@@ -96,4 +107,17 @@ fn without_granted(text: &str, names: &mut Names) -> String {
     let number = i64::from_str_radix(id, if id.len() == 16 { 16 } else { 10 });
     names.bind("$granted", &number.unwrap_or_default().to_string());
     text.replace(id, "$granted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_patch_number_of_a_programs_own_release_may_differ() {
+        let shown = |meant, text| comparable(meant, text, &mut Names::default());
+        assert_eq!(shown("version", r"etcdctl version: 3.7.5\n"), r"etcdctl version: 3.7.1\n");
+        assert_eq!(shown("endpoint status", "3.7.12, 3.7.0, 3.6.5"), "3.7.1, 3.7.0, 3.6.5");
+        assert_eq!(shown("get", "3.7.5"), "3.7.5");
+    }
 }
