@@ -64,6 +64,17 @@ pub const LISTED: &[Listed] = &[
         },
     },
     Listed {
+        name: "second-raft-term",
+        row: "prints `RaftTerm` twice",
+        fits: |step, theirs, ours| {
+            let mut kept = ours.to_vec();
+            kept.dedup_by(|line, before| {
+                line.starts_with("out \"RaftTerm\"") && before.starts_with("out \"RaftIndex\"")
+            });
+            step.method() == Some("endpoint status") && kept == theirs
+        },
+    },
+    Listed {
         name: "several-mistakes",
         row: "Of several mistakes in a request or command, another may be reported",
         fits: |step, theirs, ours| {
