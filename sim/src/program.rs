@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
@@ -28,7 +28,7 @@ use crate::page::PageWanted;
 use crate::simulator::Simulator;
 use crate::world::RunOptions;
 use crate::world::report::Totals;
-use crate::world::watchdog::watched;
+use crate::world::watchdog::{PATIENCE, watched, watched_for};
 
 /// The most failed seeds of a run that get a page.
 const PAGES_MAX: usize = 10;
@@ -87,6 +87,9 @@ enum Action {
         /// Writes no page, even if the seed fails.
         #[arg(long, conflicts_with = "page")]
         no_page: bool,
+        /// Reports a livelock after this time. An emulated CPU needs more than the default.
+        #[arg(long, value_name = "SECONDS", default_value_t = PATIENCE.as_secs())]
+        time_limit: u64,
     },
     /// Finds the faults that a failing seed needs, and prints the command that replays them.
     Shrink(Seed),
@@ -204,8 +207,8 @@ fn perform(world: &Simulator, action: Action, out: &Path) -> Result<ExitCode, St
             }
             Ok(verdict(totals.failures.is_empty() && totals.bytes_lost_median() > 0))
         }
-        Action::Replay { seed, verbose, page, no_page } => {
-            let has_passed = replay(world, &seed, verbose);
+        Action::Replay { seed, verbose, page, no_page, time_limit } => {
+            let has_passed = replay(world, &seed, verbose, Duration::from_secs(time_limit));
             if page || !has_passed && !no_page {
                 write_page(world, &seed, out)?;
             }
@@ -313,10 +316,11 @@ fn matrix(_: &Simulator, _: u16, _: Option<u64>) -> Result<ExitCode, String> {
 }
 
 /// Returns whether the seed has passed.
-fn replay(world: &Simulator, Seed { seed, mask, only, mutant }: &Seed, verbose: bool) -> bool {
+fn replay(world: &Simulator, seed: &Seed, verbose: bool, limit: Duration) -> bool {
+    let Seed { seed, mask, only, mutant } = seed;
     let (seed, mask, only) = (*seed, mask.clone().unwrap_or_default(), *only);
     let options = RunOptions { seed, mask, only, verbose, all: false };
-    let report = watched(seed, || (world.run)(options, &|| plant(mutant.unwrap_or(0))));
+    let report = watched_for(limit, seed, || (world.run)(options, &|| plant(mutant.unwrap_or(0))));
     println!("seed {seed}: {}\n{}\ntrace {:016x}", report.swarm, report.counts, report.trace);
     if let Some(violation) = &report.violation {
         println!("{VIOLATION}{violation}");

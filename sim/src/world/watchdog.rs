@@ -13,14 +13,19 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Runs `work`. If it takes too long, names the seed and ends the process with exit code 3.
 pub fn watched<T>(seed: u64, work: impl FnOnce() -> T) -> T {
+    watched_for(PATIENCE, seed, work)
+}
+
+/// Like [`watched`], with a time limit of the caller.
+pub(crate) fn watched_for<T>(limit: Duration, seed: u64, work: impl FnOnce() -> T) -> T {
     let (done, waits) = channel::<()>();
     let dog = std::thread::spawn(move || {
-        for _ in 0..PATIENCE.as_secs() {
+        for _ in 0..limit.as_secs() {
             if waits.recv_timeout(LOOK) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
         }
-        eprintln!("seed {seed} has not ended after {PATIENCE:?}: livelock");
+        eprintln!("seed {seed} has not ended after {limit:?}: livelock");
         std::process::exit(3);
     });
     let result = work();

@@ -27,6 +27,13 @@ fn a_wrong_command_line_runs_nothing() {
 }
 
 #[test]
+fn a_replay_that_exceeds_its_time_limit_names_its_seed() {
+    let Output { status, stderr, .. } = sim(&["replay", "5", "--time-limit", "0"]);
+    assert_eq!(status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&stderr).starts_with("seed 5 has not ended"));
+}
+
+#[test]
 fn a_row_replaces_the_total_of_the_ledger_and_is_appended_to_other_files() {
     let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/ledger.md");
     let after_run = |before: &str| {
