@@ -1,4 +1,4 @@
-//! The writers of the power test, and what their answers allow a member to have.
+//! Records the puts of the power test, and checks the keys of a member against their answers.
 //!
 //! Law: a key has its last acknowledged value, or a later value whose put got no answer.
 //!

@@ -1,8 +1,8 @@
-//! The phases in which the power test cuts the power: how each is brought about, and how its
-//! beginning and its end are seen from outside.
+//! Starts each phase of the power test, such as a checkpoint, and cuts the power during that phase.
+//! The test detects the beginning and the end of a phase from outside the member.
 //!
-//! Worked example: a checkpoint writes its value files first, and its manifest last. So it is under
-//! way while a value file has a higher number than every manifest. A merge writes a second one.
+//! Worked example: a checkpoint writes its value files first, and its manifest last. So a checkpoint
+//! runs while a value file has a higher number than every manifest. A merge writes two such files.
 
 use std::fs;
 use std::path::Path;
