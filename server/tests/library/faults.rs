@@ -8,7 +8,7 @@ use holdfast_server::{Cluster, Error, Get, Put, Rejection};
 use pb::watch_request::RequestUnion;
 use tokio::time::timeout;
 use tonic::codegen::tokio_stream;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::{BRIEF, LONG, Outcome, channel, listed};
 
@@ -109,11 +109,11 @@ async fn during<T>(fault: impl Future, work: impl Future<Output = T>) -> T {
     }
 }
 
-async fn watch_a(url: &str) -> Result<Streaming<pb::WatchResponse>, tonic::Status> {
+async fn watch_a(channel: Channel) -> Result<Streaming<pb::WatchResponse>, tonic::Status> {
     let create =
         pb::WatchCreateRequest { key: "a".into(), start_revision: 1, ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut client = pb::WatchClient::new(channel(url).await);
+    let mut client = pb::WatchClient::new(channel);
     Ok(client.watch(tokio_stream::once(create)).await?.into_inner())
 }
 
@@ -170,8 +170,13 @@ async fn a_write_takes_effect_while_its_answer_is_delayed() -> Outcome {
 #[tokio::test]
 async fn a_watch_on_a_half_open_connection_gets_neither_events_nor_an_error() -> Outcome {
     let cluster = Cluster::start().await?;
-    let mut watch = watch_a(&cluster.client_urls()[0]).await.expect("it is created");
+    let connection = channel(&cluster.client_urls()[0]).await;
+    let mut watch = watch_a(connection.clone()).await.expect("it is created");
     watch.message().await.expect("it is created");
+    // Any byte from the client breaks a half-open connection. This call ends only after the client's
+    // earlier frames have arrived, such as its acknowledgement of the HTTP/2 settings.
+    let get = pb::RangeRequest { key: "a".into(), ..Default::default() };
+    pb::KvClient::new(connection).range(get).await.expect("the connection works");
     cluster.leave_half_open(Duration::ZERO).await;
     cluster.client().put("a", "1").await?;
     timeout(BRIEF, watch.message()).await.expect_err("the connection is silent");
@@ -184,7 +189,8 @@ async fn a_stream_breaks_between_its_first_answer_and_its_first_event() -> Outco
     cluster.client().put("a", "1").await?;
     cluster.restart_member(0, Duration::ZERO).await?;
     cluster.break_stream(1);
-    let mut watch = watch_a(&cluster.client_urls()[0]).await.expect("it is created");
+    let connection = channel(&cluster.client_urls()[0]).await;
+    let mut watch = watch_a(connection).await.expect("it is created");
     assert!(watch.message().await.expect("one message arrives").is_some_and(|first| first.created));
     watch.message().await.expect_err("the connection has broken");
     Ok(())
